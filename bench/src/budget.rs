@@ -52,7 +52,6 @@ pub struct BudgetArguments {
     data: DataDirectory,
 }
 
-/// Runs it and prints the report.
 pub fn run(arguments: &BudgetArguments) -> Result<(), BenchError> {
     if !(1.0..=RATE_MAX).contains(&arguments.rate) {
         let reason = format!("{} is not between 1 and {RATE_MAX}", arguments.rate);

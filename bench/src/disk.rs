@@ -37,7 +37,6 @@ pub struct DiskArguments {
     json: Option<PathBuf>,
 }
 
-/// Runs it and prints the report.
 pub fn run(arguments: &DiskArguments) -> Result<(), BenchError> {
     check_span(arguments.seconds, 1)?;
     arguments.json.iter().try_for_each(|file| results::check(file))?;
@@ -78,7 +77,6 @@ impl Row {
     }
 }
 
-/// What was measured.
 #[derive(Debug, Serialize)]
 struct Report {
     /// The sync strategy that the disk self-test chose.

@@ -71,7 +71,6 @@ pub(crate) fn step(arguments: &StepArguments) -> Result<(), BenchError> {
     Ok(())
 }
 
-/// Runs it and prints the report.
 pub(crate) fn run(arguments: &EngineArguments) -> Result<(), BenchError> {
     let plan = Plan::new(arguments)?;
     let directory = arguments.data.create()?;
@@ -87,14 +86,12 @@ pub(crate) fn run(arguments: &EngineArguments) -> Result<(), BenchError> {
     }
     let faults = report.faults(arguments.check);
     BenchError::check(faults)?;
-    if missing.is_empty() {
-        Ok(())
-    } else {
-        Err(BenchError::PeersMissing { engines: missing, file: arguments.peers.clone() })
+    if !missing.is_empty() {
+        return Err(BenchError::PeersMissing { engines: missing, file: arguments.peers.clone() });
     }
+    Ok(())
 }
 
-/// The run's parameters.
 struct Plan {
     engines: Vec<String>,
     settings: Settings,

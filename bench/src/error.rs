@@ -9,67 +9,33 @@ use std::path::{Path, PathBuf};
 /// The manifest of the program that runs the other engines.
 pub(crate) const PEERS_MANIFEST: &str = "bench/peers/Cargo.toml";
 
-/// Why a bench did not finish.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// An invalid argument.
     #[error("{flag}: {reason}")]
-    Argument {
-        /// The flag.
-        flag: &'static str,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// The working directory could not be created.
+    Argument { flag: &'static str, reason: String },
     #[error("temporary directory under {}: {source}", path.display())]
-    Directory {
-        /// The parent directory.
-        path: PathBuf,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// A file could not be read.
+    Directory { path: PathBuf, source: io::Error },
     #[error("{}: {source}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The OS error.
-        source: io::Error,
-    },
+    File { path: PathBuf, source: io::Error },
     /// The cluster did not start or stop.
     #[error(transparent)]
     Cluster(#[from] LocalError),
-    /// The echo certificates could not be created.
     #[error(transparent)]
     Certificates(#[from] CertificateError),
     /// The HTTP target is misconfigured.
     #[error(transparent)]
     Endpoint(#[from] evenkeel_http::EndpointError),
-    /// A plot could not be drawn or written.
     #[error(transparent)]
     Plot(#[from] crate::plot::PlotError),
     /// A phase could not be run at all.
     #[error("{phase}: {reason}")]
-    Phase {
-        /// The phase.
-        phase: &'static str,
-        /// The cause.
-        reason: String,
-    },
+    Phase { phase: &'static str, reason: String },
     /// A step of an engine's bench could not be run.
     #[error("{engine}, step {step}: {reason}")]
-    Engine {
-        /// The engine.
-        engine: String,
-        /// The step.
-        step: String,
-        /// The cause.
-        reason: String,
-    },
+    Engine { engine: String, step: String, reason: String },
     /// The binary for the requested peer engines is missing.
     #[error("NOT RUN: {}: {}, or exclude them with --engines", engines.join(", "), BenchError::build(file, PEERS_MANIFEST))]
     PeersMissing {
-        /// The engines.
         engines: Vec<String>,
         /// The binary's expected path.
         file: PathBuf,

@@ -39,7 +39,6 @@ const PHASES: [(&str, BackgroundLoad); 3] = [
     ("GetItem beside batches of 16 MB, 1/s", BackgroundLoad::Batches),
 ];
 
-/// Runs it and prints the report.
 pub fn run(arguments: &FrontArguments) -> Result<(), BenchError> {
     check_span(arguments.seconds, arguments.rounds)?;
     let directory = arguments.data.create()?;

@@ -157,7 +157,6 @@ pub struct Background<T> {
 }
 
 impl<T: Send + 'static> Background<T> {
-    /// Spawns the thread.
     pub fn start(
         name: &'static str,
         work: impl FnOnce(Arc<AtomicBool>) -> T + Send + 'static,

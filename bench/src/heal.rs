@@ -46,7 +46,6 @@ const DURATION_MAX: Duration = Duration::from_secs(29 * 60);
 const QUICK_PARTITIONS: u32 = 30;
 const QUICK_GIGABYTES: f64 = 0.05;
 
-/// The run's parameters.
 struct Plan {
     partitions: u32,
     items: u32,
@@ -62,7 +61,6 @@ struct Plan {
     max_wait: Duration,
 }
 
-/// The loss of a node.
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Loss {
     node: u32,

@@ -42,7 +42,6 @@ struct IdleCounters {
     bytes: f64,
 }
 
-/// Runs it and prints the report.
 pub fn run(arguments: &IdleArguments) -> Result<(), BenchError> {
     check_span(arguments.seconds, 1)?;
     if arguments.groups == 0 {

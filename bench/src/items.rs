@@ -18,12 +18,10 @@ pub const TABLE: &str = "bench";
 /// The version of an item whose last put has an unknown outcome.
 const UNKNOWN: u32 = u32::MAX;
 
-/// The key schema.
 pub fn schema() -> KeySchema {
     KeySchema { partition: KeyAttribute { name: KEY_NAME.to_owned(), key_type: KeyType::S }, sort: None }
 }
 
-/// The encoded key of an item.
 pub fn encoded_key(number: u32) -> Vec<u8> {
     encode_key(&KeyValue::S(format!("{number:010}")), None)
 }
@@ -81,7 +79,6 @@ impl Versions {
         Versions((0..items).map(|_| AtomicU32::new(0)).collect())
     }
 
-    /// The version to put next.
     pub fn next(&self, number: u32) -> u32 {
         match self.0[number as usize].load(Ordering::Relaxed) {
             // Higher than any version that was put, because versions count the puts of one item.

@@ -28,7 +28,6 @@ struct Row {
     overwrite: Outcome,
 }
 
-/// Runs it and prints a table.
 pub(crate) fn run(arguments: &LeafArguments) -> Result<(), BenchError> {
     check_span(arguments.seconds, arguments.rounds)?;
     let directory = arguments.data.create()?;

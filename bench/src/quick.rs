@@ -66,7 +66,6 @@ const PHASES: [Phase; 15] = [
     phase("native put after a pause", 1, Work::LonePut),
 ];
 
-/// Runs it and prints the report.
 pub fn run(arguments: &QuickArguments) -> Result<(), BenchError> {
     let (seconds, rounds) =
         if arguments.check { (CHECK_SECONDS, 1) } else { (arguments.seconds, arguments.rounds) };
@@ -95,7 +94,7 @@ pub fn run(arguments: &QuickArguments) -> Result<(), BenchError> {
     if arguments.json {
         println!("{}", crate::harness::report_json(&report)?);
     } else {
-        print!("{report}")
+        print!("{report}");
     }
     if arguments.check { check(&measured, arguments.json) } else { Ok(()) }
 }

@@ -152,7 +152,6 @@ fn index(work: Work, in_flight: u32) -> usize {
     found.expect("ratios are of phases there are")
 }
 
-/// Runs it and prints the report.
 pub fn run(arguments: &ReplicatedArguments) -> Result<(), BenchError> {
     if arguments.steady.steady {
         return steady::run(arguments);
@@ -181,7 +180,6 @@ fn allow_traversal(directory: &Path) -> Result<(), BenchError> {
     set.map_err(|source| BenchError::Directory { path: directory.to_owned(), source })
 }
 
-/// What a run has measured.
 struct Figures {
     /// All rounds of each phase, in the order of [`PHASES`].
     measured: Vec<Vec<PhaseResult>>,

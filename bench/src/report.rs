@@ -22,9 +22,7 @@ const HTTP_GETS_TO_ECHOES_MIN: f64 = 0.3;
 /// One phase over all rounds.
 #[derive(Clone, Debug, Serialize)]
 pub struct Row {
-    /// The phase's name.
     pub name: &'static str,
-    /// Concurrency.
     pub in_flight: u32,
     /// Median of the rounds' medians, in microseconds.
     pub p50_us: f64,
@@ -68,11 +66,9 @@ impl Row {
 pub struct Goal {
     /// The goal's description.
     pub name: String,
-    /// What was measured.
     pub measured: f64,
     /// The bound.
     pub aim: f64,
-    /// Whether the goal is met.
     pub met: bool,
 }
 
@@ -95,20 +91,17 @@ impl fmt::Display for Goal {
     }
 }
 
-/// Everything a run has measured.
 #[derive(Debug, Serialize)]
 pub struct Report {
     /// CPUs available to this process.
     pub processors: usize,
     /// The sync strategy that the disk self-test chose.
     pub sync_strategy: String,
-    /// Rounds measured.
     pub rounds: u32,
     /// Length of a phase.
     pub seconds: f64,
     /// One row per phase.
     pub rows: Vec<Row>,
-    /// The performance goals.
     pub aims: Vec<Goal>,
 }
 

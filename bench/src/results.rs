@@ -22,7 +22,6 @@ use std::collections::BTreeMap;
 /// The version of the format that is written.
 pub const VERSION: u32 = 1;
 
-/// The results of a run.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Results {
     /// See [`VERSION`].
@@ -36,9 +35,7 @@ pub struct Results {
     pub settings: BTreeMap<String, String>,
     /// When it began, in milliseconds since the Unix epoch.
     pub began_unix_ms: u64,
-    /// Where it ran.
     pub environment: Environment,
-    /// Whether the run was interrupted.
     #[serde(default)]
     pub is_interrupted: bool,
     /// The measured stages, in order.

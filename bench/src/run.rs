@@ -146,7 +146,6 @@ impl Subject {
         Subject { address, access, stop, slowest: Arc::default() }
     }
 
-    /// Whether the benchmark was interrupted.
     pub fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }

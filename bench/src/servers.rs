@@ -46,7 +46,6 @@ pub fn command(program: &Path, role: &str, config: &Path) -> Result<Command, Ben
     Ok(command)
 }
 
-/// Writes a configuration file.
 pub fn write(path: &Path, text: &str) -> Result<(), BenchError> {
     fs::write(path, text).map_err(|source| BenchError::File { path: path.to_owned(), source })
 }

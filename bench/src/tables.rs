@@ -13,7 +13,6 @@ const CREATE_CONCURRENCY: usize = 16;
 pub const ACTIVE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The name of a table.
 pub fn name(prefix: &str, number: u32) -> String {
     format!("{prefix}-{number}")
 }

@@ -78,7 +78,6 @@ fn letters(text: &str) -> Result<String, String> {
     }
 }
 
-/// A scenario's result.
 struct ScenarioResult {
     /// The measured result, as text.
     found: String,

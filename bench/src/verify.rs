@@ -67,11 +67,10 @@ pub fn run(arguments: &VerifyArguments) -> Result<(), BenchError> {
         let written = lines::write(&seen.history, BufWriter::new(file));
         written.map_err(|source| BenchError::File { path: path.clone(), source })?;
     }
-    if seen.wrong.is_empty() {
-        check_history(&seen.history)
-    } else {
-        Err(BenchError::Check { faults: seen.wrong.iter().map(|wrong| printable(wrong)).collect() })
+    if !seen.wrong.is_empty() {
+        return Err(BenchError::Check { faults: seen.wrong.iter().map(|wrong| printable(wrong)).collect() });
     }
+    check_history(&seen.history)
 }
 
 fn create(path: &Path) -> Result<File, BenchError> {

@@ -16,7 +16,6 @@ const BACKLOG_MAX: Duration = Duration::from_millis(100);
 /// Tracks the number of unfinished operations.
 #[derive(Debug)]
 pub struct Backlog {
-    /// Window length.
     window: Duration,
     /// Start of the current window.
     from: Duration,

@@ -12,10 +12,8 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 
-/// The outcome of one operation.
 #[derive(Debug)]
 pub enum Outcome {
-    /// The response was correct.
     Right,
     /// The response differs from what was written.
     Wrong(String),
@@ -42,7 +40,6 @@ pub trait Slot {
         std::future::ready(())
     }
 
-    /// Executes one operation.
     fn operate(&mut self) -> impl Future<Output = Outcome>;
 
     /// Whether the slot stops after the operation that has just ended.
@@ -60,7 +57,6 @@ impl<F: AsyncFnMut() -> Outcome> Slot for FromFn<F> {
     }
 }
 
-/// How long the load lasts.
 #[derive(Clone, Copy, Debug)]
 pub enum RunLength {
     /// No operation starts after this duration.

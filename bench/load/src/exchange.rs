@@ -20,7 +20,6 @@ pub enum System {
 }
 
 impl System {
-    /// All systems.
     pub const ALL: [System; 3] = [System::Etcd, System::Redis, System::Postgresql];
 }
 
@@ -53,9 +52,7 @@ pub struct Ready {
 /// A request to measure puts.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Load {
-    /// Concurrency.
     pub in_flight: u32,
-    /// Duration.
     pub seconds: f64,
     /// The rate of an open loop, whose response is a [`RateResult`](crate::open_loop::RateResult).
     #[serde(default, skip_serializing_if = "Option::is_none")]

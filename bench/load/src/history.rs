@@ -22,7 +22,6 @@ const WRONG_MAX: usize = 1_000;
 pub struct Clock(Instant);
 
 impl Clock {
-    /// Starts the clock.
     pub fn start() -> Clock {
         Clock(Instant::now())
     }
@@ -40,7 +39,6 @@ pub enum Failure {
     Seen {
         /// What the application knows.
         outcome: Outcome,
-        /// The error message.
         error: String,
     },
     /// A response that no fault explains.
@@ -57,9 +55,7 @@ pub fn unanswered(request: Request) -> Outcome {
 pub struct Mix {
     /// Of the six reads, those that are strongly consistent.
     pub strong_reads: u64,
-    /// Increments.
     pub increments: u64,
-    /// Conditional puts.
     pub conditional_puts: u64,
 }
 
@@ -99,17 +95,14 @@ impl Chooser {
 /// Records the operations of all clients.
 #[derive(Debug)]
 pub struct Recorder {
-    /// The operation history.
     pub history: RefCell<History>,
     /// Invalid responses, which no fault explains.
     pub wrong: RefCell<BTreeSet<String>>,
-    /// The history's clock.
     pub clock: Clock,
     put_last: Cell<i64>,
 }
 
 impl Recorder {
-    /// Creates an empty history.
     pub fn new(clock: Clock) -> Recorder {
         Recorder { history: RefCell::default(), wrong: RefCell::default(), clock, put_last: Cell::new(0) }
     }

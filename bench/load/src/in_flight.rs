@@ -58,7 +58,6 @@ struct InFlightOperation {
 }
 
 impl<S: Session> InFlightOperations<S> {
-    /// Creates an empty set.
     pub fn new(
         session: S,
         operations: Operations,
@@ -89,7 +88,6 @@ impl<S: Session> InFlightOperations<S> {
         &self.session
     }
 
-    /// The number of operations in flight.
     pub fn count(&self) -> usize {
         self.in_flight.borrow().len()
     }

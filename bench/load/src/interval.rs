@@ -25,7 +25,6 @@ pub struct Interval {
     pub stage: usize,
     /// Start time, relative to the start of the load.
     pub from: Duration,
-    /// End time.
     pub until: Duration,
     /// Operations started. Completions may include operations of earlier intervals.
     pub begun: u64,
@@ -62,7 +61,6 @@ pub struct Latencies {
     /// Latency of successes from their actual start.
     #[serde(with = "as_bytes")]
     pub service_ns: Histogram<u64>,
-    /// Operations that were throttled.
     pub throttled: u64,
     /// Operations that failed for other reasons.
     pub failed: u64,
@@ -77,16 +75,13 @@ pub struct Latencies {
 /// Failures with the same code.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Faults {
-    /// What kind of failure it is.
     pub kind: FaultKind,
-    /// Number of failures.
     pub count: u64,
     /// The first error message.
     pub first: String,
 }
 
 impl Interval {
-    /// Creates an empty interval.
     pub fn new(stage: usize, from: Duration) -> Interval {
         Interval {
             stage,
@@ -183,7 +178,6 @@ impl Latencies {
         self.service_ns.len() + self.throttled + self.failed
     }
 
-    /// Merges `other` into this.
     pub fn add(&mut self, other: &Latencies) {
         self.intended_ns += &other.intended_ns;
         self.service_ns += &other.service_ns;
@@ -230,7 +224,6 @@ pub fn histogram() -> Histogram<u64> {
     Histogram::new(DIGITS).expect("so few digits are supported")
 }
 
-/// Records a time.
 pub fn record(histogram: &mut Histogram<u64>, time: Duration) {
     let ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX).min(LATENCY_NS_MAX);
     histogram.record(ns).expect("the histogram grows with its values");

@@ -215,7 +215,6 @@ impl Templates {
         self.of(variant(dataset, item, version, item_bytes)).filled(dataset.place(item), version)
     }
 
-    /// The template of a variant.
     pub fn of(&self, variant: u32) -> Rc<Template> {
         let mut cache = self.cache.borrow_mut();
         if let Some(known) = cache.get(&variant) {

@@ -118,11 +118,10 @@ impl FromStr for Sizes {
     fn from_str(text: &str) -> Result<Sizes, String> {
         if let Some((least, most)) = text.split_once("..") {
             let (least, most) = (size(least)?, size(most)?);
-            return if least <= most {
-                Ok(Sizes::Between(least, most))
-            } else {
-                Err(format!("{least} is more than {most}"))
-            };
+            if least > most {
+                return Err(format!("{least} is more than {most}"));
+            }
+            return Ok(Sizes::Between(least, most));
         }
         if !text.contains(':') {
             return size(text).map(Sizes::Fixed);
@@ -135,20 +134,18 @@ impl FromStr for Sizes {
         });
         let sizes = sizes.collect::<Result<Vec<(u32, u32)>, String>>()?;
         if sizes.iter().all(|(_, weight)| *weight == 0) {
-            Err("all weights are 0".to_owned())
-        } else {
-            Ok(Sizes::Weighted(sizes))
+            return Err("all weights are 0".to_owned());
         }
+        Ok(Sizes::Weighted(sizes))
     }
 }
 
 fn size(text: &str) -> Result<u32, String> {
     let given = number(text)?;
-    if (1..=ITEM_BYTES_MAX).contains(&given) {
-        Ok(given)
-    } else {
-        Err(format!("items have 1 to {ITEM_BYTES_MAX} bytes, not {given}"))
+    if !(1..=ITEM_BYTES_MAX).contains(&given) {
+        return Err(format!("items have 1 to {ITEM_BYTES_MAX} bytes, not {given}"));
     }
+    Ok(given)
 }
 
 fn number(text: &str) -> Result<u32, String> {

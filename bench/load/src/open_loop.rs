@@ -20,9 +20,7 @@ const DRAIN_SHARE_MAX: f64 = 0.1;
 /// How a system handled one offered rate.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct RateResult {
-    /// Median latency of successful operations.
     pub p50_ms: f64,
-    /// Their 99th percentile.
     pub p99_ms: f64,
     /// Successes per second, including the time to drain the backlog.
     pub per_second: f64,

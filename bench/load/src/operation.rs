@@ -38,7 +38,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All kinds.
     pub const ALL: [Kind; 10] = [
         Kind::Get,
         Kind::GetAny,
@@ -87,61 +86,47 @@ impl FromStr for Kind {
     }
 }
 
-/// One operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Operation {
-    /// [`Kind::Get`] or [`Kind::GetAny`].
     Get {
-        /// The item.
         item: u64,
         /// Whether the read is strongly consistent.
         is_consistent: bool,
     },
-    /// [`Kind::Put`].
     Put {
-        /// The item.
         item: u64,
         /// Distinguishes this write from others of the item.
         version: u32,
         /// Its size by DynamoDB's rules.
         bytes: u32,
     },
-    /// [`Kind::Update`].
     Update {
-        /// The item.
         item: u64,
         /// The new version.
         version: u32,
     },
-    /// [`Kind::ReadModifyWrite`].
     ReadModifyWrite {
-        /// The item.
         item: u64,
         /// The new version.
         version: u32,
         /// Its new size.
         bytes: u32,
     },
-    /// [`Kind::Query`].
     Query {
         /// The first item. The others follow it under the same partition key.
         item: u64,
-        /// Maximum items to return.
         items_max: u32,
     },
     /// [`Kind::Scan`]: one page.
     Scan {
         /// The exclusive start of the page, in storage order.
         item: u64,
-        /// Maximum items to return.
         items_max: u32,
     },
-    /// [`Kind::BatchGet`].
     BatchGet {
         /// Distinct items.
         items: Vec<u64>,
     },
-    /// [`Kind::BatchPut`].
     BatchPut {
         /// Distinct items.
         items: Vec<u64>,
@@ -150,7 +135,6 @@ pub enum Operation {
         /// The size of each.
         bytes: u32,
     },
-    /// [`Kind::Transaction`].
     Transaction {
         /// Distinct items.
         items: Vec<u64>,
@@ -162,7 +146,6 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Its kind.
     pub fn kind(&self) -> Kind {
         match self {
             Operation::Get { is_consistent: true, .. } => Kind::Get,
@@ -190,7 +173,6 @@ pub struct Dataset {
     pub group: u32,
     /// Size distribution of items with random values.
     pub bytes: Sizes,
-    /// What the values are.
     #[serde(default)]
     pub shape: Shape,
 }
@@ -218,7 +200,6 @@ impl Dataset {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Sizes {
-    /// A single size.
     Fixed(u32),
     /// Uniformly distributed between two bounds.
     Between(u32, u32),
@@ -231,7 +212,6 @@ pub enum Sizes {
 pub struct ThreadIndex {
     /// The 0-based thread index.
     pub thread: u32,
-    /// Total number of threads.
     pub threads: u32,
     /// This thread's in-flight limit.
     pub in_flight_max: u32,

@@ -13,7 +13,6 @@ const ITEMS_MAX: u64 = 9_000_000_000;
 const RATES: RangeInclusive<f64> = 0.001..=10_000_000.0;
 /// Maximum operation timeout and stage duration.
 const TIME_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
-/// Maximum number of load threads.
 const THREADS_MAX: u32 = 1024;
 /// Preload concurrency, unless the load has more threads.
 const PRELOADERS: u32 = 64;
@@ -25,9 +24,7 @@ const PRELOAD_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// The specification of a load.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Plan {
-    /// The items.
     pub dataset: Dataset,
-    /// The operations.
     pub workload: Workload,
     /// Stages, run in order on the same connections.
     #[serde(rename = "stretches")]
@@ -36,7 +33,6 @@ pub struct Plan {
     pub arrivals: Arrivals,
     /// In-flight limit across all threads.
     pub in_flight_max: u32,
-    /// Number of load threads.
     pub threads: u32,
     /// Per-operation timeout.
     pub timeout: Duration,
@@ -95,7 +91,6 @@ impl Plan {
     }
 }
 
-/// A stage of a load.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Stage {
     /// How long new operations are started.
@@ -134,12 +129,7 @@ pub enum Pace {
     /// A closed loop at the in-flight limit.
     Closed,
     /// An open loop whose rate ramps linearly.
-    Open {
-        /// Initial rate.
-        from_per_second: f64,
-        /// Final rate.
-        to_per_second: f64,
-    },
+    Open { from_per_second: f64, to_per_second: f64 },
 }
 
 impl Pace {
@@ -167,15 +157,12 @@ pub enum Workload {
     Fill,
     /// Operations are drawn at random.
     Mix {
-        /// Operation kinds and their weights.
         kinds: Vec<(Kind, u32)>,
-        /// The key distribution.
         keys: Keys,
         /// Percentage of puts that insert new items.
         inserts_percent: u32,
         /// Upper bound of the random item limit of each query or scan.
         range_items_max: u32,
-        /// Items per batch.
         batch_items: u32,
     },
 }
@@ -210,7 +197,6 @@ impl Workload {
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Keys {
-    /// All items are equally likely.
     Uniform,
     /// YCSB's scrambled Zipfian: rank n of ten billion has a probability proportional to `n^-exponent`, and ranks are
     /// hashed onto the items.
@@ -220,7 +206,6 @@ pub enum Keys {
     },
     /// The n-th newest item has a probability proportional to `n^-exponent`.
     Latest {
-        /// The Zipfian exponent.
         exponent: f64,
     },
     /// The lowest-numbered items are hot.

@@ -16,11 +16,8 @@ const STALL_MIN: Duration = Duration::from_millis(5);
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MachineStalls {
-    /// Their number.
     pub count: u64,
-    /// Their total length.
     pub total_us: u64,
-    /// The length of the longest.
     pub longest_us: u64,
 }
 

@@ -33,7 +33,6 @@ pub struct Recording {
 /// Failures with the same code.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Faults {
-    /// Number of failures.
     pub count: u64,
     /// The first error message.
     pub first: String,
@@ -44,13 +43,9 @@ pub struct Faults {
 pub struct Figures {
     /// Successful operations. The percentiles cover only these.
     pub successes: u64,
-    /// Failed operations.
     pub failures: u64,
-    /// The median.
     pub p50_ms: f64,
-    /// The 99th percentile.
     pub p99_ms: f64,
-    /// The 99.9th percentile.
     pub p999_ms: f64,
     /// Maximum latency, including failed operations.
     pub longest_ms: f64,

@@ -26,7 +26,6 @@ const POINTS_PER_NINE: f64 = 8.0;
 pub struct Step {
     /// Mean offered operations per second; `None` in a closed loop.
     pub asked_per_second: Option<f64>,
-    /// How long it lasted.
     pub seconds: f64,
     /// Operations that were scheduled but never started.
     pub left_out: u64,
@@ -42,7 +41,6 @@ pub struct Step {
     /// CPU time of all other local processes, per operation.
     #[serde(default)]
     pub others_processor_us: Option<f64>,
-    /// By kind of operation.
     pub operations: BTreeMap<Kind, Figures>,
     /// Failures by error code.
     pub faults: BTreeMap<String, Faults>,
@@ -64,9 +62,7 @@ pub struct Step {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Figures {
-    /// Operations that succeeded.
     pub successes: u64,
-    /// Operations that were throttled.
     pub throttled: u64,
     /// Operations that failed for other reasons.
     pub failed: u64,
@@ -87,21 +83,13 @@ pub struct Figures {
 /// A latency summary, in microseconds.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Percentiles {
-    /// The minimum.
     pub min_us: f64,
-    /// The mean.
     pub mean_us: f64,
-    /// The median.
     pub p50_us: f64,
-    /// The 90th percentile.
     pub p90_us: f64,
-    /// The 99th percentile.
     pub p99_us: f64,
-    /// The 99.9th percentile.
     pub p999_us: f64,
-    /// The 99.99th percentile.
     pub p9999_us: f64,
-    /// The maximum.
     pub max_us: f64,
 }
 
@@ -121,11 +109,9 @@ pub struct Curves {
 pub struct TimeSlice {
     /// When it began, in seconds from the beginning of the load.
     pub at_seconds: f64,
-    /// How long it was.
     pub seconds: f64,
     /// Index into the steps of the results; `None` for a warm-up.
     pub step: Option<usize>,
-    /// By kind of operation.
     pub operations: BTreeMap<Kind, Figures>,
     /// The greatest age of an operation that was in flight at the end of a second, by kind.
     #[serde(default)]

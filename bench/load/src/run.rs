@@ -26,7 +26,6 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 const START_LATE_MAX: Duration = Duration::from_secs(1);
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Why a load could not run.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// Connecting to the target or preparing it failed.

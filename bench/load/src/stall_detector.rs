@@ -18,7 +18,6 @@ pub struct StallDetector {
 }
 
 impl StallDetector {
-    /// Records a request.
     pub fn on_request(&self, now: Duration) {
         if self.waiting_since.get().is_none() {
             self.waiting_since.set(Some(now));

@@ -33,7 +33,6 @@ pub type Background = BTreeMap<String, u64>;
 /// The measurement of one replicated system.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Plan {
-    /// The items.
     pub dataset: Dataset,
     /// Their size, or the mean size of an order or event.
     pub item_bytes: u32,
@@ -41,9 +40,7 @@ pub struct Plan {
     pub memory_bytes: u64,
     /// Time limit of the load.
     pub load_seconds_max: f64,
-    /// Duration of the measured overwrites.
     pub put_seconds: f64,
-    /// Duration of the gets.
     pub get_seconds: f64,
     /// One for each server.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -55,7 +52,6 @@ pub struct Plan {
 pub struct Measurement {
     /// Version and configuration.
     pub about: String,
-    /// Duration of the load.
     pub load_seconds: f64,
     /// The overwrites.
     pub puts: Window,

@@ -32,13 +32,9 @@ const STAT_BLOCK_BYTES: u64 = 512;
 /// A request to run one step.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {
-    /// The engine's name.
     pub engine: String,
-    /// The data directory.
     pub directory: PathBuf,
-    /// What to do.
     pub step: Step,
-    /// The items.
     pub data: Data,
     /// Memory for caches and buffers, together.
     pub memory_bytes: u64,
@@ -53,7 +49,6 @@ pub struct Request {
     pub per_second: Option<f64>,
 }
 
-/// One step.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Step {
     /// Puts every item once, by number (random key order), and waits for background work. Durability is required only
@@ -63,7 +58,6 @@ pub enum Step {
     Put {
         /// Concurrent writers.
         writers: u64,
-        /// Duration.
         seconds: f64,
     },
     /// Like `Put`, but it also lasts for a number of puts, and includes the compactions that they leave behind.
@@ -77,16 +71,12 @@ pub enum Step {
     },
     /// Overwrites random items in durable batches, then flushes and compacts, if the engine's driver can.
     Batches {
-        /// Number of batches.
         batches: u64,
         /// Items in each.
         items: u64,
     },
     /// Reads 100 consecutive items from random keys, if the engine's driver can.
-    Query {
-        /// Duration.
-        seconds: f64,
-    },
+    Query { seconds: f64 },
     /// Gets items picked at random.
     Get {
         /// Concurrent readers.
@@ -121,9 +111,7 @@ pub struct Outcome {
     pub open_ms: f64,
     /// Measured duration.
     pub seconds: f64,
-    /// Puts.
     pub puts: Option<Latencies>,
-    /// Gets.
     pub gets: Option<Latencies>,
     /// Puts and gets during background work.
     pub merging: Option<(Latencies, Latencies)>,
@@ -149,7 +137,6 @@ pub struct Outcome {
     pub engine_written: Option<u64>,
     /// Puts in each second.
     pub timeline: Vec<u64>,
-    /// Disk usage in bytes.
     pub disk_bytes: u64,
     /// Disk usage excluding preallocated space, if known.
     pub used_bytes: Option<u64>,
@@ -157,7 +144,6 @@ pub struct Outcome {
     pub mean_used_bytes: Option<u64>,
     /// Completed folds per partition.
     pub folds: Option<f64>,
-    /// Peak memory in bytes.
     pub memory_max_bytes: u64,
     /// Current anonymous memory.
     pub memory_anonymous_bytes: u64,
@@ -170,26 +156,18 @@ pub struct Outcome {
 /// Latencies of one kind of operation.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Latencies {
-    /// Operations.
     pub count: u64,
-    /// Operations per second.
     pub per_second: f64,
-    /// Median, in microseconds.
     pub p50_us: f64,
-    /// 99th percentile.
     pub p99_us: f64,
-    /// 99.9th percentile.
     pub p999_us: f64,
-    /// Maximum.
     pub max_us: f64,
 }
 
 /// A process's device I/O.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Io {
-    /// Read.
     pub read_bytes: u64,
-    /// Written.
     pub write_bytes: u64,
 }
 
@@ -227,7 +205,6 @@ impl Outcome {
         self.disk_bytes = bytes_on_disk(directory).unwrap_or(0);
     }
 
-    /// Records a failure.
     pub fn fault(&mut self, reason: String) {
         self.wrong += 1;
         self.first_fault.get_or_insert(reason);
@@ -354,7 +331,6 @@ impl Tally {
         self.gets.record(began);
     }
 
-    /// Records a failure.
     pub fn fault(&mut self, reason: String) {
         self.wrong += 1;
         self.first_fault.get_or_insert(reason);
@@ -416,7 +392,6 @@ pub fn describe(value: Option<&[u8]>) -> String {
 /// A measurement period. Its clones stop together.
 #[derive(Clone)]
 pub struct Span {
-    /// When it began.
     pub start: Instant,
     lasts: Duration,
     is_stopped: Arc<AtomicBool>,
@@ -433,12 +408,10 @@ impl Span {
         Span::of(f64::from(u32::MAX))
     }
 
-    /// Ends it early.
     pub fn stop(&self) {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it has ended.
     pub fn is_over(&self) -> bool {
         self.is_stopped.load(Ordering::Relaxed) || self.start.elapsed() >= self.lasts
     }
@@ -447,9 +420,7 @@ impl Span {
 /// An item to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pick {
-    /// The item number.
     pub number: u64,
-    /// The version to write.
     pub version: u64,
 }
 
@@ -482,7 +453,6 @@ impl Picker {
         }
     }
 
-    /// The next one.
     pub fn pick(&mut self) -> Pick {
         self.version += 1;
         self.owed = self.owed.saturating_sub(1);

@@ -36,7 +36,6 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// Records an attempt.
     pub fn attempt(&mut self) {
         self.attempts += 1;
     }
@@ -47,7 +46,6 @@ impl Tally {
         self.latencies.saturating_record(ns);
     }
 
-    /// Records a failure.
     pub fn error(&mut self, reason: impl Display) {
         self.errors += 1;
         self.first_fault.get_or_insert_with(|| reason.to_string());
@@ -59,7 +57,6 @@ impl Tally {
         self.first_fault.get_or_insert_with(|| reason.to_string());
     }
 
-    /// Operations that succeeded.
     pub fn successes(&self) -> u64 {
         self.latencies.len()
     }
@@ -86,20 +83,14 @@ impl Tally {
 /// Results of one phase of one round.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PhaseResult {
-    /// Median latency in microseconds.
     pub p50_us: f64,
-    /// 99th percentile of latency in microseconds.
     pub p99_us: f64,
-    /// 99.9th percentile of latency in microseconds.
     #[serde(default)]
     pub p999_us: f64,
-    /// Longest latency in microseconds.
     pub max_us: f64,
     /// Successes per second, from the first start to the last completion.
     pub per_second: f64,
-    /// Operations that succeeded.
     pub successes: u64,
-    /// Operations that failed.
     pub errors: u64,
     /// Operations with an incorrect response.
     pub wrong: u64,

@@ -6,7 +6,6 @@
 use crate::items::{DIGITS, padding};
 pub use crate::items::{PARTITION as KEY_NAME, PARTITION_MARK as NUMBER_MARK, Template, VERSION_MARK};
 
-/// Number of items.
 pub const ITEMS: u32 = 16_384;
 /// Size of every item by DynamoDB's rules.
 pub const ITEM_BYTES: usize = 1024;
@@ -39,7 +38,6 @@ impl Numbers {
         Numbers { next: slot, first: slot, step: slots }
     }
 
-    /// The next number.
     pub fn take(&mut self) -> u32 {
         let number = self.next;
         self.next = if number + self.step < ITEMS { number + self.step } else { self.first };

@@ -19,7 +19,6 @@ pub struct Fjall {
 }
 
 impl Fjall {
-    /// Opens it.
     pub fn open(directory: &Path, memory_bytes: u64) -> Result<Fjall, Fault> {
         let half = memory_bytes / 2;
         let database = Database::builder(directory)

@@ -21,7 +21,6 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
-/// An engine's error.
 pub type Fault = Box<dyn Error + Send + Sync>;
 
 /// Items that are loaded together.

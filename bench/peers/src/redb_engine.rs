@@ -12,7 +12,6 @@ pub struct Redb {
 }
 
 impl Redb {
-    /// Opens it.
     pub fn open(directory: &Path, memory_bytes: u64) -> Result<Redb, Fault> {
         let mut builder = Database::builder();
         builder.set_cache_size(usize::try_from(memory_bytes)?);

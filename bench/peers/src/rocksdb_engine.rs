@@ -46,7 +46,6 @@ unsafe impl Send for RocksDb {}
 unsafe impl Sync for RocksDb {}
 
 impl RocksDb {
-    /// Opens it.
     pub fn open(directory: &Path, memory_bytes: u64) -> Result<RocksDb, Fault> {
         let half = usize::try_from(memory_bytes / 2)?;
         let name = CString::new(directory.as_os_str().as_bytes())?;

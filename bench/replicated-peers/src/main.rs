@@ -36,7 +36,6 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A peer system's error.
 pub type Fault = Box<dyn Error + Send + Sync>;
 
 /// Preload concurrency.

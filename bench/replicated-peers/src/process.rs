@@ -1,15 +1,14 @@
 //! Finds, starts, awaits and stops a peer system's processes.
 
 use crate::Fault;
-use std::{env, io, thread};
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+use std::{env, io, thread};
 
-/// The listen address.
 pub const HOST: &str = "127.0.0.1";
 /// Startup timeout.
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -117,7 +116,6 @@ pub fn find(program: &str, others: Vec<PathBuf>, package: &str) -> Result<PathBu
     })
 }
 
-/// Finds unused ports.
 pub fn free_ports<const PORTS: usize>() -> io::Result<[u16; PORTS]> {
     let mut ports = [0; PORTS];
     // All are held until all are known, so that none is given twice.

@@ -21,7 +21,6 @@ pub fn document(title: &str, body: &str) -> String {
     )
 }
 
-/// Escapes text for HTML.
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {

@@ -16,9 +16,7 @@ pub struct Success {
 /// A period without a success.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Gap {
-    /// When it began.
     pub from: Duration,
-    /// How long it was.
     pub lasted: Duration,
 }
 

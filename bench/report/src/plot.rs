@@ -63,7 +63,6 @@ pub struct Series {
     pub points: Vec<(f64, f64)>,
 }
 
-/// The y-axis scale.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scale {
     /// Linear, starting at 0.
@@ -100,18 +99,14 @@ impl Scale {
 /// An event marker on a timeline.
 #[derive(Clone, Debug)]
 pub struct Marker {
-    /// When, in seconds.
     pub at_seconds: f64,
-    /// The marker's label.
     pub label: String,
 }
 
 /// A shaded period behind timelines. Spans with the same label share a colour.
 #[derive(Clone, Debug)]
 pub struct Span {
-    /// Start time.
     pub from_seconds: f64,
-    /// End time.
     pub until_seconds: f64,
     /// The legend label.
     pub label: String,
@@ -120,13 +115,10 @@ pub struct Span {
 /// A timeline.
 #[derive(Clone, Debug)]
 pub struct Timeline<'a> {
-    /// The title.
     pub title: &'a str,
     /// The y-axis label, with its unit.
     pub unit: &'a str,
-    /// The y-axis scale.
     pub scale: Scale,
-    /// The lines.
     pub series: &'a [Series],
     /// Events, drawn as vertical lines.
     pub marks: &'a [Marker],
@@ -141,7 +133,6 @@ pub struct Bars {
     pub values: Vec<(String, f64)>,
 }
 
-/// The x-axis.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum XAxis {
     Seconds,

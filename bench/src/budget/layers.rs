@@ -35,13 +35,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The cost of an operation at one layer.
 #[derive(Clone, Debug)]
 pub struct Cost {
-    /// The layer's name.
     pub name: String,
     /// Median service time.
     pub p50_us: f64,
-    /// Its 99th percentile.
     pub p99_us: f64,
-    /// Its 99.9th percentile.
     pub p999_us: f64,
     /// Client CPU time per operation.
     pub client_us: Option<f64>,

@@ -68,7 +68,6 @@ pub struct FlushArguments {
     peers: PathBuf,
 }
 
-/// Everything that a run has measured.
 #[derive(Serialize)]
 pub struct Report {
     binary: PathBuf,

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-/// A column.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Metric {
@@ -40,7 +39,6 @@ pub type Sample = BTreeMap<(Role, Metric), f64>;
 /// `None` for what could not be counted.
 type Figures = BTreeMap<Metric, Option<f64>>;
 
-/// Everything that a run has measured.
 #[derive(Serialize)]
 pub struct Report {
     pub binary: PathBuf,

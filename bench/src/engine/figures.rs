@@ -40,7 +40,6 @@ pub(super) struct Row {
     values: Vec<Option<f64>>,
 }
 
-/// The full report.
 #[derive(Debug, Serialize)]
 pub(super) struct Report<'a> {
     processors: usize,

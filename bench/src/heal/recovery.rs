@@ -17,10 +17,8 @@ use tokio::time::sleep;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const VOTERS: usize = 3;
 
-/// The loss of a node.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeLoss {
-    /// The node.
     pub node: NodeId,
     /// When it was killed.
     pub at: Instant,

@@ -24,7 +24,6 @@ const PUT_MS_MAX: f64 = 2_500.0;
 /// Client p99 during re-replication, relative to before.
 const P99_RATIO_MAX: f64 = 1.5;
 
-/// Everything a run has measured.
 #[derive(Debug, Serialize)]
 pub struct Report {
     processors: usize,

@@ -44,7 +44,6 @@ pub const PHASES: [&str; 4] = ["cold", "warm", "flushed", "off"];
 pub struct Observations {
     /// The cache state.
     pub phase: &'static str,
-    /// When it began.
     pub from_seconds: f64,
     /// Lookups per request, both counted server-side.
     pub lookups_per_request: f64,
@@ -56,19 +55,16 @@ pub struct Observations {
 /// Results of one second.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Second {
-    /// When it began.
     pub at_seconds: f64,
     /// Request latencies.
     #[serde(flatten)]
     pub figures: Figures,
 }
 
-/// Results of a run.
 #[derive(Debug, Serialize)]
 pub struct ScenarioResult {
     /// Offered requests per second.
     pub per_second: f64,
-    /// By phase.
     pub phases: Vec<Observations>,
     /// By time.
     pub requests: Vec<Second>,
@@ -78,7 +74,6 @@ pub struct ScenarioResult {
     pub faults: Vec<String>,
 }
 
-/// Runs it in a directory.
 pub fn measure(data: &Path, is_quick: bool) -> Result<ScenarioResult, BenchError> {
     let shown = with_cluster(multi_process(data), |cluster| measure_with(cluster, data, is_quick))?;
     for Observations { phase, lookups_per_request, figures, .. } in &shown.phases {

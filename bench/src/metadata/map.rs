@@ -38,7 +38,6 @@ const FREE_SHARE: f64 = 0.7;
 /// Results for one map size.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Figures {
-    /// How many partitions it has.
     pub partitions: u64,
     /// Memory per partition.
     pub bytes_each: f64,

@@ -18,7 +18,6 @@ pub fn measure(against: &Path, data: &DataDirectory) -> Result<Comparison, Bench
     sides.compare(Access::Get, CONNECTIONS, SideResult::per_second)
 }
 
-/// The performance goal.
 pub fn aim(Comparison { before, now, ratio, low, high }: Comparison) -> Goal {
     let name = format!(
         "GetItem over HTTP/s at {CONNECTIONS} in flight: {now:.0}, before {before:.0}, ratio {ratio:.3} ({low:.3} to \

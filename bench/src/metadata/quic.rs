@@ -64,7 +64,6 @@ pub fn measure(cluster: &LocalCluster) -> Result<Figures, BenchError> {
     Ok(figures)
 }
 
-/// The performance goal.
 pub fn aim(figures: Figures) -> Goal {
     let name = format!("look-ups a second over QUIC, {BATCH} a frame, at least");
     Goal::at_least(name, figures.of_one_table.per_second, LOOKUPS_MIN)

@@ -19,7 +19,6 @@ const P99_RATIO_MAX: f64 = 1.1;
 const WARM: &str = "warm";
 const FLUSHED: &str = "flushed";
 
-/// Everything a run has measured.
 #[derive(Debug, Serialize)]
 pub struct Report {
     processors: usize,
@@ -46,7 +45,6 @@ struct LookupsPerRequest {
     off: f64,
 }
 
-/// The results of each measurement.
 #[derive(Debug)]
 pub struct Measurements {
     /// The maps in memory.
@@ -62,7 +60,6 @@ pub struct Measurements {
 }
 
 impl Report {
-    /// Assembles the report.
     pub fn new(measured: Measurements) -> Report {
         let Measurements { maps, quic, news, flush, price } = measured;
         let seen = |phase: &str| flush.phases.iter().find(|seen| seen.phase == phase);

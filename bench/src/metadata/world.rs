@@ -31,7 +31,6 @@ impl World {
         World { tables: (partitions / PER_TABLE).max(1) }
     }
 
-    /// How many partitions there are.
     pub fn partitions(self) -> u64 {
         self.tables * PER_TABLE
     }
@@ -67,12 +66,10 @@ impl World {
     }
 }
 
-/// The name of a table.
 pub fn name(table: u64) -> String {
     format!("table-{table}")
 }
 
-/// The id of a table.
 pub fn table_id(table: u64) -> TableId {
     TableId(1 + table * IDS_PER_TABLE)
 }

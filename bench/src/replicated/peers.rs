@@ -18,13 +18,10 @@ impl Peers {
     /// Starts those of the systems that can be started, in directories of their names.
     pub(super) fn start(program: &Path, directory: &Path, systems: &[System]) -> Peers {
         Peers::of(systems, |system| {
-            if program.is_file() {
-                Peer::start(
-                    Command::new(program).arg(system.to_string()).arg(directory.join(system.to_string())),
-                )
-            } else {
-                Err(BenchError::build(program, MANIFEST))
+            if !program.is_file() {
+                return Err(BenchError::build(program, MANIFEST));
             }
+            Peer::start(Command::new(program).arg(system.to_string()).arg(directory.join(system.to_string())))
         })
     }
 

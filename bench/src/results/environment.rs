@@ -44,7 +44,6 @@ pub(super) struct Watch {
     programs: BTreeMap<u32, Program>,
 }
 
-/// A process.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Program {
     name: String,

@@ -73,7 +73,6 @@ struct StageTotals {
 }
 
 impl Summary {
-    /// Creates an empty summary.
     pub fn new(setup: Setup) -> Summary {
         Summary {
             environment: Environment::here(setup.program.clone()),

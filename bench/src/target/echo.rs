@@ -14,9 +14,7 @@ use tokio::sync::oneshot;
 /// An echoing core, and how to connect to it.
 #[derive(Clone)]
 pub struct Echoes {
-    /// Where it listens.
     pub address: SocketAddr,
-    /// Response body size.
     pub reply_bytes: usize,
     /// The client's QUIC and TLS configuration.
     pub client: quinn::ClientConfig,

@@ -265,8 +265,8 @@ impl NativeSession {
         let place = self.dataset.place(item);
         let (program, key_item) = (self.update.filled(place, version), self.key_item.filled(place, version));
         let change = Change::Update { program: &program, key_item: &key_item };
-        let terms = WriteOptions { condition: Some(&self.exists), ..WriteOptions::default() };
-        match self.client().write_encoded(&self.table, &self.key(item), change, terms).await {
+        let options = WriteOptions { condition: Some(&self.exists), ..WriteOptions::default() };
+        match self.client().write_encoded(&self.table, &self.key(item), change, options).await {
             Ok(_) => Ok(()),
             Err(Error::ConditionFailed { .. }) => items::missing(&self.dataset, item),
             Err(error) => Err(fault(error)),

@@ -24,7 +24,6 @@ impl Responses {
         self.done.push(success);
     }
 
-    /// Records a throttled request.
     pub fn throttle(&mut self) {
         self.throttled += 1;
     }
@@ -44,7 +43,6 @@ impl Responses {
         self
     }
 
-    /// The number of throttled requests.
     pub fn throttled(&self) -> u64 {
         self.throttled
     }

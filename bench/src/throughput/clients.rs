@@ -44,15 +44,11 @@ pub enum Pace {
 pub struct ClientPlan {
     /// The routers to use.
     pub routers: Vec<SocketAddr>,
-    /// The table.
     pub table: &'static str,
-    /// The operation.
     pub access: Access,
     /// The key distribution.
     pub keys: Keys,
-    /// The request rate.
     pub pace: Pace,
-    /// Number of clients.
     pub clients: u32,
 }
 

@@ -14,7 +14,6 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// A uniform distribution.
     pub fn uniform(numbers: Vec<u32>) -> Keys {
         Keys::weighted(numbers, |_| 1.0)
     }

@@ -37,7 +37,6 @@ impl RejectingPort {
         Ok(RejectingPort { address, _open: open })
     }
 
-    /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

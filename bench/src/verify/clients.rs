@@ -32,7 +32,6 @@ pub struct Plan {
     pub clients: u32,
     /// Keys that they share.
     pub keys: u32,
-    /// Duration.
     pub lasts: Duration,
 }
 
@@ -43,7 +42,6 @@ pub struct Observations {
     pub history: History,
     /// Invalid responses, which no failure explains.
     pub wrong: BTreeSet<String>,
-    /// How long it took.
     pub took: Duration,
 }
 

@@ -130,7 +130,6 @@ fn ended(request: Request, error: Error) -> Result<Outcome, String> {
     }
 }
 
-/// The HTTP transport.
 pub struct HttpTransport(Connections);
 
 impl HttpTransport {

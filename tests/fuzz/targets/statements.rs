@@ -10,7 +10,7 @@ use evenkeel_model::compact::{self, Item};
 use evenkeel_model::{AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, Number, TableId};
 use libfuzzer_sys::fuzz_target;
 
-const TERMS: StatementOptions =
+const OPTIONS: StatementOptions =
     StatementOptions { consistent: false, return_old_on_failure: false, capacity: Capacity::None };
 
 fn table() -> TableRow {
@@ -42,7 +42,7 @@ fuzz_target!(|data: &[u8]| {
     let Ok(statement) = Statement::parse(text, &parameters[..count]) else { return };
     statement.known_key();
     if statement.is_select() {
-        let Ok(selection) = statement.selection(&table(), TERMS) else { return };
+        let Ok(selection) = statement.selection(&table(), OPTIONS) else { return };
         for read in &selection.reads {
             match read {
                 Read::Get(_) => {}
@@ -53,7 +53,7 @@ fuzz_target!(|data: &[u8]| {
         selection.keep(vec![item()]).expect("encoded above");
         return;
     }
-    match statement.write(&table(), TERMS) {
+    match statement.write(&table(), OPTIONS) {
         Ok(TransactWrite::Put(put)) => {
             Item::check(&compact::encode(&put.item)).expect("what is inserted can be stored");
         }

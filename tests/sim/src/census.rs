@@ -70,7 +70,7 @@ impl Census {
         catalogue: &Catalogue,
     ) -> Result<(), Violation> {
         let partition = group.partition;
-        let (mut let_go, mut ends) = (None, Vec::new());
+        let (mut truncated, mut ends) = (None, Vec::new());
         for descriptor @ &ReplicaLocation { member, place, .. } in &group.members {
             let is_there = descriptor.incarnation == world.incarnation(place.node);
             let Some(here) = hosted.get(&place).filter(|_| is_there) else { continue };
@@ -79,7 +79,7 @@ impl Census {
                     return Err(Violation::TakenInEarly { partition, member, place });
                 }
                 Some(resident) => {
-                    let_go = let_go.or(resident.let_go.map(|upto| (member, upto)));
+                    truncated = truncated.or(resident.truncated.map(|upto| (member, upto)));
                     ends.push((place, resident.end));
                 }
                 None if self.is_awaited(catalogue, partition, member) => {}
@@ -90,7 +90,7 @@ impl Census {
             }
         }
         // A log replica keeps what another member lacks.
-        let (member, upto) = let_go.unwrap_or_default();
+        let (member, upto) = truncated.unwrap_or_default();
         match ends.into_iter().find(|(_, end)| *end < upto) {
             Some((place, end)) => Err(Violation::LetGoEarly { partition, member, upto, place, end }),
             None => Ok(()),

@@ -64,7 +64,6 @@ struct Selection {
     mutants: bool,
 }
 
-/// Runs the command.
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let is_good = if arguments.regions { run_regions(arguments) } else { run_cluster(arguments) };

@@ -53,7 +53,6 @@ pub enum ClientEvent {
 /// The client workload of a seed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Workload {
-    /// How many clients there are.
     pub clients: u64,
     /// Minimum total operations; the maximum is 1.5 times this.
     pub operations: u64,
@@ -76,7 +75,6 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Draws the workload of a seed.
     pub fn draw(random: &mut Random) -> Workload {
         let eager_retry = random.once_in(3);
         Workload {
@@ -142,7 +140,6 @@ impl Drop for Clients {
 }
 
 impl Clients {
-    /// Clients that have not begun yet.
     pub fn new<C: Core>(workload: Workload, world: &mut World<C>) -> Clients {
         let runtime = TestRuntime::new(world.random.bits());
         runtime.set_mutants(world.mutants);

@@ -22,7 +22,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 
-/// A core of a node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct CoreAddr {
     /// The node; each is a failure domain of its own.
@@ -158,10 +157,7 @@ impl Shape {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Command {
     /// Hand leadership over to another member.
-    Transfer {
-        /// The partition.
-        partition: usize,
-    },
+    Transfer { partition: usize },
     /// Check every page of every tree.
     Scrub {
         /// The node that must do this.
@@ -169,21 +165,16 @@ pub enum Command {
         /// Names the scrub.
         number: u64,
     },
-    /// Create a table.
     MakeTable {
         /// Its number.
         table: u32,
     },
-    /// Delete a table.
     DeleteTable {
         /// Its number.
         table: u32,
     },
-    /// Split a partition.
     Split {
-        /// The partition.
         partition: usize,
-        /// Its generation.
         generation: u32,
         /// The index of the right child's first key.
         key: usize,
@@ -191,29 +182,23 @@ pub enum Command {
     /// Create the ledger of transactions.
     MakeLedger,
     /// Create the second index of the clients' table, or delete it.
-    ChangeIndex {
-        /// Whether it is made.
-        is_made: bool,
-    },
+    ChangeIndex { is_made: bool },
     /// Change a node's state.
     ChangeNode {
         /// Its place.
         node: usize,
         /// Its incarnation.
         incarnation: u32,
-        /// What becomes of it.
         change: NodeChange,
     },
     /// Serve metadata, or end that, as if it were a process of its own.
     Serve {
         /// The core that must do this.
         at: CoreAddr,
-        /// Whether to serve.
         serves: bool,
     },
     /// Drop a member, and no other one.
     Drop {
-        /// Its partition.
         partition: usize,
         /// Its number.
         member: u32,
@@ -232,7 +217,6 @@ pub enum Command {
 /// A table's catalogue entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Table {
-    /// Its identity.
     pub id: u64,
     /// Whether it can be used: it is neither being created nor being deleted.
     pub is_ready: bool,
@@ -243,7 +227,6 @@ pub struct Table {
 pub struct PlannedPartition {
     /// Its table and key range.
     pub part: Part,
-    /// Its members.
     pub members: Vec<ReplicaLocation>,
     /// Whether all of them are known to be made.
     pub is_made: bool,
@@ -256,7 +239,6 @@ pub struct PlannedPartition {
 pub struct Catalogue {
     /// The tables, by their numbers.
     pub tables: BTreeMap<u32, Table>,
-    /// The partitions.
     pub partitions: BTreeMap<usize, PlannedPartition>,
     /// The states of past and present nodes, by position and incarnation.
     pub nodes: BTreeMap<(usize, u32), NodeStatus>,
@@ -267,7 +249,6 @@ pub struct Catalogue {
 /// A replica's state, for the checkers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReplicaState {
-    /// The partition.
     pub partition: usize,
     /// Its table and key range.
     pub part: Part,
@@ -277,7 +258,6 @@ pub struct ReplicaState {
     pub content: Option<(u64, u128)>,
     /// The last flushed consistency point, and the tree's content hash there.
     pub mark: Option<(u64, u128)>,
-    /// Which member it is.
     pub member: u32,
     /// The last slot of its log.
     pub end: u64,
@@ -298,21 +278,17 @@ pub struct ReplicaState {
 /// A member on a core, whether its group counts it or not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HostedReplica {
-    /// The partition.
     pub partition: usize,
-    /// Which member it is.
     pub member: u32,
     /// The last slot of its log.
     pub end: u64,
     /// For a log replica, the last truncated slot.
-    pub let_go: Option<u64>,
+    pub truncated: Option<u64>,
 }
 
 /// What a core starts with.
 pub struct Start<M> {
-    /// Where it is.
     pub place: CoreAddr,
-    /// The cluster.
     pub shape: Rc<Shape>,
     /// Starts since the disk was empty, from 1.
     pub boot: u32,
@@ -336,9 +312,7 @@ pub struct Start<M> {
     pub disk: MemoryDisk,
     /// The disk is a stale image and all peers saw a later state, so this core must not report its content.
     pub is_old: bool,
-    /// What its tasks run on.
     pub runtime: TestRuntime,
-    /// Its outgoing messages.
     pub outbox: Outbox<M>,
 }
 
@@ -451,15 +425,9 @@ pub trait Core: Sized + 'static {
 #[derive(Clone, Debug)]
 pub enum Outgoing<M> {
     /// To another core.
-    Message {
-        /// Which.
-        to: CoreAddr,
-        /// What.
-        message: M,
-    },
+    Message { to: CoreAddr, message: M },
     /// To a client.
     Answer {
-        /// Which.
         client: u64,
         /// The reply, with the id of its request.
         reply: Frame,
@@ -484,7 +452,6 @@ impl<M> Clone for Outbox<M> {
 }
 
 impl<M> Outbox<M> {
-    /// An empty outbox.
     pub fn new(seen: Coverage, watch: PromiseChecker) -> Outbox<M> {
         Outbox { outgoing: Rc::default(), packets: Rc::default(), seen, watch }
     }

@@ -109,12 +109,10 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    /// Counts one.
     pub fn note(&self, event: &'static str) {
         *self.counts.borrow_mut().0.entry(event).or_default() += 1;
     }
 
-    /// The counts so far.
     pub fn counts(&self) -> Counts {
         self.counts.borrow().clone()
     }

@@ -15,7 +15,6 @@ const FRAMES_IN_FLIGHT: u64 = 2;
 /// How long a node is away while its disks are restored.
 const ROLLBACK_NS: u64 = 20_000_000;
 
-/// A copy of a disk.
 pub struct DiskCopy {
     disk: MemoryDisk,
     /// The last frame of the log that can be on it.
@@ -64,10 +63,10 @@ impl<C: Core> World<C> {
             replicas.filter(|replica| replica.members.iter().any(|descriptor| descriptor.place == of));
         let members = groups.flat_map(|replica| replica.members).map(|descriptor| descriptor.place);
         let others: BTreeSet<CoreAddr> = members.filter(|place| place.node != of.node).collect();
-        let is_told = |place: &CoreAddr| {
+        let is_informed = |place: &CoreAddr| {
             self.core(*place).is_some_and(|core| core.last_reported_frame(of, incarnation) > frame)
         };
-        !others.is_empty() && others.iter().all(is_told)
+        !others.is_empty() && others.iter().all(is_informed)
     }
 
     /// Whether a node is needed to detect another's stale disk.

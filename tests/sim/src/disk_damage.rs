@@ -12,9 +12,7 @@ use evenkeel_storage::tree::page::PAGE_MAGIC;
 /// A node with a damaged disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DiskDamage {
-    /// The node.
     pub node: usize,
-    /// What is wrong with it.
     pub kind: DiskDamageKind,
 }
 
@@ -59,7 +57,6 @@ impl CorruptPage {
         Some(CorruptPage { place, block, bytes: block_of(disk, block), at, bit })
     }
 
-    /// Where it is.
     pub fn place(&self) -> CoreAddr {
         self.place
     }

@@ -25,7 +25,6 @@ const SLOW_FIRST_NS: u64 = 300_000_000;
 /// The table that comes and goes.
 const OTHER_TABLE: u32 = CLIENTS_TABLE + 1;
 
-/// An injected fault.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Fault {
     /// Several nodes end at once, each for a while.
@@ -169,7 +168,6 @@ fn crashes(node: usize, nodes: usize, swarm: &Swarm, random: &mut Random) -> Vec
     (0..count).map(victim).collect()
 }
 
-/// Injects a fault.
 pub fn inject<C: Core>(world: &mut World<C>, fault: Fault) {
     world.trace(|| format!("fault: {fault:?}"));
     world.seen.note(name(&fault));

@@ -65,7 +65,6 @@ impl Focus {
         Focus::Trimming,
     ];
 
-    /// Draws that of a seed.
     pub fn draw(random: &mut Random) -> Focus {
         let drawn = random.below(Focus::ALL.len() as u64);
         Focus::ALL[usize::try_from(drawn).expect("it is below seven")]
@@ -99,7 +98,6 @@ impl Focus {
         }
     }
 
-    /// How often things happen.
     pub fn rates(self) -> EventRates {
         let mixed = EventRates {
             pause_ns_max: 400_000_000,

@@ -16,12 +16,10 @@ const USUAL_NS: std::ops::Range<u64> = 60_000..400_000;
 /// A slow disk is this much slower.
 const SLOWNESS: u64 = 100;
 
-/// The kind of crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Crash {
     /// Only the process ends: unsynced writes are still there.
     Kill,
-    /// The machine loses power.
     PowerCut,
 }
 
@@ -60,7 +58,6 @@ pub(crate) struct Slot<C: Core> {
     watch: PromiseChecker,
 }
 
-/// The start parameters of a core.
 pub(crate) struct BootParameters<'a> {
     pub shape: &'a Rc<Shape>,
     pub seed: u64,
@@ -80,7 +77,6 @@ pub(crate) struct BootParameters<'a> {
     /// The time on the machine's clocks.
     pub local_ns: u64,
     pub wall_ahead_ns: i64,
-    /// The enabled mutants.
     pub mutants: &'static [Mutant],
 }
 
@@ -111,7 +107,6 @@ impl<C: Core> Slot<C> {
         }
     }
 
-    /// Starts the core.
     pub fn start(&mut self, birth: &BootParameters<'_>) {
         assert!(self.core.is_none(), "a core lives once at a time");
         (self.boot, self.boots) = (self.boot + 1, self.boots + 1);

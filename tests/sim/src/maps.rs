@@ -24,7 +24,6 @@ pub struct ClusterView {
 /// A partition, and where it is.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocatedPartition {
-    /// Its generation.
     pub generation: u32,
     /// Its least encoded key.
     pub lower: Vec<u8>,

@@ -19,7 +19,6 @@ use evenkeel_storage::mutants as storage;
 pub struct Row {
     /// The number of its trap in the design; 0 for none.
     pub trap: u8,
-    /// The mutant.
     pub mutant: [Mutant; 1],
     /// The start of the violation's message, in which `*` stands for any text.
     pub violation: &'static str,

@@ -36,12 +36,10 @@ pub fn location(descriptor: ReplicaDescriptor) -> Location {
     Location { member: descriptor.member.0, is_log, place: core_of(descriptor.place), incarnation }
 }
 
-/// The id of a partition.
 pub fn partition_id(partition: usize) -> PartitionId {
     PartitionId(partition as u64)
 }
 
-/// The number of a partition.
 pub fn partition_number(id: PartitionId) -> usize {
     usize::try_from(id.0).expect("few ids are given")
 }
@@ -57,12 +55,10 @@ pub fn part(row: &PartitionRow) -> Part {
     }
 }
 
-/// The name of a table.
 pub fn table_name(table: u32) -> String {
     format!("table-{table}")
 }
 
-/// The number of the table of this name.
 pub fn table_number(name: &str) -> u32 {
     const OPERATOR_ONLY: &str = "only the operator makes tables and indexes";
     match name.split_once(':') {
@@ -89,7 +85,6 @@ pub fn addresses(shape: &Shape, incarnations: &[u32]) -> Vec<NodeAddress> {
     incarnations.iter().enumerate().map(node).map(|id| address(shape, id)).collect()
 }
 
-/// The address of a node.
 pub fn address(shape: &Shape, id: NodeId) -> NodeAddress {
     NodeAddress {
         id,

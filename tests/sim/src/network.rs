@@ -16,7 +16,6 @@ const MILLION: u64 = 1_000_000;
 /// One end of a link.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum End {
-    /// A node.
     Node(usize),
     /// All clients.
     Clients,

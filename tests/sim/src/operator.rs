@@ -19,7 +19,6 @@ pub const OPERATOR_EVERY_NS: u64 = 50_000_000;
 /// Time until another node comes in the place of one that was switched off.
 const SWITCHED_OFF_NS: u64 = 500_000_000;
 
-/// The operator of one run.
 #[derive(Default, Debug)]
 pub struct Operator {
     /// What the catalogue said last.

@@ -30,7 +30,6 @@ use std::ops::Range;
 /// Region names, by number.
 const NAMES: [&str; 3] = ["region-a", "region-b", "region-c"];
 const TABLE: &str = "table-0";
-/// The number of keys.
 const KEYS: usize = 32;
 const MS: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MS;

@@ -353,9 +353,9 @@ impl Core for Replicas {
         let resident = |partition: Rc<Local>| {
             let (id, member) = (partition.row().id, partition.member());
             let is_log = partition.redirect().members.configuration.kind(member) == Some(MemberKind::Log);
-            let let_go = is_log.then(|| node.engine.applied(id).slot.0);
+            let truncated = is_log.then(|| node.engine.applied(id).slot.0);
             let (partition, end) = (partition_number(id), partition.report().end.0);
-            HostedReplica { partition, member: member.0, end, let_go }
+            HostedReplica { partition, member: member.0, end, truncated }
         };
         let partitions = node.shard.partitions().into_iter().filter(|partition| !partition.is_split());
         Some(partitions.map(resident).collect())

@@ -9,13 +9,11 @@ use std::collections::BTreeSet;
 pub struct Part {
     /// The identity of the table, which may be gone.
     pub table: u64,
-    /// Its generation.
     pub generation: u32,
     /// Its least encoded key.
     pub lower: Vec<u8>,
     /// Its exclusive upper bound, if any.
     pub upper: Option<Vec<u8>>,
-    /// Its parent partition.
     pub parent: Option<usize>,
 }
 

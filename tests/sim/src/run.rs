@@ -4,7 +4,7 @@
 //! may be wrong. *Liveness*: within a deadline after healing, each partition must accept a write and each key a read,
 //! groups must match the catalogue, replicas must be equal, and route maps current. Then the history is checked.
 //!
-//! Some seeds also check table features (`duties`) or the archive (`archive`).
+//! Some seeds also check table features (`features`) or the archive (`archive`).
 //!
 //! Faults can mask each other: a lagging member catches up when its leader briefly fails. So some seeds end with a
 //! phase of message loss only.
@@ -82,15 +82,12 @@ const CHECK_EVERY_STEPS: u64 = 64;
 /// The result of a seed.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The seed.
     pub seed: u64,
     /// Operations of clients.
     pub operations: u64,
     /// Crashes of nodes.
     pub crashes: u64,
-    /// Faults.
     pub faults: u64,
-    /// Steps of the simulation.
     pub steps: u64,
     /// Virtual time that passed.
     pub virtual_ns: u64,
@@ -110,11 +107,9 @@ const STRETCHED_EVERY: u64 = 19;
 /// A run: a seed, and the deviations from it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Plan {
-    /// The seed.
     pub seed: u64,
     /// Prints what happens.
     pub tracing: bool,
-    /// The enabled mutants.
     pub mutants: &'static [Mutant],
     /// The faults that are left out, by their number in the run.
     pub skipped: BTreeSet<u64>,
@@ -189,7 +184,6 @@ pub fn run<C: Core>(plan: &Plan) -> Result<Report, Box<Failure>> {
     result.map_err(|violation| Box::new(Failure { seed, violation }))
 }
 
-/// The message of a panic.
 pub(crate) fn panic_text(panic: &dyn Any) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("silently").to_owned()

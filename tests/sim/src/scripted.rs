@@ -31,7 +31,6 @@ pub const KEYS: usize = 6;
 
 /// Timeout for a condition.
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// The poll interval.
 const POLL_PERIOD: Duration = Duration::from_millis(10);
 /// How long a client waits for a response before it asks again.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(50);
@@ -88,7 +87,6 @@ impl ScriptedCluster {
         scene
     }
 
-    /// The archive that it keeps.
     pub fn archive(&self) -> &Archive {
         &self.archive
     }
@@ -195,14 +193,14 @@ impl ScriptedCluster {
         let token = WriteToken { session: 1, sequence, lowest: sequence };
         let attempt = if attempt == 1 { Attempt::First(token) } else { Attempt::Again(token) };
         let Operation { key, item, .. } = &Operation::new(&self.world.shape, key, request, 0);
-        let (terms, timeout_us) =
+        let (options, timeout_us) =
             (WriteOptions { attempt, ..WriteOptions::default() }, ANSWERED_WITHIN.as_micros() as u64);
         let request = match request {
             Request::Get { .. } => {
                 encode(&Get { partition, generation, consistent: true, key }, sequence, timeout_us)
             }
             Request::Put { .. } => {
-                encode(&Put { partition, generation, terms, key, item }, sequence, timeout_us)
+                encode(&Put { partition, generation, options, key, item }, sequence, timeout_us)
             }
             _ => panic!("scenes only get and put"),
         };
@@ -226,7 +224,6 @@ impl ScriptedCluster {
         panic!("{request} of key {key} is not answered");
     }
 
-    /// Writes a value.
     pub fn write(&mut self, key: usize, value: i64) {
         self.ask(key, Request::Put { value }, Kind::Written);
     }

@@ -16,7 +16,6 @@ use std::rc::Rc;
 const REQUEST_ONCE_IN: u64 = 4;
 /// The same with table features, so that children have state to inherit.
 const LATER_REQUEST_ONCE_IN: u64 = 8;
-/// The number of hot keys.
 const HOT_KEYS: u64 = 2;
 /// Maximum delay from a split request to the deletion of its table, unless it is the clients'.
 const DELETED_NS_MAX: u64 = 50_000_000;

@@ -35,7 +35,6 @@ pub struct Swarm {
     pub delay_ns_max: u64,
     /// Links that carry nothing, in one direction.
     pub cuts: bool,
-    /// Isolated nodes.
     pub isolation: bool,
     /// Power cuts, besides killed processes.
     pub power_cuts: bool,
@@ -79,7 +78,6 @@ pub struct Swarm {
     pub old_copies: bool,
     /// Maximum clock drift, in ppm.
     pub drift_ppm: i32,
-    /// Wall clock jumps.
     pub wall_jumps: bool,
     /// Answers that half of the clients never get, while nodes crash.
     pub mutes: bool,

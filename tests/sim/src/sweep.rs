@@ -18,7 +18,6 @@ pub struct Sweep {
     pub operations: u64,
     /// Crashes of nodes.
     pub crashes: u64,
-    /// Steps of the simulation.
     pub steps: u64,
     /// Virtual time that passed.
     pub virtual_ns: u64,

@@ -35,9 +35,7 @@ const NS_PER_S: u64 = 1_000_000_000;
 /// A feed's state at its leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Feed {
-    /// The partition.
     pub partition: usize,
-    /// The name of the feed.
     pub name: u64,
     /// Whether every index has all of it.
     pub is_through: bool,
@@ -181,7 +179,6 @@ impl Tables {
         &self.clients.items
     }
 
-    /// The number of tombstones.
     pub(crate) fn tombstones(&self) -> usize {
         self.clients.tombstones
     }

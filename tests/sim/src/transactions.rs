@@ -52,11 +52,9 @@ pub enum ClientMode {
 /// An event for the client history.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum HistoryEvent {
-    /// A transaction begins.
     Begun(TransactionPlan),
     /// Its client learned the outcome.
     Ended {
-        /// Its number.
         number: u64,
         /// Whether it committed.
         is_written: bool,
@@ -183,19 +181,16 @@ impl Transactions {
         self.inner.borrow().all.last().map(|txn| txn.adds.clone())
     }
 
-    /// Records a snapshot read.
     pub fn record_read(&self, read: Vec<(usize, u64)>) {
         let inner = &mut *self.inner.borrow_mut();
         inner.marks.extend(read.iter().copied());
         inner.reads.push(read);
     }
 
-    /// Sets the run's focus.
     pub fn change_focus(&self, focus: Focus) {
         self.inner.borrow_mut().focus = focus;
     }
 
-    /// The run's focus.
     pub fn focus(&self) -> Focus {
         self.inner.borrow().focus
     }
@@ -205,7 +200,6 @@ impl Transactions {
         self.inner.borrow().focus.rates()
     }
 
-    /// What clients do.
     pub fn mode(&self) -> ClientMode {
         self.inner.borrow().mode
     }

@@ -179,8 +179,9 @@ impl Schedule {
                 let ((process, group), key, item) =
                     (self.owner(number)?, &key(number), &encode_item(&item(number, round)));
                 let (partition, generation) = (group.row().id, group.row().generation);
-                let response =
-                    process.ask(&Put { partition, generation, terms: Default::default(), key, item }).await?;
+                let response = process
+                    .ask(&Put { partition, generation, options: Default::default(), key, item })
+                    .await?;
                 decode::<Written>(&response).map(drop).map_err(|error| error.to_string())
             })
             .await?;

@@ -15,7 +15,6 @@ pub enum Violation {
     /// The search for an order took too long, so the result is unknown.
     #[error("undecided: the search for an order took too long for keys {0:?}")]
     Undecided(Vec<Rc<str>>),
-    /// An acknowledged write is gone.
     #[error("lost write: {0}")]
     Lost(Box<final_state::LostWrite>),
     /// A read saw something that was not chosen.
@@ -27,11 +26,8 @@ pub enum Violation {
     /// Two cores would serve strong reads of a partition at the same moment.
     #[error("lease exclusion: {one} and {other} both serve partition {partition} at {at_ns} ns")]
     TwoServe {
-        /// The partition.
         partition: usize,
-        /// One core.
         one: CoreAddr,
-        /// The other.
         other: CoreAddr,
         /// True time.
         at_ns: u64,
@@ -41,11 +37,9 @@ pub enum Violation {
         "keys served twice: {one} serves partition {first}, and {other} partition {second}, at {at_ns} ns"
     )]
     KeysServedTwice {
-        /// One partition.
         first: usize,
         /// The core that serves it.
         one: CoreAddr,
-        /// The other partition.
         second: usize,
         /// The core that serves that.
         other: CoreAddr,
@@ -54,42 +48,16 @@ pub enum Violation {
     },
     /// Two members of a group live in one zone.
     #[error("zone shared: {one} and {other} are in one zone, and both hold partition {partition}")]
-    ZoneShared {
-        /// The partition.
-        partition: usize,
-        /// One core.
-        one: CoreAddr,
-        /// The other.
-        other: CoreAddr,
-    },
-    /// A number was given to two members.
+    ZoneShared { partition: usize, one: CoreAddr, other: CoreAddr },
     #[error("number reused: {one} and {other} both got member {member} of partition {partition}")]
-    NumberReused {
-        /// The partition.
-        partition: usize,
-        /// The number.
-        member: u32,
-        /// One core.
-        one: CoreAddr,
-        /// The other.
-        other: CoreAddr,
-    },
+    NumberReused { partition: usize, member: u32, one: CoreAddr, other: CoreAddr },
     /// A group relies on a new member that has learned nothing yet.
     #[error("taken in early: member {member} of partition {partition} at {place} has an empty log")]
-    TakenInEarly {
-        /// The partition.
-        partition: usize,
-        /// The member.
-        member: u32,
-        /// Its core.
-        place: CoreAddr,
-    },
+    TakenInEarly { partition: usize, member: u32, place: CoreAddr },
     /// A group relies on a member that was dropped.
     #[error("member gone: {place} has no member {member} of partition {partition} any more")]
     Vanished {
-        /// The partition.
         partition: usize,
-        /// The member.
         member: u32,
         /// The core where it was.
         place: CoreAddr,
@@ -100,7 +68,6 @@ pub enum Violation {
          has slots to {end} only"
     )]
     LetGoEarly {
-        /// The partition.
         partition: usize,
         /// The log replica.
         member: u32,
@@ -111,33 +78,19 @@ pub enum Violation {
         /// The end of its log.
         end: u64,
     },
-    /// Replicas differ at the same slot.
     #[error("copies differ: {one} and {other} at slot {slot} of partition {partition}")]
-    CopiesDiffer {
-        /// The partition.
-        partition: usize,
-        /// The slot.
-        slot: u64,
-        /// One core.
-        one: CoreAddr,
-        /// The other.
-        other: CoreAddr,
-    },
+    CopiesDiffer { partition: usize, slot: u64, one: CoreAddr, other: CoreAddr },
     /// A member lost an acknowledged entry or a promise.
     #[error(
         "promise broken: member {member} of partition {partition} at {place} had acknowledged slot {acknowledged} \
          and promised ballot {promised:?}, and has slots to {end} and ballot {ballot:?}"
     )]
     PromiseBroken {
-        /// The partition.
         partition: usize,
-        /// The member.
         member: u32,
-        /// Its core.
         place: CoreAddr,
         /// The last slot that it acknowledged and that is chosen.
         acknowledged: u64,
-        /// What it promised.
         promised: Ballot,
         /// The end of its log.
         end: u64,
@@ -149,12 +102,7 @@ pub enum Violation {
     TablesDiffer(String),
     /// The archive gives something else than a partition held.
     #[error("archive differs: partition {partition} held something else at slot {slot}")]
-    ArchiveDiffers {
-        /// The partition.
-        partition: usize,
-        /// The slot.
-        slot: u64,
-    },
+    ArchiveDiffers { partition: usize, slot: u64 },
     /// The archive lacks data without reporting a gap.
     #[error("archive lacks: {0}")]
     ArchiveLacks(String),
@@ -163,12 +111,7 @@ pub enum Violation {
     Wrong(String),
     /// A core takes its disk to be damaged, although it is not.
     #[error("false alarm: {place} reports a corrupt disk: {what}")]
-    FalseAlarm {
-        /// The core.
-        place: CoreAddr,
-        /// What it says.
-        what: String,
-    },
+    FalseAlarm { place: CoreAddr, what: String },
     /// Too little happened for the seed to count.
     #[error("does not count: {operations} operations and {crashes} crashes in {after_s} s")]
     DoesNotCount {
@@ -185,7 +128,6 @@ pub enum Violation {
     /// A healed cluster does not work.
     #[error("no recovery: {what} after {after_s} s without faults")]
     NoRecovery {
-        /// What does not.
         what: String,
         /// Virtual seconds since it was healed.
         after_s: u64,
@@ -195,9 +137,7 @@ pub enum Violation {
 /// A seed that failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
-    /// The seed.
     pub seed: u64,
-    /// Why.
     pub violation: Violation,
 }
 

@@ -96,7 +96,6 @@ pub enum Occurrence {
 
 /// A cluster with everything around it.
 pub struct World<C: Core> {
-    /// How large it is.
     pub shape: Rc<Shape>,
     /// The partitions of the clients' table, as the operator saw them last.
     pub routes: Routes,
@@ -123,7 +122,6 @@ pub struct World<C: Core> {
     corrupt: Vec<CorruptPage>,
     /// How often pages have rotted.
     rots: u64,
-    /// The links.
     pub network: Network,
     /// Crashes of nodes so far.
     pub crashes: u64,
@@ -302,7 +300,6 @@ impl<C: Core> World<C> {
         self.slots[self.index(place)].disk.cut_power(|_, _, _| false)
     }
 
-    /// Whether this mutant is enabled.
     pub(crate) fn mutant_enabled(&self, mutant: Mutant) -> bool {
         self.mutants.contains(&mutant)
     }

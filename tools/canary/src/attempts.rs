@@ -41,10 +41,8 @@ pub struct RetryOptions {
     pub pause: Duration,
 }
 
-/// An operation's outcome.
 #[derive(Debug, PartialEq)]
 pub enum Outcome {
-    /// It succeeded.
     Done(Value),
     /// The table's throughput limit was exceeded.
     Throttled,

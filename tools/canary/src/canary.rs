@@ -48,12 +48,11 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout of each shutdown step.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A canary's components.
 pub struct Canary {
     /// The current configuration.
     pub settings: watch::Receiver<CanaryConfig>,
     /// The identity under which windows are reported; has the canary's name.
-    pub teller: Reporter,
+    pub reporter: Reporter,
     /// Decrypts the canary user's secret; `None` if routers do not verify signatures.
     pub sealing: Option<Arc<SealingKey>>,
     /// The TLS identity for connections to nodes.
@@ -63,7 +62,7 @@ pub struct Canary {
     /// The regions to fail over to.
     pub regions: Vec<Region>,
     /// Windows not yet reported to the cluster.
-    pub untold: Spool,
+    pub spool: Spool,
     /// Status shared with other threads.
     pub seen: Arc<Mutex<SharedObservations>>,
     /// The thread's liveness signal.
@@ -72,11 +71,9 @@ pub struct Canary {
     pub state: State,
 }
 
-/// A canary's runtime state.
 pub struct State {
     /// The native client, once connected.
     pub client: RefCell<Option<Client>>,
-    /// Its counters.
     pub counters: RefCell<Counters>,
     expected: RefCell<ExpectedItems>,
     windows: Mutex<Windows>,
@@ -142,9 +139,8 @@ impl Canary {
         self.end().await;
     }
 
-    /// The canary's name.
     pub fn name(&self) -> &str {
-        &self.teller.name
+        &self.reporter.name
     }
 
     /// The client, once connected.
@@ -152,7 +148,6 @@ impl Canary {
         self.state.client.borrow().clone()
     }
 
-    /// The shared status.
     pub fn seen(&self) -> MutexGuard<'_, SharedObservations> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -219,7 +214,7 @@ impl Canary {
         RetryOptions {
             invocation: format!(
                 "canary-{:x}-{number}",
-                xxh3_64(self.name().as_bytes()) ^ self.teller.started_s
+                xxh3_64(self.name().as_bytes()) ^ self.reporter.started_s
             ),
             is_new: number.is_multiple_of(RECONNECT_EVERY),
             is_traced: number.is_multiple_of(TRACE_EVERY),
@@ -319,7 +314,7 @@ impl Canary {
     /// Reports the windows completed by `now_s` (Unix seconds).
     async fn report(&self, now_s: u64) {
         let result =
-            self.untold.report(self.client().as_ref(), &self.state.windows, &self.teller, now_s).await;
+            self.spool.report(self.client().as_ref(), &self.state.windows, &self.reporter, now_s).await;
         match result {
             Ok(()) => {}
             // The table was deleted, so recreate it.
@@ -331,7 +326,7 @@ impl Canary {
     /// Sends the remaining reports and deregisters this canary.
     async fn end(&self) {
         if timeout(STOP_TIMEOUT, self.report(u64::MAX)).await.is_err() {
-            self.untold.write(&self.state.windows, &self.teller, u64::MAX);
+            self.spool.write(&self.state.windows, &self.reporter, u64::MAX);
         }
         self.suspend_alarms().await;
         let Some(client) = self.client() else { return };
@@ -367,12 +362,12 @@ pub mod tests {
         Canary {
             settings: watch::channel(CanaryConfig::inside(&client_file(), &name, Vec::new(), 1)).1,
             state: State::new(&name),
-            teller: Reporter { kind: ReporterKind::Canary, name, zone: None, started_s: 1 },
+            reporter: Reporter { kind: ReporterKind::Canary, name, zone: None, started_s: 1 },
             sealing: None,
             tls,
             routers: Routers::new(Names::new(Vec::new(), PathBuf::new()).unwrap(), 1),
             regions: Vec::new(),
-            untold: Spool::read(None).unwrap(),
+            spool: Spool::read(None).unwrap(),
             seen: Arc::new(Mutex::new(SharedObservations { recent: Recent::default(), unprepared: None })),
             pulse: Arc::new(Liveness::new("canary", 1, Instant::now())),
         }

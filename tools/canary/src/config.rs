@@ -19,22 +19,17 @@ const DEFAULT_PAUSE: Duration = Duration::from_secs(5);
 /// Maximum length of a canary's name, which is part of item keys.
 const NAME_CHARACTERS_MAX: usize = 200;
 
-/// A canary's configuration.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CanaryConfig {
-    /// The log format.
     #[serde(default)]
     pub log: LogFormat,
-    /// This canary.
     pub canary: CanarySection,
-    /// The alarms that it evaluates.
     #[serde(default)]
     pub alarms: AlarmsSection,
     /// The optional admin endpoint, served by the host process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin: Option<AdminSection>,
-    /// The cluster that it watches.
     pub cluster: ClusterSection,
     /// How it gets an access key.
     #[serde(default)]
@@ -50,7 +45,6 @@ pub struct CanaryConfig {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RegionSection {
-    /// Its name.
     pub name: String,
     /// Its API URLs.
     pub endpoints: Vec<String>,

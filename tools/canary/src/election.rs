@@ -10,27 +10,23 @@ const ALIVE_S: u64 = 60;
 pub struct Heartbeat {
     /// The partition key that all heartbeats have.
     pub place: String,
-    /// The canary's name.
     pub name: String,
     /// When it was written, in seconds since 1970.
     pub at_s: u64,
-    /// The zone of the canary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// Whether it has a webhook.
     #[serde(default)]
     pub has_webhook: bool,
 }
 
 impl Heartbeat {
-    /// Whether the canary is live.
     pub fn is_live(&self, now_s: u64) -> bool {
         now_s.saturating_sub(self.at_s) < ALIVE_S
     }
 }
 
-/// Whether this canary is on duty: the first live one by name, preferring those with a webhook. If none is live, all
-/// are on duty.
+/// Whether this canary is elected: the first live one by name, preferring those with a webhook. If none is live, all
+/// are elected.
 pub fn is_elected(own: &str, heartbeats: &[Heartbeat], now_s: u64) -> bool {
     let young = heartbeats.iter().filter(|heartbeat| heartbeat.is_live(now_s));
     let first = young.min_by_key(|heartbeat| (!heartbeat.has_webhook, &heartbeat.name));

@@ -85,8 +85,8 @@ impl Events {
         Ok(())
     }
 
-    /// Opens events for down nodes if on duty, and closes those of recovered nodes. The canary that opens an event
-    /// closes it, since any may be on duty during an outage.
+    /// Opens events for down nodes if elected, and closes those of recovered nodes. The canary that opens an event
+    /// closes it, since any may be elected during an outage.
     pub fn track_nodes(&self, state: &ClusterState, now_s: u64, is_elected: bool) {
         let mut down = self.down.borrow_mut();
         let is_down = |node: &&NodeState| node.life == NodeStatus::Down;

@@ -2,7 +2,6 @@
 
 use evenkeel_process::keys::{ADMIN, ADMIN_TLS, Key, LOG, Section, ValueKind};
 
-/// All keys.
 pub const KEYS: &[Section] = &[
     Section { name: "", is_list: false, text: "", keys: &[LOG] },
     Section { name: "canary", is_list: false, text: "The canary's probe requests.", keys: CANARY },

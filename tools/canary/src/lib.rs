@@ -2,7 +2,7 @@
 //! definitions and evaluator.
 //!
 //! - [`start`] runs a canary on a thread. `canary` has its tasks, `probe` its requests and checks, `attempts` the
-//!   retries, `look` the periodic monitoring, and `duty` the choice of the reporting canary.
+//!   retries, `poll` the periodic monitoring, and `election` the choice of the reporting canary.
 //! - [`ALARMS`] is the source of the Prometheus rules, the manual page and the canaries' own evaluation.
 //!
 //! This crate is independent of host management and fault injection.

@@ -15,12 +15,10 @@ pub const ATTEMPTS: Metric = Metric::counter(
     "evenkeel_canary_attempts_total",
     "Canary attempts, by router and outcome (done or failed). A failed attempt is retried on the next router.",
 );
-/// Incorrect responses.
 pub const WRONG_ANSWERS: Metric = Metric::counter(
     "evenkeel_canary_wrong_answers_total",
     "Responses that failed the canary's correctness checks.",
 );
-/// Latencies.
 pub const DURATION: Metric = Metric::histogram(
     "evenkeel_canary_request_duration_seconds",
     "Latency of canary operations, including retries.",
@@ -44,7 +42,6 @@ pub const WITHOUT_QUORUM: Metric = Metric::gauge(
     "evenkeel_canary_partitions_without_quorum",
     "Partitions that cannot accept writes for lack of a quorum, capped at ten.",
 );
-/// Firing alarms.
 pub const ALARM_FIRING: Metric =
     Metric::gauge("evenkeel_canary_alarms", "1 while an alarm is firing, by name.");
 /// Alarms not delivered to the webhook.
@@ -54,7 +51,6 @@ pub const ALARMS_LOST: Metric = Metric::counter(
      hour of retries.",
 );
 
-/// All metrics of a canary.
 pub fn metrics() -> Vec<Metric> {
     let latency = [DURATION, LATENCY_BUCKET, LATENCY_SUM, LATENCY_COUNT];
     let watched = [SILENT, WITHOUT_QUORUM, ALARM_FIRING, ALARMS_LOST];

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// The retention period.
 const RETENTION: Duration = Duration::from_secs(600);
 const SECOND: Duration = Duration::from_secs(1);
 /// A canary is healthy if it got a response within this time.

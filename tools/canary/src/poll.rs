@@ -64,7 +64,7 @@ fn has_sink(settings: &CanaryConfig) -> bool {
     settings.admin.is_some() || settings.alarms.webhook.is_some()
 }
 
-/// Whether this canary reports an alarm. Cluster-wide alarms require being on duty.
+/// Whether this canary reports an alarm. Cluster-wide alarms require being elected.
 fn should_report(lasting: &FiringAlarm, has_sink: bool, is_elected: bool) -> bool {
     is_elected || has_sink && !lasting.is_shared
 }
@@ -87,7 +87,7 @@ impl Canary {
         tokio::join!(polling, self.state.outbox.deliver(settings, PAUSE, &self.state.counters));
     }
 
-    /// Deletes expired days while this canary is on duty.
+    /// Deletes expired days while this canary is elected.
     pub async fn prune(&self) {
         let mut pruned = 0;
         loop {
@@ -109,14 +109,14 @@ impl Canary {
             place: HEARTBEATS.to_owned(),
             name: self.name().to_owned(),
             at_s: now_s,
-            zone: self.teller.zone.clone(),
+            zone: self.reporter.zone.clone(),
             has_webhook: settings.alarms.webhook.is_some(),
         })
     }
 
     /// The vantage point of alarms, which matters in a network partition.
     fn place(&self) -> String {
-        let zone = self.teller.zone.as_ref().map_or_else(String::new, |zone| format!(", zone {zone}"));
+        let zone = self.reporter.zone.as_ref().map_or_else(String::new, |zone| format!(", zone {zone}"));
         format!("{}{zone}", self.name())
     }
 }
@@ -240,7 +240,7 @@ impl Poller {
     ) -> Result<(), Error> {
         let events = &canary.state.events;
         if !self.events_loaded || is_elected && !self.was_elected {
-            events.take_over(client, now_s, canary.teller.started_s, &seen_from(canary.name())).await?;
+            events.take_over(client, now_s, canary.reporter.started_s, &seen_from(canary.name())).await?;
             // That also closed the events of restored incidents.
             canary
                 .state

@@ -11,7 +11,6 @@ use tokio::time::timeout;
 
 /// Pause after a failure.
 pub const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// Setup timeout.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The user of all canaries of a cluster.
 const USER: &str = "canary";

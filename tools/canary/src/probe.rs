@@ -64,7 +64,6 @@ impl Kind {
 /// An in-flight probe.
 #[derive(Debug)]
 pub struct Probe {
-    /// Its kind.
     pub kind: Kind,
     /// The request's JSON.
     pub body: String,

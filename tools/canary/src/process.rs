@@ -25,7 +25,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// A running canary: one thread, which ends when this is dropped.
 pub struct CanaryHandle {
-    /// The current configuration.
     config: CanaryConfig,
     live: watch::Sender<CanaryConfig>,
     seen: Arc<Mutex<SharedObservations>>,
@@ -43,7 +42,7 @@ struct Files {
     names: Names,
     regions: Vec<(String, Names)>,
     sealing: Option<SealingKey>,
-    untold: Spool,
+    spool: Spool,
 }
 
 impl Files {
@@ -64,7 +63,7 @@ impl Files {
                 .collect::<Result<_, _>>()?,
             names: Names::new(config.endpoints()?, authorities).map_err(at("canary.authorities"))?,
             sealing: sealing.map_err(at("authentication.key_file"))?,
-            untold: Spool::read(canary.untold.clone()).map_err(at("canary.untold"))?,
+            spool: Spool::read(canary.untold.clone()).map_err(at("canary.untold"))?,
         })
     }
 }
@@ -93,7 +92,7 @@ pub fn check_files(config: &CanaryConfig) -> Result<(), ConfigError> {
 /// Only local ones: configuration, files or thread creation.
 pub fn start(config: CanaryConfig) -> Result<CanaryHandle, ConfigError> {
     config.check()?;
-    let Files { pem, tls, names, regions, sealing, untold } = Files::read(&config)?;
+    let Files { pem, tls, names, regions, sealing, spool } = Files::read(&config)?;
     let (sealing, trust) = (sealing.map(Arc::new), Arc::clone(tls.trust()));
     trust.set_role("a canary");
     let key_file = sealing.clone().zip(config.authentication.key_file.clone());
@@ -115,15 +114,15 @@ pub fn start(config: CanaryConfig) -> Result<CanaryHandle, ConfigError> {
     // Host names may repeat in other regions.
     let owner = format!("{name}@{:x}", xxh3_64(config.canary.endpoints.concat().as_bytes()));
     let zone = config.cluster.zone.clone();
-    let teller = Reporter { kind: ReporterKind::Canary, name, zone, started_s: now_s() };
+    let reporter = Reporter { kind: ReporterKind::Canary, name, zone, started_s: now_s() };
     let run = {
         let (seen, pulse) = (seen.clone(), pulse.clone());
         move || {
-            let state = State::new(&teller.name);
+            let state = State::new(&reporter.name);
             let routers = Routers::new(names, IN_FLIGHT_MAX);
             let regions = regions.into_iter().map(|(name, names)| Region::new(name, names, &owner)).collect();
             let canary =
-                Canary { settings, teller, sealing, tls, routers, regions, untold, seen, pulse, state };
+                Canary { settings, reporter, sealing, tls, routers, regions, spool, seen, pulse, state };
             LocalSet::new().block_on(&runtime, Rc::new(canary).run(stopped));
         }
     };

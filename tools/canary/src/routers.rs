@@ -55,7 +55,6 @@ impl Names {
     }
 }
 
-/// One router.
 pub struct Router {
     /// The resolved address.
     pub address: SocketAddr,
@@ -92,7 +91,6 @@ impl Router {
     }
 }
 
-/// All routers.
 pub struct Routers {
     names: RefCell<Names>,
     known: RefCell<Vec<Rc<Router>>>,

@@ -49,14 +49,14 @@ impl Spool {
         &self,
         client: Option<&Client>,
         windows: &Mutex<Windows>,
-        teller: &Reporter,
+        reporter: &Reporter,
         now_s: u64,
     ) -> Result<(), Error> {
         let sent = match client {
-            Some(client) => self.report_all(client, windows, teller, now_s).await,
+            Some(client) => self.report_all(client, windows, reporter, now_s).await,
             None => Ok(()),
         };
-        self.write(windows, teller, now_s);
+        self.write(windows, reporter, now_s);
         sent
     }
 
@@ -64,7 +64,7 @@ impl Spool {
         &self,
         client: &Client,
         windows: &Mutex<Windows>,
-        teller: &Reporter,
+        reporter: &Reporter,
         now_s: u64,
     ) -> Result<(), Error> {
         loop {
@@ -73,16 +73,16 @@ impl Spool {
             client.items(TABLE).put(&row).await?;
             self.left.borrow_mut().pop_front();
         }
-        client.tell_ended(windows, teller, now_s).await
+        client.tell_ended(windows, reporter, now_s).await
     }
 
     /// Rewrites the spool file if its content has changed.
-    pub fn write(&self, windows: &Mutex<Windows>, teller: &Reporter, now_s: u64) {
+    pub fn write(&self, windows: &Mutex<Windows>, reporter: &Reporter, now_s: u64) {
         let Some(file) = &self.file else { return };
         let mut rows: Vec<WindowRow> = self.left.borrow().iter().cloned().collect();
         let mut waiting = windows.lock().unwrap_or_else(PoisonError::into_inner).clone();
         while let Some((began_s, window)) = waiting.ended(now_s) {
-            rows.push(WindowRow::new(began_s, window, teller));
+            rows.push(WindowRow::new(began_s, window, reporter));
             waiting.forget(began_s);
         }
         let newest = &rows[rows.len().saturating_sub(ROWS_MAX)..];
@@ -109,7 +109,7 @@ mod tests {
     use evenkeel_client::AvailabilityRecord;
     use evenkeel_client::testing::Cluster;
 
-    fn teller(started_s: u64) -> Reporter {
+    fn reporter(started_s: u64) -> Reporter {
         Reporter { kind: ReporterKind::Canary, name: "db1".to_owned(), zone: None, started_s }
     }
 
@@ -123,15 +123,15 @@ mod tests {
     async fn unreported_windows_are_sent_after_a_restart() {
         let directory = tempfile::tempdir().unwrap();
         let file = || Some(directory.path().join("untold"));
-        Spool::read(file()).unwrap().report(None, &windows(300), &teller(1), DAY_S).await.unwrap();
+        Spool::read(file()).unwrap().report(None, &windows(300), &reporter(1), DAY_S).await.unwrap();
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
         let spool = Spool::read(file()).unwrap();
-        let refused = spool.report(Some(&client), &windows(600), &teller(2), DAY_S).await;
+        let refused = spool.report(Some(&client), &windows(600), &reporter(2), DAY_S).await;
         assert!(matches!(refused, Err(Error::TableNotFound { .. })), "{refused:?}");
         assert_eq!(Spool::read(file()).unwrap().left.borrow().len(), 2, "both wait");
         client.keep_availability().await.unwrap();
-        spool.report(Some(&client), &windows(600), &teller(2), DAY_S).await.unwrap();
+        spool.report(Some(&client), &windows(600), &reporter(2), DAY_S).await.unwrap();
         let mut sent = Vec::new();
         let take = |row| match row {
             AvailabilityRecord::Window(row) => sent.push((row.began_s, row.teller.started_s)),

@@ -14,7 +14,6 @@ const SHOWN_MAX: usize = 40;
 pub struct Violation {
     /// The description, with the offending operations.
     pub what: String,
-    /// On which key.
     pub key: String,
 }
 

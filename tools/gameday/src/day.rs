@@ -29,7 +29,6 @@ pub struct GameDay {
     pub out: PathBuf,
 }
 
-/// Why a game day failed.
 #[derive(Debug, thiserror::Error)]
 pub enum GamedayError {
     /// A precondition failed.
@@ -38,20 +37,10 @@ pub enum GamedayError {
     /// It was interrupted before all faults were reverted.
     #[error("these faults are still active:\n{}", .0.join("\n"))]
     Abandoned(Vec<String>),
-    /// The report cannot be written.
     #[error("the report cannot be written to {}: {reason}", directory.display())]
-    Write {
-        /// The output directory.
-        directory: PathBuf,
-        /// The cause.
-        reason: String,
-    },
-    /// The report has findings.
+    Write { directory: PathBuf, reason: String },
     #[error("the game day failed, for {count} {}", if *.count == 1 { "reason" } else { "reasons" })]
-    NotPassed {
-        /// How many findings there are.
-        count: usize,
-    },
+    NotPassed { count: usize },
 }
 
 /// Runs a game day inside a [`LocalSet`](tokio::task::LocalSet). `say` receives progress lines. `interrupted` completes

@@ -44,16 +44,13 @@ pub struct Execution<'a> {
     monitors: Vec<JoinHandle<()>>,
     /// The commands of each fault.
     steps: Vec<Vec<Step>>,
-    /// Active faults.
     pub faults: Faults,
     /// Indexes of pending faults.
     waiting: Vec<usize>,
-    /// Faults that have begun.
     begun: Vec<StartedFault>,
     seen: Observations,
 }
 
-/// A fault that has begun.
 struct StartedFault {
     number: usize,
     from: Duration,

@@ -18,7 +18,6 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 const TRIES: usize = 3;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// All active faults.
 pub struct Faults {
     fleet: Rc<Fleet>,
     /// In the order in which they began.
@@ -45,7 +44,6 @@ enum UndoMethod {
 }
 
 impl Faults {
-    /// Creates an empty set.
     pub fn new(fleet: Rc<Fleet>) -> Faults {
         Faults { fleet, active: Vec::new() }
     }

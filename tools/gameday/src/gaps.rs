@@ -10,7 +10,6 @@ use std::time::Duration;
 pub struct Span {
     /// Start time, relative to the run.
     pub from: Duration,
-    /// When it ended.
     pub until: Duration,
     /// What it was.
     pub text: String,
@@ -19,9 +18,7 @@ pub struct Span {
 /// A time without a successful write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Gap {
-    /// When it began.
     pub from: Duration,
-    /// How long it was.
     pub lasted: Duration,
     /// The partition, if the gap is that of a single one.
     pub partition: Option<usize>,

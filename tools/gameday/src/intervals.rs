@@ -22,7 +22,6 @@ pub enum Observer {
 }
 
 impl Observer {
-    /// All of them.
     pub const ALL: [Observer; 4] = [Observer::Native, Observer::Http, Observer::Canary, Observer::Routers];
 }
 
@@ -42,14 +41,12 @@ impl fmt::Display for Observer {
 pub struct Counts {
     /// Successful requests.
     pub done: u64,
-    /// Failed requests.
     pub failed: u64,
     /// Maximum latency, if known.
     pub slowest: Duration,
 }
 
 impl Counts {
-    /// Merges `other` into this.
     pub fn add(&mut self, other: Counts) {
         self.done += other.done;
         self.failed += other.failed;

@@ -24,7 +24,6 @@ pub use evenkeel_load::random::Random;
 pub use plan::Plan;
 pub use steps::{Addresses, list_commands};
 
-/// Formats an error.
 fn to_text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }

@@ -21,16 +21,13 @@ const FAULTS_MAX: usize = 100;
 const RANDOM_FAULT_S: (u64, u64) = (60, 300);
 const RANDOM_PAUSE_S: (u64, u64) = (120, 300);
 
-/// A game day's plan.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     /// The cluster that it is for.
     pub cluster: ClusterId,
-    /// How long it lasts.
     pub lasts: Duration,
     /// Requests per second of its clients.
     pub load: u32,
-    /// The abort condition.
     pub abort_condition: AbortCondition,
     /// The faults, by start time.
     pub faults: Vec<Fault>,
@@ -41,9 +38,7 @@ pub struct Plan {
 pub struct Fault {
     /// When it begins, since the day began.
     pub at: Duration,
-    /// How long it lasts.
     pub lasts: Duration,
-    /// What it is.
     pub what: FaultType,
     /// The machines that it hits, all in one zone.
     pub machines: Vec<Machine>,
@@ -57,7 +52,6 @@ pub struct Fault {
     pub text: String,
 }
 
-/// A fault kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FaultType {

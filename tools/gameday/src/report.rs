@@ -28,7 +28,6 @@ pub struct Observations {
     pub gaps: Option<Gaps>,
     /// The faults, in the order in which they began.
     pub injected: Vec<InjectedFault>,
-    /// The alarms.
     pub fired: Vec<Fired>,
     /// Lost writes and other consistency violations.
     pub violations: Vec<String>,
@@ -38,12 +37,10 @@ pub struct Observations {
     pub keys: usize,
 }
 
-/// An injected fault.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct InjectedFault {
     /// What it was.
     pub text: String,
-    /// When it began.
     pub from: Duration,
     /// When it was undone.
     pub until: Duration,
@@ -63,7 +60,6 @@ impl InjectedFault {
     }
 }
 
-/// A game day's report.
 pub struct Report {
     title: String,
     /// Reasons for failing; empty if it passed.

@@ -10,7 +10,6 @@ use tokio::net::lookup_host;
 /// A command on a machine, and what undoes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The machine.
     pub machine: Machine,
     /// What is done there.
     pub command: String,

@@ -68,16 +68,13 @@ pub struct ObservedOperation {
     pub partition: usize,
     /// The component that contacted the nodes.
     pub asker: ClientKind,
-    /// When it began.
     pub began: Duration,
     /// When it returned.
     pub ended: Duration,
-    /// The error, if it failed.
     pub error: Option<String>,
 }
 
 impl ObservedOperation {
-    /// How long it took.
     pub fn took(&self) -> Duration {
         self.ended.saturating_sub(self.began)
     }
@@ -106,7 +103,6 @@ impl Ranges {
         Ranges(lowers)
     }
 
-    /// How many there are.
     pub fn count(&self) -> usize {
         self.0.len()
     }
@@ -134,7 +130,6 @@ pub struct Record {
     pub observed: RefCell<Vec<ObservedOperation>>,
     /// Where keys belong.
     pub ranges: Ranges,
-    /// The current load settings.
     pub load_profile: Cell<LoadProfile>,
     /// When the clients were stopped, if they were.
     stopped: Cell<Option<Duration>>,
@@ -149,7 +144,6 @@ impl Deref for Record {
 }
 
 impl Record {
-    /// Creates an empty record.
     pub fn new(ranges: Ranges, load_profile: LoadProfile, clock: Clock) -> Rc<Record> {
         Rc::new(Record {
             recorder: Recorder::new(clock),
@@ -260,9 +254,7 @@ pub fn start_clients(
 /// The native transport.
 #[derive(Clone)]
 pub struct Native {
-    /// The client.
     pub client: Client,
-    /// The table.
     pub table: Arc<TableRow>,
 }
 

@@ -37,14 +37,12 @@ pub struct Fleet {
     machines: Vec<Machine>,
 }
 
-/// A machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Machine {
     /// The name or address under which others reach it.
     #[serde(deserialize_with = "plain")]
     pub host: String,
-    /// Its availability zone.
     pub zone: String,
     /// The number of its node, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -57,7 +55,6 @@ pub struct Machine {
 /// An active fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunningFault {
-    /// The machine.
     pub machine: Machine,
     /// The shell command that undoes it there.
     pub undo: String,
@@ -65,47 +62,30 @@ pub struct RunningFault {
     pub mark: String,
 }
 
-/// Why machines cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FleetError {
-    /// The file cannot be read.
     #[error("{}: {source}; `evenkeel init` writes the list of machines", path.display())]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// The file is malformed.
+    Read { path: PathBuf, source: io::Error },
     #[error("{}: {reason}", path.display())]
     Malformed {
-        /// The file.
         path: PathBuf,
         /// What is wrong with it, and where.
         reason: String,
     },
-    /// No command is configured for this action.
     #[error("the machine list has no `{name}` in [commands]")]
-    NoCommand {
-        /// The name of the command.
-        name: &'static str,
-    },
+    NoCommand { name: &'static str },
     /// A value cannot be part of a command.
     #[error("{host}: a command uses {name}, which is {value:?}; only {PLAIN} are allowed")]
     Value {
-        /// The machine.
         host: String,
         /// The placeholder's name.
         name: &'static str,
         /// The value; empty if there is none.
         value: String,
     },
-    /// A command failed.
     #[error("{host}: `{command}` {reason}")]
     Failed {
-        /// The machine.
         host: String,
-        /// The command.
         command: String,
         /// The exit status and last output lines.
         reason: String,
@@ -122,11 +102,10 @@ fn is_plain(text: &str) -> bool {
 
 fn plain<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     let text = String::deserialize(from)?;
-    if is_plain(&text) {
-        Ok(text)
-    } else {
-        Err(D::Error::custom(format!("{text:?} is used in commands and may contain only {PLAIN}")))
+    if !is_plain(&text) {
+        return Err(D::Error::custom(format!("{text:?} is used in commands and may contain only {PLAIN}")));
     }
+    Ok(text)
 }
 
 fn plain_list<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
@@ -149,7 +128,6 @@ fn data_default() -> String {
 }
 
 impl Machine {
-    /// Whether it runs a router.
     pub fn has_router(&self) -> bool {
         self.units.iter().any(|unit| unit == ROUTER)
     }

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Error>;
 
-/// Why a command stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A request was rejected or got no valid response.
@@ -13,16 +12,13 @@ pub enum Error {
     Request {
         /// The endpoint's URL.
         endpoint: String,
-        /// The API operation.
         operation: &'static str,
         /// The error type, without its namespace.
         code: String,
-        /// The error message.
         message: String,
         /// Whether a retry may succeed.
         transient: bool,
     },
-    /// The credentials cannot be loaded.
     #[error("cannot load AWS credentials: {0}")]
     Credentials(String),
     /// The arguments or tables do not permit the command. The text says what to do.
@@ -40,12 +36,10 @@ pub enum Error {
     /// A signal arrived before the work was complete.
     #[error("interrupted; repeat the command to continue")]
     Interrupted,
-    /// A local file cannot be used.
     #[error("{}: {source}", path.display())]
     File {
         /// The file or its directory.
         path: PathBuf,
-        /// The OS error.
         source: io::Error,
     },
 }

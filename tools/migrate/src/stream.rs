@@ -25,9 +25,7 @@ pub type Locate = fn(Option<&Path>) -> std::result::Result<Option<ClusterEndpoin
 /// A cluster's DynamoDB API, according to its files.
 #[derive(Default)]
 pub struct ClusterEndpoint {
-    /// The URL.
     pub url: String,
-    /// The cluster's region, if known.
     pub region: Option<String>,
     /// The cluster's CA certificate.
     pub ca: Option<PathBuf>,

@@ -30,7 +30,6 @@ pub struct Arguments {
 /// One step: its name and what it does.
 type Step<'run> = (&'static str, Box<dyn FnOnce() -> Result<(), Failure> + 'run>);
 
-/// Runs all steps.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     let measured = |line: &'static str| Box::new(move || compile_times::measure(workspace, Call::new(line)));
     let program = workspace.program("debug")?;

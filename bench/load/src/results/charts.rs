@@ -14,13 +14,10 @@ type Reading<'a> = dyn Fn(Option<&Figures>, Option<f64>) -> Option<f64> + 'a;
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
 pub struct Panel {
-    /// What it shows.
     pub title: String,
     /// The unit of the y-axis.
     pub unit: &'static str,
-    /// Whether the y-axis is logarithmic.
     pub is_logarithmic: bool,
-    /// The lines.
     pub lines: Vec<Line>,
 }
 

@@ -38,7 +38,6 @@ pub struct Row {
     pub values: [f64; 2],
     /// The difference, with its confidence interval if it has one.
     pub change: String,
-    /// What the difference means.
     pub verdict: Verdict,
 }
 

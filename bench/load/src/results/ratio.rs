@@ -7,7 +7,6 @@ use super::median;
 use crate::random::Random;
 use std::fmt;
 
-/// Number of resamples.
 const RESAMPLES: usize = 1_000;
 const SEED: u64 = 32;
 /// Fewer samples are inconclusive: all could fall on one side by chance.
@@ -25,7 +24,6 @@ pub struct Ratio {
     pub high: f64,
 }
 
-/// What a ratio means.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Verdict {

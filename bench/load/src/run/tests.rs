@@ -58,12 +58,12 @@ fn intervals_end_at_each_second_and_stage() {
     let mut plan = plan(Pace::fixed(100.0), ms(300));
     plan.stages.push(Stage { lasts: ms(900), pace: Pace::Closed, is_measured: true });
     plan.in_flight_max = 2;
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     run(&target, &plan, &AtomicBool::new(false), |interval| {
-        told.push((interval.stage, interval.from, interval.until));
+        reported.push((interval.stage, interval.from, interval.until));
     })
     .unwrap();
-    assert_eq!(told, [(0, ms(0), ms(300)), (1, ms(300), ms(1_000)), (1, ms(1_000), ms(1_200))]);
+    assert_eq!(reported, [(0, ms(0), ms(300)), (1, ms(300), ms(1_000)), (1, ms(1_000), ms(1_200))]);
 }
 
 #[test]
@@ -142,9 +142,9 @@ fn arrivals_over_the_in_flight_limit_are_dropped_as_overload() {
 #[test]
 fn a_stopped_load_drains_with_a_timeout() {
     let stop = Arc::new(AtomicBool::new(false));
-    let told = Arc::clone(&stop);
+    let stop_flag = Arc::clone(&stop);
     let target = Memory::new(move |number| {
-        told.fetch_or(number >= 100, Ordering::Relaxed);
+        stop_flag.fetch_or(number >= 100, Ordering::Relaxed);
         if number == 7 { Response::Never } else { Response::Soon }
     });
     for pace in [Pace::fixed(2_000.0), Pace::Closed] {

@@ -16,7 +16,6 @@ use evenkeel_model::item::{HEADER_BYTES, stored_item_bytes};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 
-/// Bytes of a key.
 pub const KEY_BYTES: usize = 16;
 /// Smallest value: the bytes that distinguish it from all others.
 pub const VALUE_BYTES_MIN: usize = 40;
@@ -32,14 +31,11 @@ impl Shape {
     }
 }
 
-/// The dataset.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Data {
-    /// Number of items.
     pub items: u64,
     /// Size of each random value, or the mean size of an item by DynamoDB's rules.
     pub value_bytes: usize,
-    /// What the values are.
     #[serde(default)]
     pub shape: Shape,
 }

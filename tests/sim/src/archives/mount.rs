@@ -23,10 +23,12 @@ pub struct Mount {
 
 impl Mount {
     fn current(&self) -> Result<&MemoryObjects<TestRuntime>, ObjectError> {
-        match self.is_replaced.get() {
-            false => Ok(&self.store),
-            true if self.runtime.mutant_enabled(EMPTY_STORE_USED) => Ok(&self.empty),
-            true => Err(ObjectError::Transient(format!("{} is missing", marker(CLUSTER)))),
+        if !self.is_replaced.get() {
+            Ok(&self.store)
+        } else if self.runtime.mutant_enabled(EMPTY_STORE_USED) {
+            Ok(&self.empty)
+        } else {
+            Err(ObjectError::Transient(format!("{} is missing", marker(CLUSTER))))
         }
     }
 }

@@ -172,13 +172,13 @@ impl Operation {
             Request::Increment { .. } => Change::Update { program: &self.program, key_item: &self.item },
             _ => Change::Put(&self.item),
         };
-        let terms = WriteOptions {
+        let options = WriteOptions {
             return_old: matches!(self.request, Request::Put { .. }).into(),
             return_new: matches!(self.request, Request::Increment { .. }).into(),
             return_old_on_failure: true,
             attempt,
             condition: self.condition.as_deref(),
         };
-        WriteItem { table, key: &self.key, change, terms }
+        WriteItem { table, key: &self.key, change, options }
     }
 }

@@ -19,7 +19,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of routers.
 pub const ROUTERS: usize = 5;
 /// One read in this many goes to a random router.
 const STRAY_ONCE_IN: u64 = 32;
@@ -41,7 +40,6 @@ struct Cursor {
     next: Option<FeedPosition>,
 }
 
-/// The consumer.
 pub struct Consumer {
     routers: Vec<Rc<SimTransport>>,
     histories: RefCell<BTreeMap<Vec<u8>, History>>,

@@ -69,11 +69,10 @@ impl Fault {
             // A retry overtakes its first attempt, and meets the locks of a transaction that is not retried.
             Focus::Retries => {
                 let pause = Duration::from_nanos(SHORT_PAUSE_NS_MAX / 2 + random.below(SHORT_PAUSE_NS_MAX));
-                return match txn.is_retried() {
-                    true if is_retry => Fault::None,
-                    true => Fault::Pause { step: 0, pause },
-                    false => Fault::LateDecision { pause, outage: false },
-                };
+                if !txn.is_retried() {
+                    return Fault::LateDecision { pause, outage: false };
+                }
+                return if is_retry { Fault::None } else { Fault::Pause { step: 0, pause } };
             }
             Focus::LateDecisions => 1,
             _ => random.below(4),
@@ -241,12 +240,12 @@ async fn coordinate(
 ) {
     let transactions = client.env.watch.transactions();
     let is_retry = transactions.is_retry(txn.number);
-    let fault = match txn.is_abandoned {
-        true => Fault::PartialCommit,
-        false if random.once_in(transactions.rates().halts_once_in) => {
-            Fault::draw(txn, transactions.focus(), is_retry, random)
-        }
-        false => Fault::None,
+    let fault = if txn.is_abandoned {
+        Fault::PartialCommit
+    } else if random.once_in(transactions.rates().halts_once_in) {
+        Fault::draw(txn, transactions.focus(), is_retry, random)
+    } else {
+        Fault::None
     };
     let call = txn.is_retried().then(|| {
         // Real tokens are random. Here two small numbers would equal the session and sequence of a client's write.
@@ -284,7 +283,7 @@ async fn renew_session(client: &SimTransport, table: &TableRow, random: &mut Ran
         table,
         key: &items::encode_id(&id),
         change: Change::Put(&item),
-        terms: WriteOptions::default(),
+        options: WriteOptions::default(),
     };
     if let Err(error) = Caller(client).write(write, options(client)).await {
         client.check_error(&error);

@@ -195,7 +195,6 @@ impl SimTransport {
         }
     }
 
-    /// A reply arrives.
     pub fn receive(&self, reply: Frame) {
         let id = reply.header.request_id;
         let is_uncertain =

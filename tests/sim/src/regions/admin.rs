@@ -148,7 +148,7 @@ impl Simulation {
         let create = CreateFullTable {
             table,
             settings: SettingsChange::default(),
-            duties: &features.encode(),
+            features: &features.encode(),
             billings,
         };
         self.until("the table", async || match self.table(0).await? {

@@ -140,13 +140,14 @@ impl Simulation {
         };
         // Without the old item, a put takes another path through the partition.
         let returns_old = self.once_in(2) || !self.regions[region].is_active.get();
-        let terms = WriteOptions {
+        let write_options = WriteOptions {
             return_old: returns_old.into(),
             condition: condition.as_deref(),
             ..WriteOptions::default()
         };
         client.unresolved.take();
-        let write = WriteItem { table: &table, key: &self.items.encoded(key), change, terms };
+        let write =
+            WriteItem { table: &table, key: &self.items.encoded(key), change, options: write_options };
         let written = Caller(client).write(write, options(client)).await.map_err(|error| {
             if client.unresolved.borrow().is_empty() {
                 self.oracle.borrow_mut().writes[index].start_ns = NEVER;

@@ -29,7 +29,6 @@ const ALARM: &str = "verification reports a difference";
 pub struct Rule {
     /// The rule's number, with a letter if it has several mutants.
     pub name: &'static str,
-    /// The mutant.
     pub mutant: [Mutant; 1],
     /// The start of the message of the violation that it must cause.
     pub violation: &'static str,

@@ -50,7 +50,6 @@ pub struct Region {
     pub replaced_ns: Cell<u64>,
 }
 
-/// One run.
 pub struct Simulation {
     pub setup: Rc<Setup>,
     pub regions: Vec<Region>,

@@ -77,7 +77,7 @@ impl Node {
                 let TableRestorePoint { time, parts, .. } = self.start.archive.as_ref()?.cut()?;
                 let restored = Restored { source: parts[0].source.table, at_ms: time.0 / 1_000_000 };
                 let (table, settings) = (requested_table(RESTORED_TABLE), SettingsChange::default());
-                self.request(&RestoreTable { table, settings, duties: Vec::new(), restored, parts }).await
+                self.request(&RestoreTable { table, settings, features: Vec::new(), restored, parts }).await
             }
             Command::Transfer { .. }
             | Command::Scrub { .. }
@@ -104,7 +104,7 @@ impl Node {
             return self.request(&CreateTableWith { table, settings }).await;
         };
         table.schema = items::schema();
-        let duties = &items.table_features().encode();
-        self.request(&CreateFullTable { table, settings, duties, billings: Vec::new() }).await
+        let features = &items.table_features().encode();
+        self.request(&CreateFullTable { table, settings, features, billings: Vec::new() }).await
     }
 }

@@ -45,10 +45,10 @@ impl Node {
                 settings.metadata.clear();
             }
             node.settings.set(&settings);
-            match serves {
-                true => self.service.maps.reconcile(),
-                false if *place == embedded => self.service.maps.close(),
-                false => {}
+            if serves {
+                self.service.maps.reconcile();
+            } else if *place == embedded {
+                self.service.maps.close();
             }
         }
         if *place == dedicated && serves != self.dedicated.borrow().is_some() {

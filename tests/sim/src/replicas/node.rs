@@ -125,7 +125,7 @@ impl Node {
         let shard = Shard::open(engine.clone(), runtime.clone(), config, &recovery);
         let shard = Rc::new(shard.expect("what was written can be read"));
         let initial_members = catalogue_replicas(&start.incarnations);
-        let holders = initial_members.iter().map(|founder| founder.place).collect();
+        let holders = initial_members.iter().map(|member| member.place).collect();
         let mut configured = addresses(&start.shape, &start.incarnations);
         configured.iter_mut().zip(&start.shards).for_each(|(node, &shards)| node.shards = shards);
         let nodes = Rc::new(Nodes::new(configured, holders));

@@ -68,7 +68,6 @@ pub(super) fn begin<C: Core>(plan: &Plan, shape: &mut Shape, swarm: &mut Swarm) 
 }
 
 impl<C: Core> Simulation<C> {
-    /// Records a partition.
     pub(super) fn record_part(&mut self, replica: &ReplicaState) {
         if self.world.archive.is_some() {
             self.archived.parts.entry(replica.partition).or_insert_with(|| replica.part.clone());

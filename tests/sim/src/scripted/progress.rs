@@ -49,7 +49,6 @@ pub enum Impairment {
 /// What happened in a period.
 #[derive(Debug, Default)]
 pub struct Period {
-    /// Operations that succeeded.
     pub succeeded: u64,
     /// Operations that failed or timed out.
     pub failed: u64,

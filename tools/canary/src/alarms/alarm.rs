@@ -3,7 +3,6 @@
 /// An alerting rule.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Alarm {
-    /// Its name.
     pub name: &'static str,
     /// The evaluated expression.
     pub value: Value,
@@ -13,7 +12,6 @@ pub struct Alarm {
     pub when: Threshold,
     /// How long that must hold, in seconds.
     pub lasts_s: u32,
-    /// How urgent it is.
     pub severity: Severity,
     /// How `{value}` is written.
     pub shown: DisplayUnit,
@@ -28,24 +26,18 @@ pub struct Alarm {
 /// An aggregation grouped by labels. The terms are first summed per series.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Value {
-    /// The aggregation operator.
     pub how: Aggregation,
     /// The grouping labels.
     pub by: &'static [&'static str],
-    /// The terms to sum.
     pub terms: &'static [Term],
 }
 
-/// An aggregation operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aggregation {
     /// No aggregation.
     Each,
-    /// Their sum.
     Sum,
-    /// The maximum.
     Max,
-    /// The minimum.
     Min,
     /// A histogram's p99.
     Quantile99,
@@ -54,7 +46,6 @@ pub enum Aggregation {
 /// A series selector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Term {
-    /// The metric.
     pub metric: &'static str,
     /// Label matchers, each with its accepted values.
     pub labels: &'static [(&'static str, &'static [&'static str])],
@@ -68,29 +59,18 @@ pub enum TimeRange {
     /// The current value.
     Now,
     /// The increase per second.
-    Rate {
-        /// The window length.
-        minutes: u32,
-    },
+    Rate { minutes: u32 },
     /// The total increase.
-    Increase {
-        /// The window length.
-        minutes: u32,
-    },
+    Increase { minutes: u32 },
 }
 
-/// A threshold condition.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Threshold {
-    /// Greater than this.
     Above(f64),
-    /// Less than this.
     Below(f64),
-    /// Equal to this.
     Equals(f64),
 }
 
-/// How urgent an alarm is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     /// Can wait until the next working day.
@@ -102,7 +82,6 @@ pub enum Severity {
 /// A value's display format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DisplayUnit {
-    /// A plain number.
     Number,
     /// In per cent.
     Share,

@@ -22,10 +22,8 @@ pub type Labels = BTreeMap<String, String>;
 /// An alarm's name and labels, which identify an incident.
 pub type AlarmKey = (&'static str, Labels);
 
-/// A firing alarm.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FiringAlarm {
-    /// The rule.
     pub alarm: &'static Alarm,
     /// The labels of this instance.
     pub labels: Labels,
@@ -68,14 +66,12 @@ struct ActiveCondition {
     unknown_until_s: u64,
 }
 
-/// An evaluated value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Evaluation {
     value: f64,
     is_shared: bool,
 }
 
-/// Evaluates alarms.
 #[derive(Debug)]
 pub struct Evaluator {
     alarms: &'static [Alarm],

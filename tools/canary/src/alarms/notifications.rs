@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 /// Repeat interval of a firing alarm or an undelivered resolution, in seconds.
 const REPEAT_S: u64 = 3600;
 
-/// An alarm notification.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Notification {
     /// The alarm, with the value first reported.

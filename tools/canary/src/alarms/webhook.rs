@@ -42,7 +42,6 @@ const NEVER: &str = "0001-01-01T00:00:00Z";
 pub struct Sender {
     /// The canary, and its zone.
     pub seen_from: String,
-    /// The id of the cluster.
     pub cluster: Option<String>,
     /// Where the manual is.
     pub manual: Option<String>,
@@ -70,7 +69,6 @@ pub struct Alert {
 }
 
 impl Alert {
-    /// Builds the alert for a notification.
     pub fn new(call: &Notification, sender: &Sender) -> Alert {
         let alarm = call.lasting.alarm;
         let mut labels = call.lasting.labels.clone();
@@ -215,7 +213,6 @@ fn message(alert: &Alert) -> Bytes {
     Bytes::from(text.to_string())
 }
 
-/// A delivery failure.
 #[derive(Debug)]
 struct SendError {
     reason: String,

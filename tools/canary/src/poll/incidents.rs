@@ -1,4 +1,4 @@
-//! Carries open incidents across restarts, and from a stopped canary to the one on duty.
+//! Carries open incidents across restarts, and from a stopped canary to the elected one.
 
 use super::{ClusterReport, Poller, REQUEST_TIMEOUT, event, has_sink};
 use crate::alarms::store::{self, Incident};
@@ -70,7 +70,7 @@ impl Poller {
         }
     }
 
-    /// Continues the stored incidents of this canary's previous run and, if it is on duty, of stopped canaries. Returns
+    /// Continues the stored incidents of this canary's previous run and, if it is elected, of stopped canaries. Returns
     /// the rows that it is now responsible for.
     pub(super) fn adopt(&mut self, canary: &Canary, report: &ClusterReport, now_s: u64) -> Vec<Incident> {
         let settings = canary.settings.borrow();
@@ -147,7 +147,7 @@ mod tests {
             config.canary.untold = self.spool.clone();
             config.alarms.watch = vec![self.endpoint.local_addr().unwrap().to_string()];
             config.alarms.webhook = Some(format!("http://{}/", self.receiver.local_addr().unwrap()));
-            (canary.teller.name, canary.settings) = (name.to_owned(), watch::channel(config).1);
+            (canary.reporter.name, canary.settings) = (name.to_owned(), watch::channel(config).1);
             if self.spool.is_none() {
                 *canary.state.client.borrow_mut() = Some(self.cluster.client().await);
                 canary.prepare().await.unwrap();

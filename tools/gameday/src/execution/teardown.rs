@@ -150,7 +150,7 @@ impl Execution<'_> {
     async fn fired(&self) -> Result<Vec<Fired>, Error> {
         let mut fired = Vec::new();
         for day in self.began_s / DAY_S..=now_s() / DAY_S {
-            let note = |told| match told {
+            let note = |row| match row {
                 AvailabilityRecord::Event(event)
                     if event.kind == EventKind::Alarm && event.from_s >= self.began_s =>
                 {

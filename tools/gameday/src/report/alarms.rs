@@ -34,13 +34,11 @@ pub enum Verdict {
 /// An alarm that was fired or expected.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AlarmResult {
-    /// Its name.
     pub name: String,
     /// The first [`Fired::at`], if it fired.
     pub at: Option<Duration>,
     /// The number of its fault, if there is one.
     pub fault: Option<usize>,
-    /// The classification.
     pub verdict: Verdict,
 }
 

@@ -10,9 +10,7 @@ pub const OBSERVED_AFTER: Duration = Duration::from_secs(60);
 /// A period in which observers disagree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Difference {
-    /// When it began.
     pub from: Duration,
-    /// When it ended.
     pub until: Duration,
     /// The number of the fault that explains it, if there is one.
     pub because: Option<usize>,

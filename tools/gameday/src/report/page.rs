@@ -4,7 +4,6 @@ use evenkeel_report::html::{document, escape};
 
 /// A report section: a sentence and a table.
 pub struct Part {
-    /// The heading.
     pub title: &'static str,
     /// The introductory text.
     pub text: String,

@@ -19,7 +19,6 @@ const NAMES: [&str; 6] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"
 /// Source file extensions, which never count as notices.
 const PROGRAMS: [&str; 4] = ["rs", "c", "h", "py"];
 
-/// A crate.
 struct Crate {
     /// Its name and version.
     name: String,

@@ -24,7 +24,6 @@ pub struct Selection {
     doctests: Option<Call>,
 }
 
-/// The result of a build.
 #[derive(Default)]
 pub struct Build {
     pub binaries: Vec<TestBinary>,

@@ -45,7 +45,6 @@ pub struct Traffic {
 
 /// Three regions that are 40 ms apart, and a quiet table with one writer.
 pub struct NarrowScene {
-    /// The cluster.
     pub scene: Scene,
     bulk: Rc<RefCell<Puts>>,
     quiet: Rc<RefCell<Puts>>,
@@ -101,7 +100,7 @@ impl NarrowScene {
             let ((row, _), runtime) = (opened.expect("the table exists"), &client.env.runtime);
             loop {
                 let (began, mut write) = (client.now(), put.as_write(&row, Attempt::Unnamed));
-                write.terms.return_old = false.into();
+                write.options.return_old = false.into();
                 match Caller(&*client).write(write, Options::until(began + TIMEOUT)).await {
                     Ok(_) => puts.borrow_mut().latencies.push(client.now() - began),
                     Err(Error::OutcomeUnknown { .. }) => puts.borrow_mut().unknown += 1,

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 /// A stretched cluster, and a client that detects isolation and does not hedge.
 pub struct RegionScene {
-    /// The cluster.
     pub scene: Scene,
     client: Rc<SimTransport>,
 }
@@ -21,9 +20,7 @@ pub struct RegionScene {
 /// How an operation went.
 #[derive(Clone, Copy, Debug)]
 pub struct Observation {
-    /// Its result.
     pub outcome: Outcome,
-    /// Its duration.
     pub latency: Duration,
     /// Its attempts after the first, including redirects.
     pub retries: u64,

@@ -207,7 +207,7 @@ impl Core for Model {
             let end = self.state.borrow().contents.get(&partition).map_or(0, |content| content.slot);
             let member = if self.mutant_enabled(mutants::NUMBER_REUSED) { 1 } else { member };
             let is_gone = self.mutant_enabled(mutants::MEMBER_GONE) && end > 10;
-            (!is_gone).then_some(HostedReplica { partition, member, end, let_go: None })
+            (!is_gone).then_some(HostedReplica { partition, member, end, truncated: None })
         };
         Some((0..self.shape.partitions).filter_map(resident).collect())
     }

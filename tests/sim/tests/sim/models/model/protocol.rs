@@ -39,23 +39,23 @@ fn stored(image: Image) -> Option<Vec<u8>> {
 
 impl Call {
     pub fn decode(shape: &Shape, client: u64, frame: &Frame) -> Call {
-        let (key, request, terms) = if let Ok(get) = decode::<Get>(frame) {
+        let (key, request, options) = if let Ok(get) = decode::<Get>(frame) {
             let consistency = if get.consistent { Consistency::Strong } else { Consistency::Eventual };
             (&*get.key, Request::Get { consistency }, None)
         } else if let Ok(put) = decode::<Put>(frame) {
             let Image::Value(value) = image(Some(&put.item)) else { unreachable!("a put has an item") };
-            (&*put.key, Request::Put { value }, Some(&put.terms))
+            (&*put.key, Request::Put { value }, Some(&put.options))
         } else if let Ok(update) = decode::<Update>(frame) {
-            (&*update.key, Request::Increment { by: 1 }, Some(&update.terms))
+            (&*update.key, Request::Increment { by: 1 }, Some(&update.options))
         } else {
             let delete = decode::<Delete>(frame).expect("the workload has no other requests");
-            (&*delete.key, Request::Delete, Some(&delete.terms))
+            (&*delete.key, Request::Delete, Some(&delete.options))
         };
-        let sequence = match terms.map(|terms| &terms.attempt) {
+        let sequence = match options.map(|options| &options.attempt) {
             Some(ArchivedAttempt::First(token) | ArchivedAttempt::Again(token)) => token.sequence.into(),
             _ => 0,
         };
-        let condition = terms.and_then(|terms| terms.condition.as_deref()).map(<[u8]>::to_vec);
+        let condition = options.and_then(|options| options.condition.as_deref()).map(<[u8]>::to_vec);
         let key = usize::from(*key.last().expect("a key ends with its number"));
         let (token, id) = (CallToken { client, sequence }, frame.header.request_id);
         Call { token, partition: key / shape.keys, key, request, condition, id }
