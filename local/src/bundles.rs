@@ -23,51 +23,23 @@ use std::{fs, io};
 
 const CA_KEY_FILE: &str = "ca.key";
 
-/// Why certificates cannot be issued, renewed or listed.
 #[derive(Debug, thiserror::Error)]
 pub enum BundleError {
     /// A file or directory cannot be read or written.
     #[error("{}: {source}", path.display())]
-    File {
-        /// The path.
-        path: PathBuf,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// The directory has no CA.
+    File { path: PathBuf, source: io::Error },
     #[error("{} contains no CA; create one with `evenkeel certs init`", directory.display())]
-    NoCa {
-        /// The directory.
-        directory: PathBuf,
-    },
-    /// The CA is unusable or cannot sign.
+    NoCa { directory: PathBuf },
     #[error("{}: {source}", directory.display())]
-    Authority {
-        /// Its directory.
-        directory: PathBuf,
-        /// The cause.
-        source: AuthorityError,
-    },
+    Authority { directory: PathBuf, source: AuthorityError },
     /// The file already exists and may be in use.
     #[error("{} already exists; use `evenkeel certs renew` to renew certificates", path.display())]
-    Exists {
-        /// The file.
-        path: PathBuf,
-    },
+    Exists { path: PathBuf },
     /// The machine name is not a valid directory name.
     #[error("{name:?} cannot be the name of a machine's directory")]
-    Machine {
-        /// The name.
-        name: String,
-    },
-    /// A file holds no usable certificate.
+    Machine { name: String },
     #[error("{}: {source}", path.display())]
-    Unusable {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        source: UnusableCertificate,
-    },
+    Unusable { path: PathBuf, source: UnusableCertificate },
 }
 
 /// A CA and the certificates it has issued to machines.
@@ -93,7 +65,6 @@ impl Bundles {
         Ok(Bundles { directory: directory.to_owned(), authority })
     }
 
-    /// Opens the CA in a directory.
     pub fn open(directory: &Path) -> Result<Bundles, BundleError> {
         let read = |name| {
             let path = directory.join(name);

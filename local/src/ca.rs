@@ -35,7 +35,6 @@ pub enum Owner {
     User(String),
     /// A client without a user, which works only while enforcement is off.
     Client,
-    /// An administrator.
     Admin,
     /// The administrator of a new cluster, under the file names that `client.toml` has always had.
     Operator,
@@ -84,44 +83,33 @@ pub fn is_role(host: &str) -> bool {
     host.to_ascii_lowercase().ends_with(ROLES)
 }
 
-/// Validity period of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Validity {
     /// For this many days from now on.
     Days(u32),
-    /// Valid at any time.
     Always,
 }
 
 /// A certificate and its private key, in PEM.
 pub struct Identity {
-    /// The certificate.
     pub certificate: String,
-    /// Its private key.
     pub key: String,
 }
 
 /// Why a CA cannot be opened or cannot sign.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
-    /// A key is unusable, or signing failed.
     #[error("{0}")]
     Sign(#[from] rcgen::Error),
-    /// The CA certificate is unusable.
     #[error("the CA certificate: {0}")]
     Certificate(#[from] UnusableCertificate),
-    /// The key belongs to none of the certificates.
     #[error("the CA key does not match the CA certificate")]
     KeyMismatch,
     /// The host name is invalid or would allow impersonation.
     #[error("{host:?} is not a valid host name or address for a router")]
-    Host {
-        /// The name.
-        host: String,
-    },
+    Host { host: String },
 }
 
-/// Signs certificates.
 pub struct CertificateAuthority {
     certificates: String,
     own: Certificate,

@@ -13,33 +13,20 @@ use std::{fs, io};
 /// Nodes that get an identity in a cluster on this machine, numbered from 1: `node-<number>.pem` and
 /// `node-<number>.key`.
 pub const NODES: u32 = 16;
-/// File name of the CA certificate.
 pub const CA_FILE: &str = "ca.pem";
 
-/// Why the identities could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// A file could not be written.
     #[error("{}: {source}", path.display())]
-    Write {
-        /// The file.
-        path: PathBuf,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// A certificate could not be signed.
+    Write { path: PathBuf, source: io::Error },
     #[error("certificates: {0}")]
     Sign(#[from] AuthorityError),
 }
 
-/// Files of one identity.
 #[derive(Clone, Debug)]
 pub struct IdentityFiles {
-    /// The CA certificate.
     pub ca: PathBuf,
-    /// The identity's certificate.
     pub certificate: PathBuf,
-    /// Its private key.
     pub key: PathBuf,
 }
 
@@ -52,7 +39,6 @@ pub fn files(directory: &Path, role: &str) -> IdentityFiles {
     }
 }
 
-/// The name of a node's identity.
 pub fn node(id: u32) -> String {
     format!("node-{id}")
 }

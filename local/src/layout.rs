@@ -48,7 +48,6 @@ const WAL_SEGMENT_BYTES: u64 = 8 << 20;
 const WAL_BYTES_MAX: u64 = 512 << 20;
 /// Replicas of partition 0, given enough zones.
 const CATALOGUE_REPLICAS: usize = 3;
-/// The directory of the archive.
 const ARCHIVE: &str = "archive";
 /// The directory with the buckets of exports and imports.
 const BUCKETS: &str = "buckets";
@@ -77,12 +76,10 @@ pub struct StoredSettings {
 }
 
 impl StoredSettings {
-    /// How many zones the nodes are in.
     pub fn zone_count(&self) -> u16 {
         self.zones.unwrap_or(self.nodes).min(self.nodes)
     }
 
-    /// The zone of the node with this index.
     fn zone_of(&self, index: u16) -> String {
         let index = index % self.zone_count();
         self.regions.get(usize::from(index)).cloned().unwrap_or_else(|| zone(index))
@@ -117,7 +114,6 @@ impl LocalConfig {
     }
 }
 
-/// Checks the flags against limits.
 pub fn check_flags(config: &LocalConfig) -> Result<(), LocalError> {
     let flags = [
         ("--nodes", config.nodes, NODES_MAX),
@@ -134,7 +130,6 @@ pub fn check_flags(config: &LocalConfig) -> Result<(), LocalError> {
     Ok(())
 }
 
-/// The name of a zone.
 fn zone(index: u16) -> String {
     char::from(b'a' + index as u8).to_string()
 }
@@ -227,7 +222,6 @@ fn create(config: &LocalConfig) -> Result<StoredSettings, LocalError> {
     Ok(saved)
 }
 
-/// A unique cluster id.
 pub fn new_cluster_id() -> String {
     format!("{:016x}{:016x}", random(), random())
 }
@@ -305,12 +299,10 @@ fn entries_from(saved: &StoredSettings, base: u16) -> Vec<NodeEntry> {
     (0..saved.nodes).map(entry).collect()
 }
 
-/// The configuration file of a node.
 pub fn node_file(data: &Path, id: u32) -> PathBuf {
     data.join(format!("node-{id}")).join("node.toml")
 }
 
-/// Writes the configuration of each node.
 pub fn write_nodes(
     config: &LocalConfig,
     saved: &StoredSettings,
@@ -388,7 +380,6 @@ fn node_config(
     }
 }
 
-/// A directory as an object store.
 fn directory_url(path: &Path) -> String {
     // Only an empty path has no absolute one.
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());

@@ -67,7 +67,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use threads::Threads;
 
-/// Configuration of a local cluster.
 #[derive(Clone)]
 pub struct LocalConfig {
     /// The cluster directory, created if missing.
@@ -122,7 +121,6 @@ pub struct LocalConfig {
     pub routers: u16,
     /// What the admin endpoint shows, if the router is part of this process.
     pub metrics: MetricsRenderer,
-    /// Whether the admin endpoint exports legacy series too.
     pub legacy_metrics: bool,
     /// The commit of the running binary, if known.
     pub commit: Option<&'static str>,
@@ -182,7 +180,6 @@ impl LocalConfig {
     }
 }
 
-/// A running cluster.
 pub struct LocalCluster {
     data: PathBuf,
     node_count: usize,
@@ -193,7 +190,6 @@ pub struct LocalCluster {
     _lock: fs::File,
 }
 
-/// The components of a cluster.
 enum Components {
     /// Threads of this process.
     Threads(Threads),
@@ -282,7 +278,6 @@ impl LocalCluster {
         }
     }
 
-    /// How many nodes run.
     pub fn node_count(&self) -> usize {
         self.node_count
     }

@@ -19,7 +19,6 @@ pub fn name(number: u16) -> String {
     format!("{ROLE}-{number}")
 }
 
-/// Its configuration file.
 pub fn file(data: &Path, number: u16) -> PathBuf {
     data.join(format!("{}.toml", name(number)))
 }

@@ -29,21 +29,17 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polling interval while a process ends.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A process to be run.
 pub struct Program {
     /// Its name: `node-1`, `metadata-1`, `router`.
     pub name: String,
     /// The subcommand.
     pub command: &'static str,
-    /// Its configuration file.
     pub config: PathBuf,
-    /// Where its process id is written.
     pub pid_file: PathBuf,
     environment: Vec<(OsString, OsString)>,
 }
 
 impl Program {
-    /// A program of this cluster.
     pub fn new(cluster: &LocalConfig, name: String, command: &'static str, config: PathBuf) -> Program {
         let pid_file = cluster.data.join(format!("{name}.pid"));
         Program { name, command, config, pid_file, environment: cluster.environment(command) }
@@ -89,7 +85,6 @@ impl Program {
     }
 }
 
-/// A supervised process.
 pub struct SupervisedProcess {
     name: String,
     pid_file: PathBuf,

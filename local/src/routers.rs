@@ -13,12 +13,9 @@ use std::path::{Path, PathBuf};
 /// Attempts to find consecutive free ports.
 const TRIES: usize = 64;
 
-/// Where a router listens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Addresses {
-    /// The DynamoDB API.
     pub http: SocketAddr,
-    /// The admin endpoint.
     pub admin: SocketAddr,
 }
 

@@ -29,7 +29,6 @@ pub struct StartupNotice {
 }
 
 impl StartupNotice {
-    /// Begins to wait.
     pub fn until(what: &'static str) -> StartupNotice {
         let (over, is_over) = mpsc::channel();
         thread::spawn(move || {

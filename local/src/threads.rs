@@ -82,12 +82,10 @@ impl Threads {
         Ok(())
     }
 
-    /// How many nodes run.
     pub fn node_count(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Where the routers listen.
     pub fn addresses(&self) -> Vec<Addresses> {
         let listening =
             |router: &RouterHandle| Addresses { http: router.http_address, admin: router.admin_address };

@@ -33,21 +33,12 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Polling interval meanwhile.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Why archiving cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The object store cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The scratch directory cannot be cleared.
     #[error("{}: {source}", path.display())]
-    Scratch {
-        /// The directory.
-        path: PathBuf,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// The thread cannot be spawned.
+    Scratch { path: PathBuf, source: io::Error },
     #[error("cannot start the archive thread: {0}")]
     Thread(#[from] io::Error),
 }

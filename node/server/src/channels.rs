@@ -103,9 +103,9 @@ impl LaneChannel {
     /// moment, which saves the client wake-ups.
     fn flush(&self, request: &FrameHeader) {
         if request.kind == Kind::LookUps as u16 && request.timeout_us == LOOKUPS_BACKGROUND_US {
-            self.delayed.add(self.lane.clone())
+            self.delayed.add(self.lane.clone());
         } else {
-            self.lane.flush()
+            self.lane.flush();
         }
     }
 }

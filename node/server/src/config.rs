@@ -41,32 +41,26 @@ const BUSY_POLL_MAX: Duration = Duration::from_secs(1);
 /// Allowed range of the per-partition throughput limit.
 const PARTITION_UNITS: RangeInclusive<u32> = 100..=1_000_000;
 
-/// The whole configuration of a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
     /// The commit of the running binary, if known. Set by the host process, not by the file.
     #[serde(skip)]
     pub commit: Option<&'static str>,
-    /// The process log format.
     #[serde(default)]
     pub log: LogFormat,
-    /// This node.
     pub node: NodeSection,
-    /// The cluster it belongs to.
     pub cluster: ClusterSection,
     /// Its identity.
     pub tls: TlsSection,
     /// Budgets of each shard.
     #[serde(default)]
     pub storage: StorageSection,
-    /// Admission control.
     #[serde(default)]
     pub admission: AdmissionSection,
     /// Limits of global tables. Written only if set, so that earlier releases can read the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<RegionsSection>,
-    /// The archive, if one is kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveSection>,
     /// The root key, if the node is encrypted.
@@ -77,7 +71,6 @@ pub struct NodeConfig {
     pub admin: Option<AdminSection>,
 }
 
-/// This node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeSection {
@@ -106,7 +99,6 @@ pub struct NodeSection {
     /// Connections of routers and native clients per shard. Derived from memory when the file is loaded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_connections_max: Option<u32>,
-    /// How it does I/O.
     #[serde(default, skip_serializing_if = "IoBackend::is_default")]
     pub io_backend: IoBackend,
     /// How long a shard polls after its last datagram. Written only if set, so that earlier releases can read the file.
@@ -120,7 +112,6 @@ pub struct NodeSection {
     pub replaces: Option<u32>,
 }
 
-/// The cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterSection {
@@ -165,7 +156,6 @@ pub struct StorageSection {
     pub table_bytes_max: u64,
     /// Page file size limit; near it, puts are rejected.
     pub page_bytes_max: u64,
-    /// Page cache size.
     pub page_cache_bytes: u64,
     /// Read rate of the continuous scrub; 0 disables it.
     pub scrub_bytes_per_second: u64,
@@ -190,7 +180,6 @@ pub struct StorageSection {
     pub sparse_files: Option<bool>,
 }
 
-/// The default of `storage.snapshot_bytes_per_second`.
 pub(crate) const SNAPSHOT_BYTES_PER_SECOND: u64 = 512 << 20;
 
 impl Default for StorageSection {
@@ -213,7 +202,6 @@ impl Default for StorageSection {
     }
 }
 
-/// Admission control settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct AdmissionSection {

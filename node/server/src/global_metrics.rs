@@ -92,7 +92,6 @@ const TABLE_GAUGES: &[Definition<GlobalTableRow>] = &[
     ),
 ];
 
-/// All these metrics.
 pub fn definitions() -> impl Iterator<Item = Metric> {
     LINK_GAUGES.iter().map(|(metric, _)| *metric).chain(TABLE_GAUGES.iter().map(|(metric, _)| *metric))
 }

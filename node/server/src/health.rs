@@ -62,12 +62,10 @@ enum LastObserved {
     Led(u32),
     /// No partition has a leader; the reason, if it is known.
     Isolated(Option<String>),
-    /// Its disk is full.
     DiskFull,
 }
 
 impl Health {
-    /// Starts with no reports.
     pub fn new(shards: u16, rebuild: Option<Arc<Rebuild>>) -> Health {
         Health {
             rebuild,
@@ -87,9 +85,9 @@ impl Health {
     pub fn observe(&self, index: usize, shard: &CoreShard, links: &Links) {
         self.pulse.beat(index, Instant::now());
         if shard.is_disk_full() {
-            self.lock()[index] = LastObserved::DiskFull
+            self.lock()[index] = LastObserved::DiskFull;
         } else {
-            self.update(index, shard.partition_count() > 0, shard.is_any_led(), || links.fault())
+            self.update(index, shard.partition_count() > 0, shard.is_any_led(), || links.fault());
         }
     }
 

@@ -19,7 +19,6 @@ pub enum Owner {
     Node(NodeId),
     /// That of a metadata server; they all have the same name.
     Metadata,
-    /// An administrator's.
     Admin,
 }
 
@@ -54,32 +53,17 @@ impl fmt::Display for Owner {
     }
 }
 
-/// Why the process has no identity.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// A file cannot be read.
     #[error(transparent)]
     Read(#[from] PemError),
-    /// The certificate has the wrong subject.
     #[error("tls.certificate = {} was not issued for {owner}: it must contain {}", path.display(), owner.names())]
-    Other {
-        /// The file.
-        path: PathBuf,
-        /// The expected subject.
-        owner: Owner,
-    },
+    Other { path: PathBuf, owner: Owner },
     /// The files are not certificates and a key that belong together.
     #[error("certificates: {0}")]
     Tls(#[from] TlsError),
-    /// Peers would reject the certificate.
     #[error("tls.certificate = {}: {source}", path.display())]
-    Unusable {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        source: UnusableCertificate,
-    },
-    /// The watcher thread cannot be spawned.
+    Unusable { path: PathBuf, source: UnusableCertificate },
     #[error("thread: {0}")]
     Thread(io::Error),
 }

@@ -5,7 +5,6 @@ use evenkeel_process::keys::{
     tls,
 };
 
-/// All keys, by section.
 pub const KEYS: &[Section] = &[
     Section { name: "", is_list: false, text: "", keys: &[LOG] },
     Section { name: "node", is_list: false, text: "This node.", keys: NODE },

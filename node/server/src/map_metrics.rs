@@ -6,7 +6,6 @@ use evenkeel_node_service::lookups;
 use evenkeel_process::Metric;
 use metrics::{Counter, Gauge, Label};
 
-/// The counters.
 const COUNTERS: [Metric; 3] = [
     Metric::counter("evenkeel_metadata_lookups_total", "Table and partition lookups served."),
     Metric::counter(
@@ -18,7 +17,6 @@ const COUNTERS: [Metric; 3] = [
         "Entries repaired by anti-entropy with other metadata servers.",
     ),
 ];
-/// The gauges.
 const GAUGES: [Metric; 4] = [
     Metric::gauge(
         "evenkeel_metadata_complete",
@@ -29,7 +27,6 @@ const GAUGES: [Metric; 4] = [
     Metric::gauge("evenkeel_metadata_partition_bytes", "Memory used by the partitions in the map."),
 ];
 
-/// All of them.
 pub fn metrics() -> impl Iterator<Item = Metric> {
     COUNTERS.into_iter().chain(GAUGES)
 }

@@ -22,7 +22,6 @@ use std::cell::Cell;
 
 /// The sources of a shard's metrics.
 pub struct Sources<'a> {
-    /// The shard itself.
     pub shard: &'a CoreShard,
     /// Requests and connections.
     pub requests: &'a RequestCounts,
@@ -42,7 +41,6 @@ pub struct Sources<'a> {
     pub health: &'a Sample,
     /// This core's QUIC endpoint.
     pub endpoint: EndpointStatistics,
-    /// The engine.
     pub engine: EngineStatistics,
     /// Checkpoints.
     pub merges: FlushCounts,
@@ -50,11 +48,8 @@ pub struct Sources<'a> {
     pub page_writes: evenkeel_storage::space::WriteCounts,
     /// The sorted runs of all replicas, and the most that one has.
     pub runs: (u64, u64),
-    /// The scrub.
     pub scrub: ScrubCounts,
-    /// The page cache.
     pub cache: CacheCounts,
-    /// Space on the disk.
     pub disk: DiskUse,
     /// Bytes that the shard may still store.
     pub room_bytes: u64,
@@ -94,9 +89,7 @@ pub const CLIENT_CONNECTIONS_MAX: Metric = Metric::gauge(
     "evenkeel_quic_client_connections_max",
     "Limit of client connections (client_connections_max).",
 );
-/// Requests by their kind.
 pub const REQUESTS: Metric = Metric::counter("evenkeel_node_requests_total", "Requests received, by kind.");
-/// Refused requests by their kind.
 pub const REFUSALS: Metric =
     Metric::counter("evenkeel_node_refusals_total", "Requests rejected or redirected, by kind.");
 /// Throttled requests, by reason.
@@ -115,29 +108,23 @@ pub const NATIVE_WRITES: Metric = Metric::counter(
     "evenkeel_native_write_capacity_units_total",
     "Write capacity units consumed by native clients, by table id.",
 );
-/// Partitions of the whole cluster.
 pub const CLUSTER_PARTITIONS: Metric = Metric::gauge(
     "evenkeel_cluster_partitions",
     "Partitions by number of healthy replicas on running nodes: none, one, two or three. Reported by the \
      catalogue leader; 0 elsewhere.",
 );
-/// Missing replicas in the cluster.
 pub const MISSING_REPLICAS: Metric = Metric::gauge(
     "evenkeel_cluster_replicas_missing",
     "Replicas that the cluster has yet to create. Reported by the catalogue leader; 0 elsewhere.",
 );
-/// Replicas that are out of sync.
 pub const CLUSTER_OUT_OF_SYNC: Metric = Metric::gauge(
     "evenkeel_cluster_replicas_out_of_sync",
     "Replicas on running nodes that are out of sync. Reported by the catalogue leader; 0 elsewhere.",
 );
-/// Catalogue rows decoded.
 pub const CATALOGUE_ROWS_DECODED: Metric =
     Metric::counter("evenkeel_catalogue_rows_decoded_total", "Catalogue rows decoded by the control plane.");
-/// Quarantined replicas.
 pub const QUARANTINED: Metric =
     Metric::gauge("evenkeel_partition_quarantined", "1 while the replica here is quarantined, by partition.");
-/// Background jobs that keep failing.
 pub const JOBS_FAILING: Metric = Metric::gauge(
     "evenkeel_background_jobs_failing",
     "Background jobs whose attempts have all failed for 10 seconds or more, by kind.",
@@ -147,14 +134,12 @@ pub const CLOCK_OFFSET: Metric = Metric::gauge(
     "evenkeel_clock_offset_seconds",
     "Distance between this node's wall clock and the median of its peers.",
 );
-/// Nodes of the whole cluster.
 pub const CLUSTER_NODES: Metric = Metric::gauge(
     "evenkeel_cluster_nodes",
     "Nodes by state (label life): joining, up, suspect, down, draining or gone. Reported by the catalogue \
      leader; 0 elsewhere.",
 );
 
-/// The counters.
 pub const COUNTERS: &[(Metric, Read)] = &[
     counter(
         "evenkeel_writes_paced_total",
@@ -442,7 +427,6 @@ pub const COUNTERS: &[(Metric, Read)] = &[
     }),
 ];
 
-/// The gauges.
 pub const GAUGES: &[(Metric, Read)] = &[
     gauge("evenkeel_node_requests_in_flight", "Requests in flight.", |s| s.requests.in_flight()),
     gauge("evenkeel_node_connections", "Open connections of clients and nodes.", |s| {

@@ -49,48 +49,25 @@ fn named(node: u32, shard: Option<ShardId>) -> String {
 /// Why a node or a metadata server did not start, or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The configuration is wrong.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The certificates cannot be used.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The data directory cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Archiving cannot start.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
-    /// The key thread cannot be spawned.
     #[error("cannot start the key thread: {0}")]
     KeyThread(std::io::Error),
-    /// A core could not be started, or panicked.
     #[error("{}: {source}", named(*.node, None))]
-    Core {
-        /// The node.
-        node: u32,
-        /// What happened.
-        source: CoreError,
-    },
+    Core { node: u32, source: CoreError },
     /// The core that contacts the seeds has failed.
     #[error("{0}")]
     Enrollment(String),
-    /// Startup was cancelled.
     #[error("{} was stopped during startup", named(*.node, None))]
-    Stopped {
-        /// The node.
-        node: u32,
-    },
-    /// A shard did not start, or stopped unexpectedly.
+    Stopped { node: u32 },
     #[error("{}: {source}", named(*.node, Some(*.shard)))]
-    Shard {
-        /// The node.
-        node: u32,
-        /// The shard.
-        shard: ShardId,
-        /// What happened.
-        source: Box<ShardError>,
-    },
+    Shard { node: u32, shard: ShardId, source: Box<ShardError> },
 }
 
 impl NodeError {

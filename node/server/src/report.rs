@@ -51,7 +51,6 @@ pub struct Reporter {
     own: Vec<Label>,
 }
 
-/// Cluster-wide gauges.
 struct ClusterGauges {
     partitions: [Gauge; COPIES.len()],
     copies_missing: Gauge,

@@ -50,43 +50,29 @@ const DRAIN_PAUSE: Duration = Duration::from_millis(1);
 /// Why a shard did not start, or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
 pub enum ShardError {
-    /// The data directory could not be opened.
     #[error(transparent)]
     Disk(#[from] evenkeel_driver::OpenError),
-    /// The WAL could not be opened.
     #[error("cannot open the WAL in {}: {source}", directory.display())]
-    Engine {
-        /// The shard's directory.
-        directory: PathBuf,
-        /// What is wrong.
-        source: OpenError,
-    },
-    /// A partition in the WAL cannot be decoded.
+    Engine { directory: PathBuf, source: OpenError },
     #[error(transparent)]
     Partitions(#[from] evenkeel_partition::OpenError),
-    /// The UDP port could not be opened.
     #[error(transparent)]
     Bind(#[from] evenkeel_quic::BindError),
-    /// The catalogue could not be created.
     #[error("the catalogue could not be created: {0}")]
     Catalogue(#[from] CreateError),
-    /// The first start could not be recorded.
     #[error(transparent)]
     Store(#[from] crate::store::StoreError),
-    /// The cluster rejects the node.
     #[error("the cluster rejected this node: {0}")]
     Refused(RegistrationError),
     /// The shard has stopped while the node was running.
     #[error(transparent)]
     Stopped(#[from] Stopped),
-    /// The WAL failed while the shard was closing.
     #[error(transparent)]
     Log(#[from] WalFailed),
 }
 
 /// The inputs of a shard's thread.
 pub struct ShardPlan {
-    /// The node's configuration.
     pub config: Arc<NodeConfig>,
     /// What the node's shards share.
     pub node: NodeState,
@@ -94,7 +80,6 @@ pub struct ShardPlan {
     pub identity: watch::Receiver<Identity>,
     /// The host name cache.
     pub names: Arc<DnsCache>,
-    /// Which shard.
     pub shard: ShardId,
     /// The node's drives.
     pub store: Arc<Store>,
@@ -110,7 +95,6 @@ pub struct ShardPlan {
     pub measurements: Measurements,
     /// The node's archive, if it keeps one.
     pub archive: Option<Archive>,
-    /// The shutdown signal.
     pub stop: watch::Receiver<bool>,
     /// Signals that the shard no longer needs the archive.
     pub flushed: std::sync::mpsc::Sender<()>,
@@ -288,9 +272,9 @@ fn room_bytes(plan: &ShardPlan, service: &CoreService) -> u64 {
 fn log_disk(plan: &ShardPlan, is_full: bool) {
     let (node, data) = (plan.config.node.id, plan.storage().directory.display());
     if is_full {
-        tracing::error!(node, %data, "the disk is full: this node serves only reads and deletes until space is freed")
+        tracing::error!(node, %data, "the disk is full: this node serves only reads and deletes until space is freed");
     } else {
-        tracing::info!(node, %data, "disk space is available again")
+        tracing::info!(node, %data, "disk space is available again");
     }
 }
 

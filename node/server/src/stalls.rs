@@ -11,7 +11,6 @@ pub const TASK_STALLS: Metric = Metric::counter(
     "Times that a task held its core beyond the stall threshold, by task; off_cpu if the thread was not running.",
 );
 
-/// The threshold unless one is configured.
 pub const THRESHOLD_DEFAULT: Duration = Duration::from_millis(10);
 /// The `task` label of stalls during which the thread was descheduled, stopped or blocked.
 const OFF_CPU: &str = "off_cpu";

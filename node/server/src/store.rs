@@ -51,7 +51,6 @@ pub struct Store {
 /// Where a shard keeps its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardStore {
-    /// Its directory.
     pub directory: PathBuf,
     /// See [`evenkeel_partition::CoreConfig::epoch`].
     pub epoch: u8,

@@ -28,7 +28,7 @@ async fn repeat(client: TestClient, port: u16) -> Vec<Option<RefusalCode>> {
     let put = |attempt| Put {
         partition: word.partition,
         generation: word.generation,
-        terms: WriteOptions { attempt, ..WriteOptions::default() },
+        options: WriteOptions { attempt, ..WriteOptions::default() },
         key: b"Hull",
         item: &item,
     };

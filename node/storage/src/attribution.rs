@@ -17,7 +17,6 @@ pub struct Attribution {
 }
 
 impl Attribution {
-    /// Starts to attribute work to `id`.
     #[inline]
     pub fn enter(id: PartitionId) -> Attribution {
         Attribution { outer: CURRENT.replace(Some(id)) }

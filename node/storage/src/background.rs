@@ -124,7 +124,6 @@ impl<R: Runtime> BackgroundQueue<R> {
         self.flush_pressure.get_or_init(|| Box::new(pressure));
     }
 
-    /// A class's totals.
     pub fn counts(&self, class: IoClass) -> IoCounts {
         let account = &self.accounts[class as usize];
         IoCounts { bytes: account.bytes.get(), waits: account.waits.snapshot() }

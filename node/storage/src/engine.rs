@@ -171,7 +171,6 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         &self.inner.scrubber
     }
 
-    /// Checkpoint commits.
     pub fn committer(&self) -> &Rc<Committer<D, R>> {
         &self.inner.committer
     }
@@ -191,12 +190,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         &self.inner.key_rotation
     }
 
-    /// Item reads.
     pub fn reader(&self) -> &Rc<ItemReader<D, R>> {
         &self.inner.reader
     }
 
-    /// WAL reads.
     pub fn wal(&self) -> &Rc<WalReader<D, R>> {
         &self.inner.wal
     }
@@ -206,7 +203,6 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.inner.state.log_version()
     }
 
-    /// Whether a partition is quarantined.
     pub fn is_quarantined(&self, id: PartitionId) -> bool {
         self.inner.state.is_quarantined(id)
     }
@@ -243,7 +239,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         assert!(meta.len() <= META_BYTES_MAX, "a partition's description is small");
         let mut partitions = self.inner.state.partitions.borrow_mut();
         if let Some(present) = partitions.get(id) {
-            return Err(PartitionError::Exists { id, generation: present.standing.generation() });
+            return Err(PartitionError::Exists { id, generation: present.status.generation() });
         }
         let mut log = self.inner.state.log.borrow_mut();
         if let Some(reason) = log.stopped() {
@@ -277,12 +273,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     fn submit_drop(&self, id: PartitionId, generation: Generation) -> Result<Durable, PartitionError> {
         let mut partitions = self.inner.state.partitions.borrow_mut();
-        let Some(partition) =
-            partitions.get(id).filter(|present| present.standing.generation() == generation)
+        let Some(partition) = partitions.get(id).filter(|present| present.status.generation() == generation)
         else {
             return Err(PartitionError::Unknown { id, generation });
         };
-        if partition.standing.is_sealed() {
+        if partition.status.is_sealed() {
             return Err(self.inner.state.refuse(Refused::Busy).into());
         }
         let mut log = self.inner.state.log.borrow_mut();
@@ -342,7 +337,6 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.inner.state.log.borrow().sync_latency.snapshot()
     }
 
-    /// Counters.
     pub fn statistics(&self) -> EngineStatistics {
         let log = self.inner.state.log.borrow();
         let partitions = self.inner.state.partitions.borrow();

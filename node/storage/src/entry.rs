@@ -14,7 +14,6 @@ pub type MetadataBytes = SmallVec<[u8; 48]>;
 /// One entry of a partition's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entry {
-    /// Its slot.
     pub slot: Slot,
     /// The ballot it was accepted under.
     pub ballot: Ballot,

@@ -17,7 +17,6 @@ pub enum Refused {
     MemtableFull {
         /// Bytes in use once everything appended is applied.
         used: u64,
-        /// The budget.
         max: u64,
     },
     /// A shared budget is nearly exhausted and this partition exceeds its share.
@@ -35,16 +34,13 @@ pub enum Refused {
     LogFull {
         /// Bytes of the segments in use.
         used: u64,
-        /// The budget.
         max: u64,
     },
     /// The disk is full, although the budgets are not exhausted.
     #[error("the disk is full: only deletes are accepted until space is freed")]
     DiskFull,
-    /// The write queue is full.
     #[error("the WAL queue is full")]
     Busy,
-    /// The entry exceeds the maximum frame size.
     #[error(
         "the write takes {bytes} bytes in stored form, counting index rows, stream records and a returned old item; \
          the limit is {max}. If the cluster is being upgraded, run `evenkeel rollout --finish`, which lifts this limit"
@@ -52,7 +48,6 @@ pub enum Refused {
     TooLarge {
         /// The entry's size in the WAL.
         bytes: u64,
-        /// The maximum entry size.
         max: u64,
     },
 }
@@ -60,7 +55,6 @@ pub enum Refused {
 /// A resource shared by a shard's partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SharedResource {
-    /// Memtable memory.
     Memtables,
     /// WAL space.
     Log,
@@ -95,7 +89,6 @@ impl Refused {
 /// The WAL has stopped permanently: a write or sync failed, so its on-disk state is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WalFailed {
-    /// The device refused or failed a write.
     #[error("the WAL has stopped: {0}")]
     Disk(#[from] DiskError),
     /// The engine was closed before the entry was durable.
@@ -109,7 +102,6 @@ pub enum PartitionError {
     /// It is there already, in this or another generation.
     #[error("partition {id} already exists, in generation {generation}")]
     Exists {
-        /// The partition.
         id: PartitionId,
         /// The generation that is there.
         generation: Generation,
@@ -117,15 +109,12 @@ pub enum PartitionError {
     /// It is not there, or not in this generation.
     #[error("partition {id} does not exist in generation {generation}")]
     Unknown {
-        /// The partition.
         id: PartitionId,
         /// The generation asked for.
         generation: Generation,
     },
-    /// The WAL rejected the write.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// The WAL has stopped.
     #[error(transparent)]
     Log(#[from] WalFailed),
 }
@@ -133,24 +122,16 @@ pub enum PartitionError {
 /// The WAL format upgrade failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdoptError {
-    /// The WAL has no space for it now.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// The WAL has stopped.
     #[error(transparent)]
     Log(#[from] WalFailed),
 }
 
-/// A read could not be answered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The partition is not on this shard.
     #[error("partition {id} is not on this shard")]
-    Unknown {
-        /// The partition.
-        id: PartitionId,
-    },
-    /// A tree page is unreadable or corrupt.
+    Unknown { id: PartitionId },
     #[error(transparent)]
     Tree(#[from] TreeError),
 }
@@ -159,46 +140,34 @@ pub enum ReadError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{max} immutable memtables are still in use")]
 pub struct TooManyFrozen {
-    /// The limit.
     pub max: usize,
 }
 
-/// The engine did not open.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// The device failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The configuration contradicts itself or the files.
     #[error("invalid WAL configuration: {reason}")]
-    Config {
-        /// Which rule it breaks.
-        reason: &'static str,
-    },
-    /// The files are of another cluster.
+    Config { reason: &'static str },
     #[error("{file} belongs to cluster {found}, not to {expected}")]
     WrongCluster {
-        /// Where it was found.
         file: FileId,
         /// The cluster of this node.
         expected: ClusterId,
         /// The cluster that wrote the file.
         found: ClusterId,
     },
-    /// The files are of another node.
     #[error("{file} belongs to node {found}, not to {expected}")]
     WrongNode {
-        /// Where it was found.
         file: FileId,
         /// This node.
         expected: NodeId,
         /// The node that wrote the file.
         found: NodeId,
     },
-    /// The files are of another shard.
     #[error("{file} belongs to shard {found}, not to {expected}")]
     WrongShard {
-        /// Where it was found.
         file: FileId,
         /// This shard.
         expected: ShardId,
@@ -211,49 +180,36 @@ pub enum OpenError {
          Evenkeel; nothing was changed: start the later version that wrote it"
     )]
     Unsupported {
-        /// The file.
         file: FileId,
         /// Offset of the frame in the file.
         offset: u64,
         /// Which field: `format version`, `record kind`, ...
         what: &'static str,
-        /// Its value.
         found: u64,
     },
-    /// Intact data cannot be decrypted.
     #[error(
         "{file} at offset {offset} is intact but cannot be decrypted: {fault}; no data was changed: restore the \
          keyring that belongs to these files"
     )]
     Key {
-        /// The file.
         file: FileId,
         /// Offset of the frame or extent in the file.
         offset: u64,
-        /// What is wrong with the key.
         fault: KeyError,
     },
     /// The files are encrypted, and no keys were given.
     #[error(
         "{file} is encrypted, but no key was given; no data was changed: supply the node's root key and keyring"
     )]
-    Encrypted {
-        /// Where it was found.
-        file: FileId,
-    },
-    /// Keys were given for unencrypted files.
+    Encrypted { file: FileId },
     #[error(
         "{file} is not encrypted, and cannot be converted in place; no data was changed: start without \
          encryption, or replace the node with one on empty disks"
     )]
-    NotEncrypted {
-        /// Where it was found.
-        file: FileId,
-    },
+    NotEncrypted { file: FileId },
     /// Acknowledged data is corrupt or missing. Nothing was changed.
     #[error("{file} at offset {offset} is corrupt: expected {expected}, found {found}")]
     Corrupt {
-        /// The file.
         file: FileId,
         /// Offset of the damage in the file.
         offset: u64,

@@ -19,7 +19,6 @@ const RUNS_MAX: usize = 256;
 /// A run and its frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// The run id.
     pub id: u64,
     /// Its first frame.
     pub first: u64,

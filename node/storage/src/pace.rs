@@ -8,7 +8,6 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 const BURST_NS: u64 = 300_000;
 /// When nothing is urgent, a pause is this many times as long as the burst before it.
 const PAUSE_TO_BURST: f64 = 3.0;
-/// Longest pause.
 const PAUSE_NS_MAX: u64 = 10 * BURST_NS;
 /// Shortest pause. A core that has nothing else to do falls asleep, and takes longer than this to wake up.
 const PAUSE_NS_MIN: u64 = 20_000;
@@ -44,7 +43,6 @@ pub(crate) fn pressure(used: u64, budget: u64) -> f64 {
 pub(crate) type Pressure = Rc<dyn Fn() -> f64>;
 
 impl<D: Disk, R: Runtime> Pacer<D, R> {
-    /// Starts pacing a job.
     pub(crate) fn new(disk: D, runtime: R, pressure: Pressure) -> Self {
         let since_ns = Cell::new(runtime.now_ns());
         Pacer { disk, slicer: Slicer::new(&runtime, Urgency::High), runtime, since_ns, pressure }

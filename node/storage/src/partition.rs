@@ -1,5 +1,5 @@
 //! The engine's per-partition state: the [end of its log](Tail), its [content](Content), its identity and promises
-//! ([standing](PartitionStatus)), and its recovery results (`RecoveredState`).
+//! ([status](PartitionStatus)), and its recovery results (`RecoveredState`).
 //!
 //! Memory is accounted as if all pending entries were applied, so they cannot overrun the memtable budget. An entry is
 //! charged on append, minus the unfrozen items it replaces.
@@ -32,12 +32,11 @@ use crate::{
 use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, Slot, Timestamp};
 use std::ops::ControlFlow;
 
-/// One partition.
 #[derive(Debug)]
 pub(crate) struct Partition {
     pub(crate) tail: Tail,
     pub(crate) content: Content,
-    pub(crate) standing: PartitionStatus,
+    pub(crate) status: PartitionStatus,
     pub(crate) found: RecoveredState,
 }
 
@@ -51,7 +50,7 @@ impl Partition {
         Partition {
             tail: Tail::new(created_at),
             content: Content::new(kind),
-            standing: PartitionStatus::new(generation, meta),
+            status: PartitionStatus::new(generation, meta),
             found: RecoveredState::default(),
         }
     }
@@ -59,11 +58,11 @@ impl Partition {
     /// Restores a partition from its manifest row and the caller's `state`.
     pub(crate) fn from_checkpoint(checkpoint: ManifestRow, state: Option<Vec<u8>>) -> Self {
         let base = Position { slot: checkpoint.applied, checksum: checkpoint.checksum };
-        let mut standing = PartitionStatus::new(checkpoint.generation, checkpoint.meta.to_vec());
-        standing.note(checkpoint.promised, checkpoint.timestamp);
+        let mut status = PartitionStatus::new(checkpoint.generation, checkpoint.meta.to_vec());
+        status.note(checkpoint.promised, checkpoint.timestamp);
         Partition {
             tail: Tail::behind(base, checkpoint.log.frame),
-            standing,
+            status,
             found: RecoveredState::after_checkpoint(state, checkpoint.is_damaged),
             content: Content::of(checkpoint),
         }
@@ -78,7 +77,7 @@ impl Partition {
     /// Installs a checkpoint that includes the frozen state.
     pub(crate) fn checkpointed(&mut self, frozen: &Pinned, row: ManifestRow, mark: Option<ConsistencyPoint>) {
         if row.is_spill() {
-            self.standing.isolation = Isolation::Spilled;
+            self.status.isolation = Isolation::Spilled;
         }
         self.content.flushed(frozen, row, mark);
     }
@@ -91,21 +90,21 @@ impl Partition {
 
     /// Splits this partition at `key`. The children continue after `end`, its last entry, which is applied; `frame`
     /// holds the split record. They share data and entry metadata and have no promises. Until the physical split they
-    /// belong to the parent incarnation `whole`.
+    /// belong to `parent_incarnation`.
     pub(crate) fn split(
         self,
-        whole: u64,
+        parent_incarnation: u64,
         end: Position,
         frame: u64,
         key: &[u8],
         children: &[Child<'_>; 2],
     ) -> [Partition; 2] {
-        let Partition { content, standing: parent, found, .. } = self;
+        let Partition { content, status: parent, found, .. } = self;
         let part = |child: &Child<'_>, content| {
-            let mut standing = PartitionStatus::new(child.generation, child.meta.to_vec());
-            standing.note(Ballot::default(), parent.last_timestamp());
-            standing.set_stage(Stage::Part(whole));
-            Partition { tail: Tail::behind(end, frame), content, standing, found: found.clone() }
+            let mut status = PartitionStatus::new(child.generation, child.meta.to_vec());
+            status.note(Ballot::default(), parent.last_timestamp());
+            status.set_stage(Stage::Part(parent_incarnation));
+            Partition { tail: Tail::behind(end, frame), content, status, found: found.clone() }
         };
         let ([one, other], [left, right]) = (children, content.split(key));
         [part(one, left), part(other, right)]
@@ -115,12 +114,12 @@ impl Partition {
     pub(crate) fn unshare(&mut self, frozen: &Pinned, checkpoint: ManifestRow) {
         self.checkpointed(frozen, checkpoint, None);
         self.content.unshare();
-        self.standing.set_stage(Stage::Recorded);
+        self.status.set_stage(Stage::Recorded);
     }
 
     /// Whether a flush may start: none is running or blocked, and the partition is not sealed.
     pub(crate) fn can_flush(&self) -> bool {
-        !self.content.is_flushing() && !self.standing.is_sealed()
+        !self.content.is_flushing() && !self.status.is_sealed()
     }
 
     /// The manifest row for a flush of the applied state, without tree and caller state. `current` is the earliest
@@ -129,13 +128,13 @@ impl Partition {
         let applied = self.tail.applied();
         ManifestRow {
             id,
-            generation: self.standing.generation(),
+            generation: self.status.generation(),
             kind: self.content.kind(),
-            meta: self.standing.meta().into(),
+            meta: self.status.meta().into(),
             state: None,
             applied: applied.slot,
-            promised: self.standing.promised(),
-            timestamp: self.standing.last_timestamp(),
+            promised: self.status.promised(),
+            timestamp: self.status.last_timestamp(),
             checksum: applied.checksum,
             log: LogPosition {
                 segment: self.tail.segment_after_applied(current),
@@ -160,7 +159,7 @@ impl Partition {
         }
         // A member that accepts an entry promises its ballot. A checkpoint must know that ballot when the record is
         // gone.
-        self.standing.note(entry.ballot, entry.timestamp);
+        self.status.note(entry.ballot, entry.timestamp);
         self.content.charge(entry);
         self.tail.append(entry, checksum, at);
     }
@@ -191,14 +190,14 @@ impl Partition {
         tree: Option<RootReference>,
     ) {
         self.tail.begin(base, frame);
-        self.standing.note(Ballot::default(), timestamp);
+        self.status.note(Ballot::default(), timestamp);
         self.content.replace(tree);
         self.recharge();
     }
 
     /// Marks everything up to `slot` as accepted under `ballot`.
     pub(crate) fn accept(&mut self, ballot: Ballot, slot: Slot) {
-        self.standing.note_promise(ballot);
+        self.status.note_promise(ballot);
         self.tail.accept(ballot, slot);
     }
 
@@ -267,7 +266,7 @@ impl Partition {
     pub(crate) fn hand_over(&mut self, meta: &[u8]) {
         self.tail.retain_after(None);
         self.clear_pending();
-        self.standing.hand_over(meta);
+        self.status.hand_over(meta);
     }
 
     /// Records a WAL gap ending at this frame.
@@ -314,11 +313,11 @@ impl Partition {
         let pending = self.tail.pending();
         RecoveredPartition {
             id,
-            generation: self.standing.generation(),
-            meta: self.standing.meta().to_vec(),
+            generation: self.status.generation(),
+            meta: self.status.meta().to_vec(),
             last_slot: self.tail.end().slot,
-            last_timestamp: self.standing.last_timestamp(),
-            promised: self.standing.promised(),
+            last_timestamp: self.status.last_timestamp(),
+            promised: self.status.promised(),
             applied: self.tail.applied(),
             begun,
             lasting,

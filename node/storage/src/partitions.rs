@@ -32,13 +32,11 @@ use std::{
     rc::Rc,
 };
 
-/// All partitions of a shard.
 #[derive(Debug)]
 pub(crate) struct Partitions {
     /// Boxed, so that spare capacity of the map takes little memory.
     map: FxHashMap<PartitionId, Box<Partition>>,
-    /// Incarnation counter.
-    lives: u64,
+    last_incarnation: u64,
     totals: Totals,
     /// Partitions waiting for a checkpoint commit; may contain stale ids.
     sealed: Vec<PartitionId>,
@@ -124,7 +122,7 @@ impl Partitions {
     pub(crate) fn new(budget: u64, notes_ns: u64) -> Self {
         Partitions {
             map: FxHashMap::default(),
-            lives: 0,
+            last_incarnation: 0,
             totals: Totals::default(),
             sealed: Vec::new(),
             changed_rows: BTreeSet::new(),
@@ -211,7 +209,7 @@ impl Partitions {
     /// Sets the size of the caller's state for a partition and returns its limit: the total for such state, or a fair
     /// share if that is exceeded.
     pub(crate) fn remember(&mut self, id: PartitionId, bytes: u64) -> u64 {
-        self.counted(id, |partition| partition.standing.remember(bytes));
+        self.counted(id, |partition| partition.status.remember(bytes));
         let most = self.budget / REMEMBERED_PART;
         if self.totals.remembered_bytes <= most { most } else { most / self.map.len().max(1) as u64 }
     }
@@ -335,8 +333,8 @@ impl Partitions {
     }
 
     pub(crate) fn insert(&mut self, id: PartitionId, mut partition: Partition) {
-        self.lives += 1;
-        partition.standing.set_incarnation(self.lives);
+        self.last_incarnation += 1;
+        partition.status.set_incarnation(self.last_incarnation);
         self.totals.change(id, Account::default(), Account::of(&partition));
         self.changed_rows.insert(id);
         let before = self.map.insert(id, Box::new(partition));
@@ -349,8 +347,8 @@ impl Partitions {
         let Some(partition) = self.take(id) else { return Vec::new() };
         let RecordLocation { segment, frame } = dropped_at;
         let segments: Vec<u32> = partition.tail.kept_segments().chain([segment]).collect();
-        if let Some(whole) = partition.standing.part_of() {
-            self.leave(whole, id, frame);
+        if let Some(parent) = partition.status.part_of() {
+            self.leave(parent, id, frame);
         }
         let Some(checkpoint) = partition.content.checkpoint().cloned() else { return segments };
         self.gone.push(DroppedPartition { unreleased: Some(checkpoint), frame, segments });
@@ -368,7 +366,7 @@ impl Partitions {
     /// Adds a partition that is sealed until the next checkpoint commit.
     pub(crate) fn insert_sealed(&mut self, row: ManifestRow) {
         let (id, mut partition) = (row.id, Partition::from_checkpoint(row, None));
-        partition.standing.set_stage(Stage::Sealed);
+        partition.status.set_stage(Stage::Sealed);
         self.sealed.push(id);
         self.insert(id, partition);
     }
@@ -376,15 +374,15 @@ impl Partitions {
     /// Replaces a partition's data, pending the next checkpoint commit; `frame` is the newest WAL frame. Returns the
     /// new incarnation, which invalidates work on the old data.
     pub(crate) fn renew(&mut self, id: PartitionId, frame: u64, change: impl FnOnce(&mut Partition)) -> u64 {
-        if let Some(whole) = self.get(id).and_then(|partition| partition.standing.part_of()) {
-            self.leave(whole, id, frame);
+        if let Some(parent) = self.get(id).and_then(|partition| partition.status.part_of()) {
+            self.leave(parent, id, frame);
         }
-        self.lives += 1;
-        let incarnation = self.lives;
+        self.last_incarnation += 1;
+        let incarnation = self.last_incarnation;
         self.sealed.push(id);
         self.counted(id, |partition| {
-            partition.standing.set_incarnation(incarnation);
-            partition.standing.set_stage(Stage::Sealed);
+            partition.status.set_incarnation(incarnation);
+            partition.status.set_stage(Stage::Sealed);
             partition.content.begin_flush();
             change(partition);
         });
@@ -393,9 +391,8 @@ impl Partitions {
 
     /// Whether this incarnation is still waiting for a checkpoint commit.
     pub(crate) fn is_sealed(&self, id: PartitionId, incarnation: u64) -> bool {
-        let is_it =
-            |standing: &PartitionStatus| standing.incarnation() == incarnation && standing.is_sealed();
-        self.get(id).is_some_and(|partition| is_it(&partition.standing))
+        let is_it = |status: &PartitionStatus| status.incarnation() == incarnation && status.is_sealed();
+        self.get(id).is_some_and(|partition| is_it(&partition.status))
     }
 
     /// Whether a flush may start: none is running or blocked, the partition is not sealed, and recovery needs no
@@ -413,15 +410,15 @@ impl Partitions {
     }
 
     /// Records that a checkpoint includes these incarnations, which must be sorted.
-    pub(crate) fn set_listed(&mut self, lives: &[u64]) {
+    pub(crate) fn set_listed(&mut self, incarnations: &[u64]) {
         let map = &mut self.map;
         self.sealed.retain(|id| {
-            let Some(partition) = map.get_mut(id).filter(|one| one.standing.is_sealed()) else {
+            let Some(partition) = map.get_mut(id).filter(|one| one.status.is_sealed()) else {
                 return false;
             };
-            let is_listed = lives.binary_search(&partition.standing.incarnation()).is_ok();
+            let is_listed = incarnations.binary_search(&partition.status.incarnation()).is_ok();
             if is_listed {
-                partition.standing.set_stage(Stage::Recorded);
+                partition.status.set_stage(Stage::Recorded);
             }
             !is_listed
         });
@@ -451,10 +448,10 @@ impl Partitions {
         assert!(self.changed_rows.is_empty(), "the other rows are from the same moment");
         let sealed = self.sealed.iter().filter_map(|&id| self.get(id));
         let listed = sealed.filter(|partition| partition.content.checkpoint().is_some());
-        let mut lives: Vec<u64> = listed.map(|partition| partition.standing.incarnation()).collect();
-        lives.sort_unstable();
+        let mut incarnations: Vec<u64> = listed.map(|partition| partition.status.incarnation()).collect();
+        incarnations.sort_unstable();
         let mut partitions: Vec<_> =
-            self.unsplit.values().filter_map(|whole| whole.checkpoint().cloned()).collect();
+            self.unsplit.values().filter_map(|parent| parent.checkpoint().cloned()).collect();
         partitions.sort_by_key(|checkpoint| checkpoint.id);
         let (history, memo) = (self.history.clone(), self.memo.clone());
         let manifest = Manifest {
@@ -465,7 +462,7 @@ impl Partitions {
             bookmarks: None,
             partitions,
         };
-        (manifest, lives, std::mem::take(&mut self.gone))
+        (manifest, incarnations, std::mem::take(&mut self.gone))
     }
 
     /// All rows whose pages are not released, including those of split parents and dropped partitions.

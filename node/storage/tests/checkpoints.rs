@@ -20,9 +20,9 @@ fn a_checkpoint_recycles_the_wal_and_is_recovered() {
         let entry =
             if slot % 5 == 0 { delete(slot, &key) } else { put(slot, &key, &slot.to_le_bytes().repeat(100)) };
         if slot % 5 == 0 {
-            drop(model.remove(key.as_bytes()))
+            model.remove(key.as_bytes());
         } else {
-            drop(model.insert(key.into_bytes(), slot.to_le_bytes().repeat(100)))
+            model.insert(key.into_bytes(), slot.to_le_bytes().repeat(100));
         }
         runtime.block_on(&disk, engine.append_next(P1, entry).unwrap()).unwrap();
         engine.apply_to(P1, Slot(slot));

@@ -96,14 +96,15 @@ impl Recording {
 
     /// Opens `disk` and checks that it holds everything acknowledged. Beyond that it may only hold
     /// submitted entries, without holes.
-    fn check(&self, disk: &MemoryDisk, acknowledged: &BTreeMap<PartitionId, u64>) -> Result<(), String> {
+    fn check(&self, disk: &MemoryDisk, acknowledged: &BTreeMap<PartitionId, u64>) -> Result<(), Violation> {
         let runtime = TestRuntime::new(99);
-        let (engine, recovery) = open(&runtime, disk, config()).map_err(|error| error.to_string())?;
+        let (engine, recovery) =
+            open(&runtime, disk, config()).map_err(|error| Violation::Unopened(error.to_string()))?;
         for (id, &least) in acknowledged {
             let found = recovery.partitions.iter().find(|partition| partition.id == *id);
             let last = found.map_or(0, |partition| partition.last_slot.0);
             if last < least {
-                return Err(format!("partition {id} lost slot {} of {least}", last + 1));
+                return Err(Violation::Lost { id: *id, slot: last + 1, acknowledged: least });
             }
         }
         for partition in &recovery.partitions {
@@ -116,12 +117,22 @@ impl Recording {
                 .collect();
             engine.apply_to(partition.id, partition.last_slot);
             if items(&runtime, disk, &engine, partition.id) != expected {
-                return Err(format!("partition {} does not hold its first {last} entries", partition.id));
+                return Err(Violation::WrongItems { id: partition.id, entries: last });
             }
         }
         runtime.stop();
         Ok(())
     }
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum Violation {
+    #[error("{0}")]
+    Unopened(String),
+    #[error("partition {id} lost slot {slot} of {acknowledged}")]
+    Lost { id: PartitionId, slot: u64, acknowledged: u64 },
+    #[error("partition {id} does not hold its first {entries} entries")]
+    WrongItems { id: PartitionId, entries: usize },
 }
 
 trait Done {
@@ -415,7 +426,7 @@ fn without_the_durable_marks_the_same_check_finds_acknowledged_entries_lost_in_s
         let mut damaged = files.clone();
         damaged.get_mut(&file).unwrap()[header.offset as usize + 200] ^= 1;
         let result = recording.check(&disk_of(&damaged), &acknowledged);
-        lost += u32::from(result.is_err_and(|lost| lost.contains("lost slot")));
+        lost += u32::from(matches!(result, Err(Violation::Lost { .. })));
     }
     assert!(lost > 5, "{lost} frames lost in silence");
 }

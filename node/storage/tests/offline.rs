@@ -24,7 +24,6 @@ struct Table {
     current: BTreeMap<Key, Rc<[u8]>>,
 }
 
-/// The result of reading a partition.
 #[derive(Default)]
 struct Salvaged {
     /// Items that were not returned.

@@ -157,8 +157,8 @@ fn a_full_file_refuses_and_a_checkpoint_that_was_refused_can_be_repeated() {
         };
         let max = config().bytes_max;
         assert_eq!(error, SpaceError::Full { used: max, max });
-        let flipped = pages.commit_checkpoint(&Manifest::default(), &mut finished).await;
-        assert!(matches!(flipped, Err(SpaceError::Full { .. })) && finished.len() == 1);
+        let committed = pages.commit_checkpoint(&Manifest::default(), &mut finished).await;
+        assert!(matches!(committed, Err(SpaceError::Full { .. })) && finished.len() == 1);
         drop(filler);
         runtime.sleep(Duration::from_millis(1)).await;
         assert_eq!(pages.commit_checkpoint(&Manifest::default(), &mut finished).await, Ok(1));

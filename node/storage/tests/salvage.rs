@@ -23,7 +23,7 @@ use std::{
 /// Receives writes throughout the log.
 const BUSY: PartitionId = P1;
 /// Written only at first, and checkpointed since.
-const FLIPPED: PartitionId = P2;
+const CHECKPOINTED: PartitionId = P2;
 /// Receives writes only at first.
 const IDLE: PartitionId = PartitionId(9);
 /// Created late.
@@ -36,7 +36,7 @@ struct Written {
     /// By slot, from 1.
     entries: Vec<u64>,
     /// The newest frame at the partition's checkpoint.
-    flipped: u64,
+    checkpointed: u64,
 }
 
 struct World {
@@ -58,11 +58,11 @@ impl World {
     fn new() -> World {
         let (runtime, disk, engine) = empty_engine(config());
         let mut world = World { disk, runtime, engine, written: BTreeMap::new() };
-        for id in [BUSY, FLIPPED, IDLE] {
+        for id in [BUSY, CHECKPOINTED, IDLE] {
             world.create(id);
             (0..4).for_each(|_| world.append(id));
         }
-        world.commit_checkpoint(FLIPPED);
+        world.commit_checkpoint(CHECKPOINTED);
         (0..12).for_each(|_| world.append(BUSY));
         // An idle WAL covers its last frame with an empty one.
         world.runtime.pass(&world.disk, Duration::from_millis(12));
@@ -99,7 +99,7 @@ impl World {
         self.engine.apply_to(id, self.engine.end(id).slot);
         self.run(self.engine.trees().checkpoint(id, b"state")).unwrap();
         self.run(self.engine.committer().commit_checkpoint()).unwrap();
-        self.written.get_mut(&id).unwrap().flipped = frame;
+        self.written.get_mut(&id).unwrap().checkpointed = frame;
     }
 
     /// The live WAL frames and their locations.
@@ -125,16 +125,16 @@ impl World {
 
     /// Whether a partition must count as damaged once this frame is lost with everything in it.
     fn is_damaged(&self, id: PartitionId, frame: u64) -> bool {
-        let Written { created, entries, flipped } = &self.written[&id];
+        let Written { created, entries, checkpointed } = &self.written[&id];
         let is_verified = entries.last().is_some_and(|last| *last > frame);
         let is_its_own = *created == frame || entries.contains(&frame);
-        *flipped <= frame && *created <= frame && (is_its_own || !is_verified)
+        *checkpointed <= frame && *created <= frame && (is_its_own || !is_verified)
     }
 
     /// All entries of a partition without those in a frame, unless they are in a tree.
     fn items_without(&self, id: PartitionId, frame: u64) -> Items {
-        let Written { entries, flipped, .. } = &self.written[&id];
-        let slots = (1..).zip(entries).filter(|(_, at)| **at != frame || *flipped > frame);
+        let Written { entries, checkpointed, .. } = &self.written[&id];
+        let slots = (1..).zip(entries).filter(|(_, at)| **at != frame || *checkpointed > frame);
         slots.map(|(slot, _)| (key(slot).into_bytes(), image(id, slot))).collect()
     }
 }
@@ -230,11 +230,11 @@ fn a_damaged_partition_stays_so_when_the_log_shows_no_gap_any_more_until_it_is_r
     let busy = world.written[&BUSY].entries[7];
     let (file, header) = world.frames().into_iter().find(|(_, header)| header.sequence == busy).unwrap();
     let mut disk = world.with_damage(file, u64::from(header.offset) + 200);
-    let ids = [BUSY, FLIPPED, IDLE];
+    let ids = [BUSY, CHECKPOINTED, IDLE];
     // After checkpoints, the segments with the gap are no longer needed.
     let runtime = TestRuntime::new(2);
     let (engine, _) = salvage(&runtime, &disk);
-    for id in [BUSY, FLIPPED, IDLE, LATE] {
+    for id in [BUSY, CHECKPOINTED, IDLE, LATE] {
         engine.apply_to(id, engine.end(id).slot);
         runtime.block_on(&disk, engine.trees().checkpoint(id, b"state")).unwrap();
     }
@@ -245,7 +245,7 @@ fn a_damaged_partition_stays_so_when_the_log_shows_no_gap_any_more_until_it_is_r
         let runtime = TestRuntime::new(5 + start);
         let (engine, recovery) = open(&runtime, &disk, config()).unwrap();
         assert_eq!(recovery.may_lack_replicas, start < 2);
-        let expected: Vec<PartitionId> = if start == 2 { vec![FLIPPED, IDLE] } else { ids.to_vec() };
+        let expected: Vec<PartitionId> = if start == 2 { vec![CHECKPOINTED, IDLE] } else { ids.to_vec() };
         assert_eq!(damaged(&recovery).into_keys().collect::<Vec<_>>(), expected);
         assert!(items(&runtime, &disk, &engine, BUSY) == world.items_without(BUSY, busy));
         if start == 1 {

@@ -24,7 +24,6 @@ fn followed(segments: u64) -> EngineConfig {
     config
 }
 
-/// A record's contents.
 #[derive(Clone, Debug, PartialEq)]
 struct RecordSummary {
     kind: RecordKind,
@@ -71,7 +70,7 @@ struct KnownLog {
     next: (u64, Option<usize>),
     /// The frame from which it retains the WAL, and the number of records it no longer needs.
     held: (u64, usize),
-    lives: u32,
+    generations: u32,
 }
 
 impl KnownLog {
@@ -79,15 +78,15 @@ impl KnownLog {
         let (runtime, disk) = (TestRuntime::new(seed), MemoryDisk::faulty(Faults::crashes_only(seed)));
         let (engine, _) = open(&runtime, &disk, followed(32)).unwrap();
         let (random, written, durable) = (Random(seed), Vec::new(), Rc::default());
-        let (next, held, lives) = ((0, Some(0)), (0, 0), 0);
-        let mut known = KnownLog { random, disk, runtime, engine, written, durable, next, held, lives };
+        let (next, held, generations) = ((0, Some(0)), (0, 0), 0);
+        let mut known = KnownLog { random, disk, runtime, engine, written, durable, next, held, generations };
         known.create(P1);
         known
     }
 
     fn create(&mut self, id: PartitionId) {
-        self.lives += 1;
-        let generation = Generation(self.lives);
+        self.generations += 1;
+        let generation = Generation(self.generations);
         let created = self.engine.create_partition(id, generation, b"meta");
         self.runtime.block_on(&self.disk, created).unwrap();
         self.note_durable(RecordSummary::lifecycle(RecordKind::Created, id, generation, b"meta"));

@@ -116,7 +116,6 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         self.context.closing.close();
     }
 
-    /// The archiving progress.
     pub fn state(&self) -> ArchiveState {
         ArchiveState {
             is_on: true,
@@ -143,7 +142,6 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         (plan.end.slot.0 + 1..=self.context.engine.end(row.id).slot.0).all(is_empty)
     }
 
-    /// The archiver's counters.
     pub fn counts(&self) -> &Counts {
         &self.context.counts
     }

@@ -13,7 +13,6 @@ pub struct BufferPool {
 }
 
 impl BufferPool {
-    /// A pool of at most `bytes_max`.
     pub fn new(bytes_max: usize) -> BufferPool {
         BufferPool { spare: Vec::new(), free_bytes: bytes_max }
     }

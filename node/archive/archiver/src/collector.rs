@@ -41,9 +41,7 @@ pub enum Buffering {
 /// Information on a partition with new WAL records.
 #[derive(Clone, Copy, Debug)]
 pub struct PartitionInfo {
-    /// What the collector keeps of it.
     pub keeps: Buffering,
-    /// Its table, if known.
     pub table: Option<TableId>,
 }
 
@@ -61,7 +59,6 @@ pub struct Collector<R> {
 }
 
 impl<R: Runtime> Collector<R> {
-    /// An empty collector.
     pub fn new(runtime: R, every: Duration) -> Collector<R> {
         let every_ns = every.as_nanos() as u64;
         let (open, over, known) = Default::default();
@@ -237,12 +234,10 @@ impl<R: Runtime> Collector<R> {
         assert!(self.open.insert(of.0, log_run).is_none(), "no unarchived run is replaced");
     }
 
-    /// Whether the partition has a run.
     pub fn has(&self, id: PartitionId) -> bool {
         self.open.contains_key(&id) || self.over.iter().any(|log_run| log_run.partition == id)
     }
 
-    /// All runs.
     pub fn runs(&self) -> impl Iterator<Item = &LogRun> {
         self.over.iter().chain(self.open.values())
     }
@@ -295,7 +290,6 @@ impl<R: Runtime> Collector<R> {
         log_run.into_iter().for_each(|log_run| log_run.due_ns = 0);
     }
 
-    /// Memory of all records.
     pub fn record_bytes(&self) -> usize {
         self.runs().map(LogRun::record_bytes).sum()
     }

@@ -18,7 +18,6 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Archiver settings.
 pub struct Settings {
     /// Maximum delay between a write and its upload.
     pub every: Duration,
@@ -28,10 +27,8 @@ pub struct Settings {
     pub reference_bytes_per_second: Box<dyn Fn() -> u64>,
 }
 
-/// Why an archive command did not complete.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ArchiverError {
-    /// The partition is not on this shard.
     #[error("the partition is not on this shard")]
     NotHere,
     /// Another member leads its group.
@@ -40,7 +37,6 @@ pub enum ArchiverError {
     /// In progress. The command may be repeated.
     #[error("{0}")]
     InProgress(String),
-    /// It failed permanently.
     #[error("{0}")]
     Failed(String),
 }
@@ -76,7 +72,6 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
         self.settings.every.as_nanos() as u64
     }
 
-    /// Polling interval.
     pub(crate) fn pause_ns(&self) -> u64 {
         self.every_ns().min(POLL_EVERY.as_nanos() as u64)
     }
@@ -119,12 +114,10 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
         Ok(())
     }
 
-    /// Records a successful store request.
     pub(crate) fn succeeded(&self) {
         self.is_failing.set(false);
     }
 
-    /// Records a store error.
     pub(crate) fn failed(&self, error: &RebuildError) {
         add(&self.counts.failures, 1);
         if let RebuildError::Store(_) = error {

@@ -19,7 +19,6 @@ pub struct Counts {
     pub differences: Cell<u64>,
 }
 
-/// Increments a counter.
 pub(crate) fn add(count: &Cell<u64>, more: u64) {
     count.set(count.get() + more);
 }

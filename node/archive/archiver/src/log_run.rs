@@ -35,11 +35,8 @@ struct ChosenSample {
 /// Consecutive entries of one partition.
 #[derive(Debug)]
 pub struct LogRun {
-    /// Which partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
-    /// Its table, if that is known.
     pub table: Option<TableId>,
     /// The parent whose split starts this run, until the archive records it.
     pub parent: Option<PartitionId>,
@@ -163,7 +160,6 @@ impl LogRun {
         self.tail.iter().map(|waiting| waiting.frame).min()
     }
 
-    /// Memory of its records.
     pub fn record_bytes(&self) -> usize {
         self.records.len()
     }
@@ -212,7 +208,6 @@ impl LogRun {
         true
     }
 
-    /// Appends an entry.
     pub fn push(&mut self, frame: u64, record: &RecordView<'_>, keeps: bool) {
         let at = Position { slot: record.header.slot, checksum: record.checksum };
         assert_eq!(at.slot.0, self.upto().0 + self.tail.len() as u64 + 1, "a run has no holes");
@@ -367,7 +362,6 @@ mod tests {
         log_run.take(header.slot.0, &record, keeps).then_some(Position { slot: header.slot, checksum })
     }
 
-    /// The slots of records.
     fn slots(behind: Suffix<'_>) -> Vec<u64> {
         let Suffix::Records(mut rest) = behind else { panic!("{behind:?}") };
         let mut slots = Vec::new();

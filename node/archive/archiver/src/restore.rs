@@ -45,13 +45,11 @@ struct Load {
     ended: RefCell<Option<Result<(), RestoreError>>>,
 }
 
-/// Why a partition was not loaded.
 #[derive(Clone, Debug, thiserror::Error)]
 enum RestoreError {
     /// The command is invalid.
     #[error("the partition's row is malformed: {0}")]
     Row(String),
-    /// The content cannot be rebuilt.
     #[error(transparent)]
     Archive(#[from] RebuildError),
     /// The target is before the start of the archive. This is permanent.
@@ -60,7 +58,6 @@ enum RestoreError {
     /// No chain of objects leads to the content.
     #[error(transparent)]
     Broken(RebuildError),
-    /// The partition cannot be created on this shard.
     #[error(transparent)]
     Here(#[from] CreateError),
     /// The items are in a format that this cluster has not adopted.
@@ -89,9 +86,9 @@ impl RestoreError {
     /// How long attempts that fail in this way are repeated.
     fn retry_limit(&self, source: &Source, wall_ns: u64) -> Duration {
         match self {
-            RestoreError::Archive(RebuildError::Store(ObjectError::Refused(_) | ObjectError::Key(_))) => {
-                DENIED_TIMEOUT
-            }
+            RestoreError::Archive(RebuildError::Store(
+                ObjectError::Refused(_) | ObjectError::NoBucket(_) | ObjectError::Key(_),
+            )) => DENIED_TIMEOUT,
             // The store comes back, and each attempt excludes one more corrupt object.
             RestoreError::Archive(RebuildError::Store(_) | RebuildError::Corrupt { .. }) => Duration::MAX,
             // The outcome of a transaction that was open a moment ago may still be uploaded.

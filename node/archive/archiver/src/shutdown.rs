@@ -11,13 +11,11 @@ pub(crate) struct Shutdown {
 }
 
 impl Shutdown {
-    /// Signals shutdown.
     pub fn close(&self) {
         self.is_over.store(true, Ordering::Release);
         self.notify.notify_waiters();
     }
 
-    /// Resolves on shutdown.
     pub async fn closed(&self) {
         // Register first, so that a close between these two lines is not missed.
         let notify = self.notify.notified();

@@ -7,7 +7,6 @@ use evenkeel_host::ObjectError;
 use evenkeel_model::{Generation, Slot, Timestamp};
 use evenkeel_storage::Position;
 
-/// Where a snapshot is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
     /// With the snapshots used for restores.

@@ -20,7 +20,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 use tokio::sync::Semaphore;
 
-/// A core's snapshot state.
 pub(crate) struct Snapshots<D: Disk, R: Runtime> {
     pub(crate) context: Rc<ArchiveContext<D, R>>,
     turns: Semaphore,
@@ -58,7 +57,6 @@ impl LogsToReplay {
         self.0.borrow().contains_key(&id)
     }
 
-    /// Forgets that size.
     pub(crate) fn forget(&self, id: PartitionId) {
         self.0.borrow_mut().remove(&id);
     }
@@ -99,26 +97,21 @@ pub(crate) enum LostInterval {
     Since(Timestamp),
 }
 
-/// The source of a snapshot.
 enum Source {
     Archive,
     /// The local replica.
     Here(LostInterval),
 }
 
-/// Why content was not stored or compared.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum SnapshotError {
     /// The upload timed out.
     #[error("the archive is missing writes made before that time")]
     Unsent,
-    /// The content cannot be pinned for reading.
     #[error(transparent)]
     Pinned(#[from] TooManyFrozen),
-    /// The content cannot be read.
     #[error(transparent)]
     Here(#[from] ReadError),
-    /// The archive cannot be read or written.
     #[error(transparent)]
     Archive(#[from] RebuildError),
 }

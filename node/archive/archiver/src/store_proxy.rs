@@ -23,7 +23,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{mpsc, oneshot};
 
-/// The reply channel of a request.
 pub(crate) type Responder<T, E> = oneshot::Sender<Result<T, E>>;
 
 /// A request from a core; see the methods of [`StoreProxy`].
@@ -132,7 +131,6 @@ impl StoreProxy {
         self.call(|reply| Request::Put { name, content, reply }).await
     }
 
-    /// The content of an object.
     pub async fn get(&self, name: String) -> Result<Bytes, ObjectError> {
         self.call(|reply| Request::Get { name, reply }).await
     }
@@ -238,7 +236,6 @@ impl Items {
 }
 
 impl RebuildStream {
-    /// Converts to an item-by-item reader.
     pub(crate) fn items(self) -> Items {
         Items { pages: self, page: Vec::new().into_iter() }
     }

@@ -82,10 +82,8 @@ async fn empty(store: &impl Objects) -> Result<(), ObjectError> {
     }
 }
 
-/// The request handler.
 struct Handler<O, S, R> {
     retention: Mutex<Retention>,
-    /// The enabled mutants.
     mutant_enabled: Box<dyn Fn(Mutant) -> bool>,
     store: RetryStore<O, R>,
     scratch: S,

@@ -56,7 +56,6 @@ struct Urgency {
     is_log_long: bool,
 }
 
-/// The next action for a run.
 pub(crate) enum UploadDecision {
     /// Nothing: the archive has all of it.
     Stored,
@@ -90,7 +89,6 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         })
     }
 
-    /// The next frame to read.
     pub(crate) fn upto(&self) -> u64 {
         self.upto.get()
     }

@@ -33,7 +33,6 @@ use tokio::sync::{Notify, Semaphore};
 /// Items between progress updates.
 const REPORT_EVERY: u64 = 10_000;
 
-/// A core's comparison state.
 pub struct Verifications<D: Disk, R: Runtime> {
     context: Rc<ArchiveContext<D, R>>,
     waiters: Rc<Waiters<D, R>>,

@@ -81,7 +81,6 @@ impl<D: Disk, R: Runtime> Waiters<D, R> {
         self.wanted.borrow_mut().remove(&id);
     }
 
-    /// Wakes the waiters.
     pub(crate) fn wake(&self) {
         self.polled.notify_waiters();
     }

@@ -23,12 +23,10 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const QUEUE_DEPTH_MAX: usize = 64;
 const STOPPED: &str = "the node is stopping";
 
-/// The encryption state of an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveKeyStatus {
     /// Whether new objects are encrypted, or will be once archiving starts.
     pub is_encrypted: bool,
-    /// The number of data keys.
     pub data_keys: usize,
     /// The ids of the root keys that wrap them.
     pub root_keys: Vec<String>,
@@ -59,7 +57,6 @@ pub struct ArchiveKeys(mpsc::Sender<Request>);
 pub struct KeyWorker(mpsc::Receiver<Request>);
 
 impl ArchiveKeys {
-    /// Creates both ends.
     pub fn channel() -> (ArchiveKeys, KeyWorker) {
         let (sender, receiver) = mpsc::channel(QUEUE_DEPTH_MAX);
         (ArchiveKeys(sender), KeyWorker(receiver))

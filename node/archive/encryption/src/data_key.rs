@@ -34,7 +34,6 @@ const SECRET_BYTES: usize = size_of::<u64>() + 2 * KEY_BYTES;
 /// Larger objects go to the thread pool: one archive thread serves all cores of a node.
 const INLINE_BYTES_MAX: usize = 64 * 1024;
 
-/// How an object is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stored {
     Plaintext,

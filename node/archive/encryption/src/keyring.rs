@@ -86,7 +86,6 @@ impl Keyring {
         self.is_confirmed.send_replace(is_confirmed);
     }
 
-    /// The root key.
     pub fn root_key(&self) -> Option<&RootKey> {
         self.root.as_ref()
     }

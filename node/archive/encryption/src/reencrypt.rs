@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The result of [`EncryptedStore::reencrypt`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reencrypted {
     /// Objects rewritten.

@@ -41,7 +41,6 @@ impl<O: Objects> EncryptedStore<O> {
         EncryptedStore { inner, keyring }
     }
 
-    /// Its keyring.
     pub fn keyring(&self) -> &Arc<Keyring> {
         &self.keyring
     }

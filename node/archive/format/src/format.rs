@@ -53,7 +53,6 @@ const STEP_BYTES: usize = 64 * 1024;
 /// The image length that marks a tombstone.
 const DELETED: u32 = u32::MAX;
 
-/// The kind of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectKind {
     /// Entries.
@@ -64,28 +63,18 @@ pub enum ObjectKind {
     Base = 3,
 }
 
-/// An object's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The owning partition.
     pub folder: Folder,
-    /// The partition's generation.
     pub generation: Generation,
-    /// The object's kind.
     pub kind: ObjectKind,
 }
 
-/// Why an object cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
     /// It is intact, but written by a newer version.
     #[error("it was written by a later version of Evenkeel: its {what} is {found}")]
-    Newer {
-        /// Which field.
-        what: &'static str,
-        /// Its value.
-        found: u64,
-    },
+    Newer { what: &'static str, found: u64 },
     /// It is corrupt or does not match its name.
     #[error("{0}")]
     Corrupt(&'static str),
@@ -365,15 +354,12 @@ pub fn open_part(folder: Folder, object: &Bytes) -> Result<Bytes, FormatError> {
 /// A part's entry in a snapshot manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotPart {
-    /// Its name.
     pub name: PartName,
-    /// How many items it has.
     pub items: u64,
     /// The key of the first one.
     pub first: Box<[u8]>,
 }
 
-/// A snapshot manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotManifest {
     /// The last entry that it includes.
@@ -382,9 +368,8 @@ pub struct SnapshotManifest {
     pub time: Timestamp,
     /// The sum of the hashes of its items ([`item_hash`]).
     pub hash: u128,
-    /// How many items it has.
     pub items: u64,
-    /// Their size by DynamoDB's rules, in bytes.
+    /// The items' size by DynamoDB's rules, in bytes.
     pub bytes: u64,
     /// Its parts, in the order of their keys.
     pub parts: Vec<SnapshotPart>,

@@ -37,7 +37,6 @@ const LATE_MS: u64 = 24 * 3600 * 1000;
 /// The start of a table's point-in-time recovery window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// The table.
     pub table: TableId,
     /// The time, in milliseconds since the Unix epoch.
     pub from_ms: u64,
@@ -46,9 +45,7 @@ pub struct Window {
 /// Totals of deleted objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GcCounts {
-    /// Objects.
     pub objects: u64,
-    /// Their size.
     pub bytes: u64,
 }
 
@@ -79,7 +76,6 @@ pub struct Retention {
     outcome: Outcome,
 }
 
-/// What a pass has achieved.
 #[derive(Default)]
 struct Outcome {
     collected: GcCounts,
@@ -134,14 +130,15 @@ fn folder_of(object: &ObjectInfo) -> &str {
 impl Outcome {
     /// Records a refusal, and passes other errors on.
     fn tolerate(&mut self, result: Result<(), ObjectError>) -> Result<(), ObjectError> {
-        let Err(refusal @ ObjectError::Refused(_)) = result else { return result };
+        let Err(refusal @ (ObjectError::Refused(_) | ObjectError::NoBucket(_))) = result else {
+            return result;
+        };
         self.refusal.get_or_insert(refusal);
         Ok(())
     }
 }
 
 impl Retention {
-    /// Starts with no pass in progress.
     pub fn new(cluster: ClusterId) -> Retention {
         Retention { cluster, cursor: None, unsaved: 0, table: None, outcome: Outcome::default() }
     }

@@ -28,11 +28,8 @@ use std::str::Split;
 /// The prefix of one partition's objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Folder {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The table.
     pub table: TableId,
-    /// The partition.
     pub partition: PartitionId,
 }
 
@@ -68,7 +65,6 @@ pub struct LogName {
 /// The name of a snapshot manifest. A snapshot has all items of a partition as of one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotName {
-    /// The slot.
     pub slot: Slot,
     /// The greatest timestamp up to there.
     pub time: Timestamp,
@@ -87,7 +83,6 @@ pub struct SnapshotName {
 pub struct PartName {
     /// The snapshot's slot.
     pub slot: Slot,
-    /// The writer id.
     pub writer: u64,
     /// The part's index, from 0.
     pub number: u32,
@@ -100,7 +95,6 @@ pub struct GapName {
     pub from: Timestamp,
     /// The first restorable time after it.
     pub to: Timestamp,
-    /// The partition.
     pub partition: PartitionId,
 }
 
@@ -136,7 +130,6 @@ impl Folder {
         Some((Folder { cluster, table, partition }, parts.next()?))
     }
 
-    /// The folder of its logs.
     pub fn logs(self) -> String {
         format!("{self}log/")
     }
@@ -146,7 +139,6 @@ impl Folder {
         format!("{self}base/")
     }
 
-    /// The folder of its snapshot parts.
     pub fn parts(self) -> String {
         format!("{self}part/")
     }
@@ -240,7 +232,6 @@ pub fn with_key(name: String, key: Option<DataKeyId>) -> String {
 }
 
 impl LogName {
-    /// The full name.
     pub fn in_folder(&self, folder: Folder) -> String {
         let LogName { last, first, time, before, after, is_end, key } = self;
         let end = if *is_end { "-e" } else { "" };
@@ -271,7 +262,6 @@ impl LogName {
 }
 
 impl SnapshotName {
-    /// The full name.
     pub fn in_folder(&self, folder: Folder) -> String {
         let SnapshotName { slot, time, checksum, writer, is_verified, key } = self;
         let kind = if *is_verified { "sure" } else { "live" };
@@ -295,7 +285,6 @@ impl SnapshotName {
 }
 
 impl PartName {
-    /// The full name.
     pub fn in_folder(&self, folder: Folder) -> String {
         format!("{}{:016x}-{:016x}-{:08x}", folder.parts(), self.slot.0, self.writer, self.number)
     }

@@ -61,9 +61,7 @@ pub fn cover(names: &[LogName], first: Slot, last: Slot) -> bool {
 
 /// A reader's handle to an archive.
 pub struct Archive<'a, O> {
-    /// The store that holds it.
     pub store: &'a O,
-    /// The enabled mutants.
     pub mutant_enabled: &'a dyn Fn(Mutant) -> bool,
 }
 

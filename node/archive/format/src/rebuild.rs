@@ -48,7 +48,6 @@ pub fn cause(error: RebuildError, corrupt: Option<RebuildError>) -> RebuildError
     corrupt.filter(|_| matches!(error, RebuildError::Missing(_))).unwrap_or(error)
 }
 
-/// The output of a rebuild.
 struct PageSink<T> {
     take: T,
     /// Whether a page has been emitted.
@@ -63,7 +62,6 @@ impl<T: AsyncFnMut(Vec<Item>) -> ControlFlow<()>> PageSink<T> {
 }
 
 impl<O: Objects> Archive<'_, O> {
-    /// As [`rebuild()`].
     pub async fn rebuild(
         &self,
         scratch: &impl Objects,

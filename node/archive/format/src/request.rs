@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 /// A restore target: the content to rebuild from an archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RebuildRequest {
-    /// The partition.
     pub folder: Folder,
     /// As of when.
     pub until: RebuildLimit,
@@ -48,7 +47,6 @@ impl RebuildRequest {
     }
 }
 
-/// The result of a rebuild.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RebuildSummary {
     /// The last entry that it includes.
@@ -57,9 +55,8 @@ pub struct RebuildSummary {
     pub time: Timestamp,
     /// The sum of the items' hashes ([`item_hash`](evenkeel_model::log::item_hash)).
     pub hash: u128,
-    /// How many items there were.
     pub items: u64,
-    /// Their size by DynamoDB's rules, in bytes.
+    /// The items' size by DynamoDB's rules, in bytes.
     pub bytes: u64,
     /// Whether it is based on a snapshot that all replicas agreed with, or on the complete log.
     pub is_verified: bool,
@@ -67,13 +64,11 @@ pub struct RebuildSummary {
     pub base: Option<(Folder, SnapshotName)>,
 }
 
-/// What an archive lacks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MissingData {
     /// Later entries may still come.
     #[error("the archive of partition {partition} ends at slot {upto}")]
     NotYet {
-        /// The partition.
         partition: PartitionId,
         /// The last archived slot.
         upto: Slot,
@@ -81,7 +76,6 @@ pub enum MissingData {
     /// There are later entries, but not these.
     #[error("the archive of partition {partition} lacks the entries from slot {from} to {to}")]
     Entries {
-        /// The partition.
         partition: PartitionId,
         /// The first slot that is missing.
         from: Slot,
@@ -91,31 +85,21 @@ pub enum MissingData {
     /// The archive starts after the target.
     #[error("the archive of partition {partition} starts after the requested point")]
     Earlier {
-        /// The partition.
         partition: PartitionId,
         /// Its start; `None` if nothing is archived.
         from: Option<Timestamp>,
     },
 }
 
-/// Why content could not be rebuilt.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RebuildError {
-    /// Something is missing.
     #[error(transparent)]
     Missing(#[from] MissingData),
-    /// An object store request failed.
     #[error(transparent)]
     Store(#[from] ObjectError),
     /// An object is corrupt. An attempt without it may succeed.
     #[error("object {name} is corrupt: {reason}")]
-    Corrupt {
-        /// Its name.
-        name: String,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// An object is newer than this program.
+    Corrupt { name: String, reason: String },
     #[error("an object cannot be read: {0}")]
     Newer(FormatError),
 }

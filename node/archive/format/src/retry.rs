@@ -14,14 +14,12 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Initial backoff. It doubles with each retry.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// Maximum backoff.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Attempts of a request however long they take: a single timeout uses up [`RETRY_FOR`].
 const ATTEMPTS_MIN: u32 = 3;
 /// Interval at which a failing store's error is logged again, in milliseconds.
 const LOG_INTERVAL_MS: u64 = 60_000;
 
-/// Concurrency limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreLimits {
     /// Uploads in flight.
@@ -89,7 +87,7 @@ impl Health {
 
     fn record<T>(&self, result: &Result<T, ObjectError>, now_ms: u64) {
         let mut outage = self.0.lock().expect("no holder of this lock can panic");
-        let Err(error @ (ObjectError::Transient(_) | ObjectError::Refused(_) | ObjectError::Key(_))) = result
+        let Some(error) = result.as_ref().err().filter(|error| !matches!(error, ObjectError::Absent(_)))
         else {
             outage.since_ms = None;
             return;
@@ -117,7 +115,6 @@ impl<O: Objects, R: Runtime> RetryStore<O, R> {
         RetryStore { store, runtime, gate, list_pause: Duration::ZERO }
     }
 
-    /// The wrapped store.
     pub fn inner(&self) -> &O {
         &self.store
     }

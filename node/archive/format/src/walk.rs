@@ -8,9 +8,8 @@ use std::vec;
 /// The objects of one partition, or the table-level objects of one table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// Their table.
     pub table: TableId,
-    /// Their partition; `None` for table-level objects.
+    /// `None` for table-level objects.
     pub folder: Option<Folder>,
     /// The objects, in the order of their names.
     pub objects: Vec<ObjectInfo>,

@@ -8,13 +8,15 @@ use object_store::client::HttpError;
 const TEXT_CHARACTERS_MAX: usize = 300;
 /// `object_store` exposes a response only as the text of a private error type.
 const STATUS_PREFIX: &str = "Server returned non-2xx status code: ";
+/// The error codes of S3 and Google, and of Azure. Their status, 404, is also that of a missing object.
+const NO_BUCKET_CODES: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
 
-/// Why a request failed.
 #[derive(Debug)]
 pub struct Failure {
     /// The HTTP status, if the store answered with an error.
     pub status: Option<u16>,
     is_not_found: bool,
+    lacks_bucket: bool,
     is_permanent: bool,
     /// The description, on one line.
     pub text: String,
@@ -34,7 +36,8 @@ impl From<Error> for Failure {
                 None => (None, summary(&root)),
             },
         };
-        let is_not_found = matches!(error, Error::NotFound { .. }) && !names_missing_bucket(&text);
+        let lacks_bucket = NO_BUCKET_CODES.iter().any(|code| text.contains(code));
+        let is_not_found = matches!(error, Error::NotFound { .. }) && !lacks_bucket;
         let is_permanent = matches!(status, Some(401 | 403 | 404))
             || matches!(
                 error,
@@ -46,15 +49,14 @@ impl From<Error> for Failure {
             );
         let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let text = line.chars().filter(|c| !c.is_control()).take(TEXT_CHARACTERS_MAX).collect();
-        Failure { status, is_not_found, is_permanent, text }
+        Failure { status, is_not_found, lacks_bucket, is_permanent, text }
     }
 }
 
 impl Failure {
-    /// A request that took too long.
     pub fn timeout() -> Failure {
         let text = "the request timed out".to_owned();
-        Failure { status: None, is_not_found: false, is_permanent: false, text }
+        Failure { status: None, is_not_found: false, lacks_bucket: false, is_permanent: false, text }
     }
 
     /// The error of a request that reads an object.
@@ -69,18 +71,12 @@ impl Failure {
 }
 
 impl From<Failure> for ObjectError {
-    fn from(Failure { is_permanent, text, .. }: Failure) -> ObjectError {
-        if is_permanent { ObjectError::Refused(text) } else { ObjectError::Transient(text) }
+    fn from(Failure { lacks_bucket, is_permanent, text, .. }: Failure) -> ObjectError {
+        if !is_permanent {
+            return ObjectError::Transient(text);
+        }
+        if lacks_bucket { ObjectError::NoBucket(text) } else { ObjectError::Refused(text) }
     }
-}
-
-/// Whether a request failed because its bucket does not exist.
-pub fn is_missing_bucket(error: &ObjectError) -> bool {
-    matches!(error, ObjectError::Refused(text) if names_missing_bucket(text))
-}
-
-fn names_missing_bucket(text: &str) -> bool {
-    ["NoSuchBucket", "ContainerNotFound"].iter().any(|code| text.contains(code))
 }
 
 /// Code and message of the XML error documents of S3, Azure and Google; other bodies unchanged.

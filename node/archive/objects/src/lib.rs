@@ -14,7 +14,6 @@ mod section;
 mod settings;
 mod store;
 
-pub use failure::is_missing_bucket;
 pub use marker::Marker;
 pub use runtime::{TokioRuntime, apart};
 pub use section::StoreSection;

@@ -27,7 +27,6 @@ struct Check {
 }
 
 impl Marker {
-    /// A marker that must exist.
     pub fn required(name: String) -> Arc<Marker> {
         Arc::new(Marker { name, is_required: true.into(), last: Mutex::default() })
     }

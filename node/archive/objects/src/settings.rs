@@ -26,7 +26,6 @@ pub struct Cloud {
     pub identities: &'static [&'static [&'static str]],
 }
 
-/// Amazon S3 and compatible stores.
 pub const S3: Cloud = Cloud {
     // The bodies have checksums of their own.
     always: &["unsigned_payload=true"],
@@ -53,7 +52,6 @@ pub const S3: Cloud = Cloud {
     ],
 };
 
-/// Microsoft's blob storage.
 pub const AZURE: Cloud = Cloud {
     always: &[],
     variables: &[
@@ -77,7 +75,6 @@ pub const AZURE: Cloud = Cloud {
     ],
 };
 
-/// Google's cloud storage.
 pub const GOOGLE: Cloud = Cloud {
     always: &[],
     variables: &["GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_SERVICE_ACCOUNT", "GOOGLE_SERVICE_ACCOUNT_KEY"],
@@ -95,12 +92,9 @@ pub const GOOGLE: Cloud = Cloud {
 /// This setting forces Azure's credential source, overriding all others.
 const CREDENTIAL_TYPE: &str = "azure_credential_type";
 
-/// Why a client cannot be created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SettingsError {
-    /// No credentials were given.
     NoCredentials,
-    /// An option is invalid.
     Option(String),
 }
 

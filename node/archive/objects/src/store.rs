@@ -28,25 +28,15 @@ const RETRY: RetryConfig = RetryConfig {
     retry_timeout: Duration::from_secs(10),
 };
 
-/// Why an object store cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// No credentials were given, and instance credentials are not allowed.
     #[error(
         "there are no credentials for {url}: give them as options or in the environment, or set instance_credentials"
     )]
-    NoCredentials {
-        /// The store.
-        url: String,
-    },
-    /// The URL or an option is invalid.
+    NoCredentials { url: String },
     #[error("the object store {url} cannot be used: {reason}")]
-    Invalid {
-        /// The store.
-        url: String,
-        /// What is wrong.
-        reason: String,
-    },
+    Invalid { url: String, reason: String },
 }
 
 /// Boxed, to keep the futures of callers small.

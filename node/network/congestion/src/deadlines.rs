@@ -17,7 +17,6 @@ impl<T> Default for Deadlines<T> {
 }
 
 impl<T: Copy + PartialOrd> Deadlines<T> {
-    /// The earliest deadline.
     pub fn earliest(&self) -> Option<T> {
         self.heap.first().map(|(deadline, _)| *deadline)
     }

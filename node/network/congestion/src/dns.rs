@@ -19,19 +19,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The system resolver.
 type Resolver = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
 
-/// A process's name cache.
 pub struct DnsCache {
     entries: Mutex<HashMap<String, DnsEntry>>,
     look_up: Box<Resolver>,
     ttl: Duration,
 }
 
-/// A cache entry.
 #[derive(Default)]
 struct DnsEntry {
     /// The last successful result.
     addresses: Vec<IpAddr>,
-    /// The last error.
     last_error: String,
     /// When the last resolution finished.
     resolved_at: Option<Instant>,
@@ -102,11 +99,10 @@ impl DnsCache {
                 entries.take(Err(error));
             }
         }
-        match entries.addresses.is_empty() {
-            false if is_fresh || waited >= TIMEOUT => Some(Ok(entries.addresses.clone())),
-            true if is_fresh => Some(Err(format!("cannot resolve host {name}: {}", entries.last_error))),
-            _ => None,
+        if entries.addresses.is_empty() {
+            return is_fresh.then(|| Err(format!("cannot resolve host {name}: {}", entries.last_error)));
         }
+        (is_fresh || waited >= TIMEOUT).then(|| Ok(entries.addresses.clone()))
     }
 
     fn refresh(&self, name: &str) {

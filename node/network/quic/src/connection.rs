@@ -7,7 +7,7 @@ use crate::{
     limits::CONNECTION_UNACKNOWLEDGED_BYTES_MAX,
     shared::{Work, count},
     tls::Roles,
-    transport::CloseCode,
+    transport::{CloseCode, LossCause},
 };
 use bytes::Bytes;
 use evenkeel_congestion::ConnectionClass;
@@ -32,7 +32,6 @@ pub struct ConnectionId(pub u64);
 /// Identifies a lane of one endpoint; never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LaneId {
-    /// Its connection.
     pub connection: ConnectionId,
     /// Its stream within the connection.
     pub stream: u64,
@@ -71,7 +70,7 @@ pub struct ConnectionState {
     pub writable: RefCell<Vec<Lane>>,
     pub close: RefCell<Option<(CloseCode, String)>>,
     /// Why it ended, once it has.
-    pub lost: RefCell<Option<String>>,
+    pub lost: RefCell<Option<(LossCause, String)>>,
     /// The limit that it counts against.
     pub class: Cell<ConnectionClass>,
     /// Whether it is in the work queue.
@@ -113,12 +112,10 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Its identifier.
     pub fn id(&self) -> ConnectionId {
         self.state.id
     }
 
-    /// The peer's address.
     pub fn remote_address(&self) -> SocketAddr {
         self.state.remote
     }
@@ -208,7 +205,12 @@ impl Connection {
 
     /// Why the connection ended, once it has.
     pub fn lost(&self) -> Option<String> {
-        self.state.lost.borrow().clone()
+        self.state.lost.borrow().as_ref().map(|(_, reason)| reason.clone())
+    }
+
+    /// `None` until the connection has ended.
+    pub fn loss_cause(&self) -> Option<LossCause> {
+        self.state.lost.borrow().as_ref().map(|(cause, _)| *cause)
     }
 
     /// Opens a lane. The peer sees it when the first frame is sent.
@@ -260,7 +262,6 @@ pub struct Lane {
 }
 
 impl Lane {
-    /// Its identifier.
     pub fn id(&self) -> LaneId {
         LaneId {
             connection: self.state.connection.id,
@@ -272,7 +273,6 @@ impl Lane {
         u64::from(self.state.stream.initiator() == quinn_proto::Side::Server)
     }
 
-    /// The connection it belongs to.
     pub fn connection(&self) -> Connection {
         Connection { state: Rc::clone(&self.state.connection) }
     }

@@ -7,7 +7,7 @@ use crate::{
     limits::EndpointLimits,
     shared::{Counters, EndpointStatistics, Work},
     tls::{Role, Roles},
-    transport::{self, CloseCode},
+    transport::{self, CloseCode, LossCause},
 };
 use evenkeel_congestion::ConnectionClass;
 use evenkeel_driver::{Core, UdpSocket};
@@ -60,7 +60,6 @@ pub trait Handler {
     fn closed(&self, connection: ConnectionId);
 }
 
-/// Endpoint options.
 #[derive(Clone)]
 pub struct EndpointConfig {
     /// Where to listen; port 0 for any.
@@ -75,36 +74,18 @@ pub struct EndpointConfig {
     /// Time after the last datagram for which the endpoint polls before it sleeps. While requests keep
     /// coming this saves the cost of waking up, but it uses the core's idle time. Zero never polls.
     pub spin: Duration,
-    /// Limits.
     pub limits: EndpointLimits,
 }
 
-/// Why a connection could not be established.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectError {
-    /// The address or name cannot be connected to.
     #[error("cannot connect to {address}: {reason}")]
-    Invalid {
-        /// The address.
-        address: SocketAddr,
-        /// What is wrong with it.
-        reason: String,
-    },
+    Invalid { address: SocketAddr, reason: String },
     /// The peer refused, did not answer, or has the wrong identity.
     #[error("connection to {address} failed: {reason}")]
-    Lost {
-        /// The address.
-        address: SocketAddr,
-        /// How it ended.
-        reason: String,
-    },
-    /// This endpoint has reached its limit of connections.
+    Lost { address: SocketAddr, cause: LossCause, reason: String },
     #[error("too many connections, at most {max} are allowed")]
-    TooMany {
-        /// The limit.
-        max: u32,
-    },
-    /// This endpoint is shutting down.
+    TooMany { max: u32 },
     #[error("the endpoint is shutting down")]
     Shutdown,
 }
@@ -266,7 +247,6 @@ impl Endpoint {
         Ok(Endpoint { state: Rc::new(state) })
     }
 
-    /// The address the endpoint is bound to.
     pub fn local_addr(&self) -> SocketAddr {
         self.state.local
     }
@@ -304,7 +284,6 @@ impl Endpoint {
         self.state.connections.borrow().iter().flatten().cloned().map(|state| Connection { state }).collect()
     }
 
-    /// The endpoint's counters.
     pub fn statistics(&self) -> EndpointStatistics {
         let counters: &Counters = &self.state.work.counters;
         counters.snapshot(self.state.limits.client_connections_max)
@@ -363,7 +342,8 @@ impl Endpoint {
             Phase::Open => Poll::Ready(Ok(attempt.0.clone())),
             Phase::Lost => {
                 let reason = attempt.0.lost().unwrap_or_default();
-                Poll::Ready(Err(ConnectError::Lost { address, reason }))
+                let cause = attempt.0.loss_cause().unwrap_or(LossCause::Other);
+                Poll::Ready(Err(ConnectError::Lost { address, cause, reason }))
             }
         })
         .await

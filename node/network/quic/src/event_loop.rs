@@ -18,7 +18,7 @@ use crate::{
     send_queue::{SendQueue, udp_transmit},
     shared::count,
     tls::identity_of_peer,
-    transport::{self, CloseCode, Expired},
+    transport::{self, CloseCode, Expired, LossCause},
 };
 use evenkeel_congestion::{ConnectionClass, Deadlines};
 use evenkeel_driver::{Readiness, ReceiveBatch, Received, Timer};
@@ -304,7 +304,7 @@ impl<H: Handler> EventLoop<H> {
             }
             Event::ConnectionLost { reason } => {
                 self.log_expired(connection, &reason);
-                self.lost(connection, &transport::reason(&reason));
+                self.lost(connection, LossCause::of(&reason), &transport::reason(&reason));
             }
             Event::Stream(StreamEvent::Opened { dir: Dir::Bi }) => loop {
                 let stream = connection.quic.borrow_mut().streams().accept(Dir::Bi);
@@ -364,12 +364,12 @@ impl<H: Handler> EventLoop<H> {
     }
 
     /// Marks the connection as ended. The first reason wins.
-    fn lost(&self, connection: &ConnectionState, reason: &str) {
+    fn lost(&self, connection: &ConnectionState, cause: LossCause, reason: &str) {
         let before = connection.phase.replace(Phase::Lost);
         if before == Phase::Lost {
             return;
         }
-        *connection.lost.borrow_mut() = Some(reason.to_owned());
+        *connection.lost.borrow_mut() = Some((cause, reason.to_owned()));
         // Lanes and their connection refer to each other, so the cycle is broken here.
         let lanes = mem::take(&mut *connection.lanes.borrow_mut());
         lanes.values().for_each(Lane::close);
@@ -491,7 +491,7 @@ impl<H: Handler> EventLoop<H> {
             return false;
         };
         connection.quic.borrow_mut().close(now, code.code(), reason.clone().into());
-        self.lost(connection, &reason);
+        self.lost(connection, LossCause::of_close(code.code()), &reason);
         true
     }
 
@@ -536,7 +536,7 @@ impl<H: Handler> Drop for EventLoop<H> {
     fn drop(&mut self) {
         let connections = mem::take(&mut *self.state.connections.borrow_mut());
         for connection in connections.iter().flatten() {
-            self.lost(connection, "the endpoint is closed");
+            self.lost(connection, LossCause::Other, "the endpoint is closed");
         }
         self.state.work.counters.connections.iter().for_each(|count| count.set(0));
         self.state.work.take(&mut Vec::new());
@@ -545,7 +545,6 @@ impl<H: Handler> Drop for EventLoop<H> {
     }
 }
 
-/// Result of reading a lane.
 enum Read {
     Drained,
     More,

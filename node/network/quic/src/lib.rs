@@ -37,5 +37,5 @@ pub use tls::{
     ALPN, ANY_NODE, NodeVerifier, Role, Roles, SERVER_NAME, TlsError, certificate_identity, client_tls,
     node_name, server_tls,
 };
-pub use transport::{BindError, CloseCode};
+pub use transport::{BindError, CloseCode, LossCause};
 pub use user_name::user_name;

@@ -68,16 +68,12 @@ const _: () = assert!(DATAGRAM_BYTES_MAX >= 1200);
 const _: () = assert!(DATAGRAM_BYTES_MAX as usize * 2 <= TRANSMIT_BYTES_MAX);
 const _: () = assert!(TRANSMIT_BYTES_MAX <= u16::MAX as usize);
 
-/// The limits that differ between endpoints.
 #[derive(Clone, Copy, Debug)]
 pub struct EndpointLimits {
     /// Connections of routers and applications. Like the reserves, this includes handshakes and closing connections.
     pub client_connections_max: u32,
-    /// See [`OPERATOR_CONNECTIONS_MAX`].
     pub operator_connections_max: u32,
-    /// See [`PEER_CONNECTIONS_MAX`].
     pub peer_connections_max: u32,
-    /// See [`LANE_OUTGOING_BYTES_MAX`].
     pub lane_outgoing_bytes_max: usize,
     /// Whether connections have the windows, timers and congestion control for paths between regions.
     pub is_wide_area: bool,

@@ -74,7 +74,6 @@ pub struct Counters {
     pub connections: [Cell<u32>; 3],
 }
 
-/// Adds to a counter.
 pub fn count(counter: &Cell<u64>, by: usize) {
     counter.set(counter.get() + by as u64);
 }

@@ -28,9 +28,7 @@ pub const ANY_NODE: NodeId = NodeId(0);
 /// A role that the owner of a certificate may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// A storage node.
     Node,
-    /// A router.
     Router,
     /// An application with the client library.
     Client,
@@ -55,7 +53,6 @@ impl Role {
     }
 }
 
-/// The roles of a peer.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Roles(u8);
 
@@ -138,24 +135,12 @@ impl fmt::Debug for Roles {
 /// Why certificates and keys cannot be used. The message names the faulty one.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// Text that looks like PEM but is not.
     #[error("the {what} is not valid PEM: {source}")]
-    Pem {
-        /// The input concerned.
-        what: &'static str,
-        /// What is wrong with it.
-        source: pem::Error,
-    },
-    /// The input has nothing usable.
+    Pem { what: &'static str, source: pem::Error },
     #[error("the {what} is empty or of an unknown kind")]
-    Empty {
-        /// The input concerned.
-        what: &'static str,
-    },
-    /// The certificate authority is unusable.
+    Empty { what: &'static str },
     #[error("the certificate authority cannot be used: {0}")]
     Authority(rustls::Error),
-    /// The verifier for clients could not be created.
     #[error("clients cannot be verified with the certificate authority: {0}")]
     Verifier(#[from] VerifierBuilderError),
     /// Certificate and key do not belong together, or TLS 1.3 cannot use them.

@@ -12,6 +12,7 @@ use quinn_proto::{
     MtuDiscoveryConfig, ServerConfig, TransportConfig, TransportErrorCode, VarInt,
     crypto::rustls::{QuicClientConfig, QuicServerConfig},
 };
+use rustls::AlertDescription;
 use std::net::SocketAddr;
 use std::{io, sync::Arc, time::Duration};
 
@@ -35,15 +36,55 @@ impl CloseCode {
     }
 }
 
+/// Why a connection ended, whichever side ended it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LossCause {
+    /// The TLS handshake rejected a certificate.
+    Certificate,
+    /// Closed with [`CloseCode::Refused`], after the handshake.
+    Refused,
+    Other,
+}
+
+impl LossCause {
+    pub(crate) fn of(error: &ConnectionError) -> LossCause {
+        let code = match error {
+            ConnectionError::TransportError(error) => error.code,
+            ConnectionError::ConnectionClosed(close) => close.error_code,
+            ConnectionError::ApplicationClosed(close) => return LossCause::of_close(close.error_code),
+            _ => return LossCause::Other,
+        };
+        let codes = CERTIFICATE_ALERTS.map(|alert| TransportErrorCode::crypto(alert.into()));
+        if codes.contains(&code) { LossCause::Certificate } else { LossCause::Other }
+    }
+
+    pub(crate) fn of_close(code: VarInt) -> LossCause {
+        if code == CloseCode::Refused.code() { LossCause::Refused } else { LossCause::Other }
+    }
+}
+
+/// The alerts with which rustls rejects a certificate. `DecryptError` is a bad signature, as from another CA of the
+/// same name.
+const CERTIFICATE_ALERTS: [AlertDescription; 9] = [
+    AlertDescription::AccessDenied,
+    AlertDescription::BadCertificate,
+    AlertDescription::CertificateExpired,
+    AlertDescription::CertificateRequired,
+    AlertDescription::CertificateRevoked,
+    AlertDescription::CertificateUnknown,
+    AlertDescription::DecryptError,
+    AlertDescription::UnknownCA,
+    AlertDescription::UnsupportedCertificate,
+];
+
 /// TLS alert 45, `certificate_expired` (RFC 8446, section 6.2), also sent for a certificate that is not yet valid.
 const CERTIFICATE_EXPIRED: u8 = 45;
 
 /// Which side's certificate failed the handshake by being outside its validity period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expired {
-    /// The local certificate.
     Own,
-    /// The peer's certificate.
     Peer,
 }
 
@@ -138,17 +179,10 @@ pub fn endpoint(reset_key: Option<&[u8; 32]>) -> Arc<EndpointConfig> {
     Arc::new(config)
 }
 
-/// Why an endpoint could not be bound.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// The address cannot be used.
     #[error("cannot listen on UDP {address}: {source}")]
-    Address {
-        /// The address.
-        address: SocketAddr,
-        /// The OS error.
-        source: io::Error,
-    },
+    Address { address: SocketAddr, source: io::Error },
     /// The TLS configuration lacks the cipher suite with which every QUIC connection begins.
     #[error("the TLS configuration offers no TLS_AES_128_GCM_SHA256, which QUIC requires")]
     CipherSuite,

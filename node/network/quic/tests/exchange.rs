@@ -8,8 +8,8 @@ use common::{Authority, Recorder, on_a_core, sealed, serve};
 use evenkeel_driver::Core;
 use evenkeel_model::NodeId;
 use evenkeel_quic::{
-    CloseCode, ConnectError, Connection, ConnectionClass, Endpoint, Lane, Role, SERVER_NAME, limits,
-    node_name,
+    CloseCode, ConnectError, Connection, ConnectionClass, Endpoint, Lane, LossCause, Role, SERVER_NAME,
+    limits, node_name,
 };
 use evenkeel_wire::frame::HEADER_BYTES;
 use std::{
@@ -222,9 +222,9 @@ fn a_peer_of_another_authority_is_refused_by_either_side() {
         let serving = Recorder::silent();
         let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &serving);
         // A client that does not trust the server aborts the handshake.
-        let stranger = serve(&core, other.issue(&["client.evenkeel"]).config(), &Recorder::silent());
-        let refused = stranger.connect(server.local_addr(), SERVER_NAME).await.unwrap_err();
-        assert!(matches!(refused, ConnectError::Lost { .. }), "{refused}");
+        let distrustful = serve(&core, other.issue(&["client.evenkeel"]).config(), &Recorder::silent());
+        let refused = distrustful.connect(server.local_addr(), SERVER_NAME).await.unwrap_err();
+        assert!(matches!(refused, ConnectError::Lost { cause: LossCause::Certificate, .. }), "{refused}");
         // A client that the server does not trust finds out just after its own side of the handshake.
         let asking = Recorder::silent();
         let identity = other.issue(&["client.evenkeel"]).trusting(&authority);
@@ -459,6 +459,7 @@ fn a_closed_connection_reports_the_reason_given_and_leaves_others_alone() {
         accepted.close(CloseCode::Refused, "wrong cluster");
         asking.until(|log| (log.closed == [first.id()]).then_some(())).await;
         assert!(first.lost().unwrap().contains("wrong cluster"));
+        assert_eq!(first.loss_cause(), Some(LossCause::Refused));
         second.open_lane().unwrap().send(sealed(b"still here", 1)).unwrap();
         assert_eq!(&asking.frames(1).await[0].1.body[..], b"still here");
     });
@@ -605,6 +606,7 @@ fn a_peer_learns_of_a_restart_as_soon_as_it_sends() {
         let _ = lane.send(sealed(&body(1000, 1), 2));
         asking.until(|log| (log.closed == [connection.id()]).then_some(())).await;
         assert_eq!(connection.lost().unwrap(), "reset by peer");
+        assert_eq!(connection.loss_cause(), Some(LossCause::Other));
         connect(&client, &after).await;
     });
 }

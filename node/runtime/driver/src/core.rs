@@ -42,7 +42,6 @@ const MEMORY_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// period is enough to trigger this. [`Core::yield_now`] provides fairness instead.
 const PREEMPT_NEVER: Duration = Duration::from_secs(24 * 3600);
 
-/// CPU affinity of a core's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placement {
     /// Any CPU.
@@ -51,14 +50,11 @@ pub enum Placement {
     Fixed(usize),
 }
 
-/// Startup options for a core.
 #[derive(Clone, Debug)]
 pub struct CoreConfig {
     /// The thread's name; the kernel shows its first 15 bytes.
     pub name: String,
-    /// CPU affinity.
     pub placement: Placement,
-    /// How it does I/O.
     pub backend: IoBackend,
 }
 
@@ -77,33 +73,15 @@ pub enum CoreError {
     Ring {
         /// Settings that may block io_uring.
         guards: Restrictions,
-        /// The limits of this process.
         limits: Limits,
-        /// The OS error.
         source: io::Error,
     },
-    /// The limit for locked memory is too low.
     #[error("{}", diagnostics::locked_memory(*soft_bytes, false, 1))]
-    Memlock {
-        /// The soft limit.
-        soft_bytes: u64,
-    },
-    /// The executor could not be created.
+    Memlock { soft_bytes: u64 },
     #[error("core {name} could not be started: {reason}")]
-    Start {
-        /// The core's name.
-        name: String,
-        /// The reason given.
-        reason: String,
-    },
-    /// A task of the core panicked.
+    Start { name: String, reason: String },
     #[error("core {name} panicked: {message}")]
-    Panicked {
-        /// The core's name.
-        name: String,
-        /// The panic's message.
-        message: String,
-    },
+    Panicked { name: String, message: String },
 }
 
 /// Access to the kernel for everything that runs on a core's thread.
@@ -197,7 +175,6 @@ impl Core {
         yield_now().await;
     }
 
-    /// Resolves when `duration` has passed.
     pub async fn sleep(&self, duration: Duration) {
         timer::sleep(duration).await;
     }
@@ -234,7 +211,6 @@ impl<T: 'static> CoreHandle<T> {
         Ok(*output.downcast().expect("the main future returns this type"))
     }
 
-    /// Whether the core has ended.
     pub fn is_finished(&self) -> bool {
         self.thread.is_finished()
     }

@@ -34,7 +34,6 @@ pub struct Finding {
     pub subject: &'static str,
     /// The observed value.
     pub measured: String,
-    /// The problem, if any.
     pub fault: Option<Fault>,
 }
 
@@ -79,7 +78,6 @@ impl Finding {
         }
     }
 
-    /// Whether the finding is fatal.
     pub fn is_fatal(&self) -> bool {
         self.fault.as_ref().is_some_and(|fault| fault.is_fatal)
     }
@@ -95,7 +93,6 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Checks the kernel release.
 pub fn kernel(release: &str) -> Finding {
     let found = Finding::good("kernel", format!("Linux {release}"));
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map_while(|part| part.parse::<u32>().ok());
@@ -182,7 +179,6 @@ pub fn open_files(limit: u64, least: u64, wanted: u64) -> Finding {
     }
 }
 
-/// Checks the socket buffer sizes.
 pub fn socket_buffers(receive_bytes: usize, send_bytes: usize) -> Finding {
     let (receive, send) = (integer_size(receive_bytes as u64), integer_size(send_bytes as u64));
     let found = Finding::good("socket buffers", format!("{receive} to receive, {send} to send"));

@@ -38,7 +38,6 @@ pub enum SyncStrategy {
     Dsync,
 }
 
-/// Options for opening a disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DiskConfig {
     /// The strategy to use; `None` lets the self-test choose.
@@ -142,7 +141,6 @@ impl CoreDisk {
         self.inner.is_sparse.set(true);
     }
 
-    /// The strategy in use.
     pub fn strategy(&self) -> SyncStrategy {
         match self.inner.append_mode {
             WriteMode::Dsync => SyncStrategy::Dsync,

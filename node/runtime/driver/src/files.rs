@@ -186,7 +186,6 @@ pub fn holes(directory: &Path, file: FileId) -> io::Result<Vec<Range<u64>>> {
     system::holes(&File::open(path(directory, file))?)
 }
 
-/// The WAL directory.
 pub fn wal(directory: &Path) -> PathBuf {
     directory.join("wal")
 }
@@ -214,41 +213,22 @@ fn parse(name: &str) -> Option<FileId> {
     if all_digits { number.parse().ok().map(FileId::Segment) } else { None }
 }
 
-/// Why a data directory could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The directory could not be created, read or written.
     #[error("{}", diagnostics::unusable_directory(directory, source))]
-    Directory {
-        /// The directory.
-        directory: PathBuf,
-        /// The OS error.
-        source: io::Error,
-    },
+    Directory { directory: PathBuf, source: io::Error },
     /// Another process, or another core of this one, has it open.
     #[error("data directory {} is in use{}", directory.display(), holder(*process))]
     Locked {
-        /// The directory.
         directory: PathBuf,
         /// The process that holds the lock, according to the lock file.
         process: Option<u32>,
     },
-    /// The file system cannot do direct I/O.
     #[error("{}", diagnostics::no_direct_io(directory, source))]
-    DirectIo {
-        /// The directory.
-        directory: PathBuf,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// The self-test's writes failed.
+    DirectIo { directory: PathBuf, source: io::Error },
     #[error("data directory {} cannot be written durably: {source}", directory.display())]
-    SelfTest {
-        /// The directory.
-        directory: PathBuf,
-        /// The OS error.
-        source: io::Error,
-    },
+    SelfTest { directory: PathBuf, source: io::Error },
 }
 
 #[cfg(test)]

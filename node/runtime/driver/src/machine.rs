@@ -27,12 +27,10 @@ const CAP_IPC_LOCK: u64 = 1 << 14;
 /// Seccomp mode of a process with a filter.
 const SECCOMP_FILTER: u64 = 2;
 
-/// A process's resource requirements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Requirements {
     /// Threads with a ring, a socket and a WAL: a node's shards; 0 for a router.
     pub cores: usize,
-    /// How those threads do I/O.
     pub backend: IoBackend,
     /// Shards that need a CPU each.
     pub processors: usize,

@@ -63,7 +63,6 @@ impl Mailbox {
         }
     }
 
-    /// Waits for the eventfd and drains the queue.
     pub async fn take(&self, reactor: &Rc<Reactor>) -> Vec<u32> {
         reactor.poll(&self.shared.eventfd, libc::POLLIN).await;
         // Reset the eventfd first: from now on a sender that finds the queue empty signals it again. It may already be

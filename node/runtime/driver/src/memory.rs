@@ -2,7 +2,6 @@
 
 use std::{fs, path::Path};
 
-/// The memory limit in bytes; `None` if unknown.
 pub fn memory_bytes() -> Option<u64> {
     memory_share_bytes(1)
 }

@@ -234,9 +234,9 @@ impl Reactor {
             slot.progress.outstanding -= 1;
             if slot.progress.outstanding == 0 {
                 if slot.abandoned {
-                    released.push(slots.remove(index as usize))
+                    released.push(slots.remove(index as usize));
                 } else {
-                    woken.extend(slot.waker.take())
+                    woken.extend(slot.waker.take());
                 }
             }
         };
@@ -320,7 +320,6 @@ pub struct Submission {
 }
 
 impl Submission {
-    /// Whether the result has arrived.
     pub fn is_done(&self) -> bool {
         self.index
             .is_none_or(|index| self.reactor.slots.borrow_mut()[index as usize].progress.outstanding == 0)

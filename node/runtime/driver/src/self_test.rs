@@ -27,7 +27,6 @@ const SLOWDOWN_MAX: u64 = 2;
 /// Results of the self-test. Times are for durable appends of one block, one at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SelfTest {
-    /// The strategy chosen.
     pub chosen: SyncStrategy,
     /// Number of appends with each strategy.
     pub appends: usize,
@@ -42,7 +41,6 @@ pub struct SelfTest {
 /// Latencies of one strategy in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Latency {
-    /// The median.
     pub p50_ns: u64,
     /// The second-worst value, so that a single hiccup does not count.
     pub tail_ns: u64,
@@ -53,7 +51,6 @@ pub struct Latency {
 pub struct Effort {
     /// Maximum appends per strategy.
     appends_max: usize,
-    /// Time limit.
     time: Duration,
 }
 

@@ -19,7 +19,6 @@ use std::{
     rc::Rc,
 };
 
-/// Size of a region in bytes.
 const REGION_BYTES: usize = 1 << 20;
 /// Largest page slot: too few larger ones would fit in a region.
 const SLOT_BLOCKS_MAX: usize = 32;

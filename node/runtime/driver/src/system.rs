@@ -56,7 +56,6 @@ pub fn disable_huge_pages() {
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
 }
 
-/// The current limits.
 pub fn limits() -> Limits {
     let soft = |resource| limit(resource).map_or(0, |limit| limit.rlim_cur);
     Limits { memlock_bytes: soft(libc::RLIMIT_MEMLOCK), files: soft(libc::RLIMIT_NOFILE) }

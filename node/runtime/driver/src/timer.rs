@@ -32,7 +32,6 @@ thread_local! {
     static LAST_READ: Cell<(Cycles, Instant)> = Cell::new((Cycles::now(), Instant::now()));
 }
 
-/// Reads the clock.
 pub fn now() -> Instant {
     let read = (Cycles::now(), Instant::now());
     LAST_READ.set(read);

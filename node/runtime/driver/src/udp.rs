@@ -43,7 +43,6 @@ impl UdpSocket {
         Ok(UdpSocket { socket, state, messages: RefCell::default(), reactor })
     }
 
-    /// The socket's local address.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }

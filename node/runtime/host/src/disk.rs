@@ -211,12 +211,10 @@ pub struct DiskError {
     pub file: Option<FileId>,
     /// Where in the file, in bytes.
     pub offset: u64,
-    /// The OS error.
     pub source: SystemError,
 }
 
 impl DiskError {
-    /// Wraps the OS error from `operation`.
     pub fn new(operation: &'static str, file: Option<FileId>, offset: u64, source: &io::Error) -> Self {
         DiskError {
             operation,
@@ -231,9 +229,7 @@ impl DiskError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct SystemError {
-    /// The class of the error.
     pub kind: io::ErrorKind,
-    /// The OS error message.
     pub text: String,
 }
 

@@ -7,7 +7,6 @@ pub const BOUNDS_US: [u64; 19] = [
     10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
     1_000_000, 2_500_000, 5_000_000, 10_000_000,
 ];
-/// The number of buckets.
 pub const BUCKETS: usize = BOUNDS_US.len() + 1;
 
 /// Counts durations in fixed buckets.
@@ -27,7 +26,6 @@ pub struct HistogramSnapshot {
 }
 
 impl Histogram {
-    /// Records one duration.
     #[inline]
     pub fn record(&self, duration_ns: u64) {
         // Most durations are short, so a linear search ends early.
@@ -37,14 +35,12 @@ impl Histogram {
         self.sum_ns.set(self.sum_ns.get().wrapping_add(duration_ns));
     }
 
-    /// Copies the current totals.
     pub fn snapshot(&self) -> HistogramSnapshot {
         HistogramSnapshot { buckets: self.buckets.each_ref().map(Cell::get), sum_ns: self.sum_ns.get() }
     }
 }
 
 impl HistogramSnapshot {
-    /// The number of observations.
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }

@@ -5,10 +5,8 @@ use bytes::Bytes;
 /// Maximum names per list call.
 pub const NAMES_MAX: usize = 1000;
 
-/// Why an object store request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ObjectError {
-    /// There is no object of this name.
     #[error("there is no object {0}")]
     Absent(String),
     /// The outcome is unknown; the request may be retried.
@@ -17,17 +15,17 @@ pub enum ObjectError {
     /// Permanently rejected; do not retry.
     #[error("the object store rejected the request: {0}")]
     Refused(String),
+    /// A permanent rejection because the bucket does not exist.
+    #[error("the object store rejected the request: {0}")]
+    NoBucket(String),
     /// An encryption key is wrong or missing. The object itself may be intact.
     #[error("archive encryption: {0}")]
     Key(String),
 }
 
-/// Object metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObjectInfo {
-    /// Its name.
     pub name: String,
-    /// Size in bytes.
     pub bytes: u64,
     /// When it was stored, by the store's clock, in milliseconds since the Unix epoch.
     pub modified_ms: u64,
@@ -48,7 +46,6 @@ pub trait Objects: Clone + 'static {
     /// Atomically creates or replaces an object.
     fn put(&self, name: &str, content: Bytes) -> impl Future<Output = Result<(), ObjectError>>;
 
-    /// The content of an object.
     fn get(&self, name: &str) -> impl Future<Output = Result<Bytes, ObjectError>>;
 
     /// Recursively lists the objects under `folder` (empty or ending in `/`) whose names sort after `after`, in order.

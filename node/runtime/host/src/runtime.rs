@@ -87,7 +87,6 @@ pub trait Runtime: Clone + 'static {
     /// Nanoseconds since the Unix epoch by the wall clock, which may jump.
     fn wall_ns(&self) -> u64;
 
-    /// Resolves when `duration` has passed.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
 
     /// Sleeps at most `period` between rounds of periodic work. The executor may coalesce these wake-ups, since waking

@@ -15,7 +15,6 @@ pub struct Slicer<R> {
 }
 
 impl<R: Runtime> Slicer<R> {
-    /// Creates the slicer of one job.
     pub fn new(runtime: &R, urgency: Urgency) -> Self {
         Slicer { runtime: runtime.clone(), urgency, catch_up_until_ns: Cell::new(0) }
     }

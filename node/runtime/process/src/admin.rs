@@ -30,9 +30,7 @@ pub type MetricsRenderer = Arc<dyn Fn() -> String + Send + Sync>;
 pub struct Admin {
     /// Renders the metrics of the process.
     pub metrics: MetricsRenderer,
-    /// Whether to export legacy series too.
     pub legacy_metrics: bool,
-    /// The process's readiness.
     pub readiness: Arc<Readiness>,
     /// The process's identity and liveness.
     pub status: Arc<Status>,
@@ -67,7 +65,6 @@ impl AdminEndpoint {
         self.0.url()
     }
 
-    /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.0.address()
     }

@@ -13,14 +13,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
 use x509_parser::extensions::GeneralName;
 
-/// A parsed certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
-    /// Its bytes (DER).
     pub der: Vec<u8>,
     /// The host names and addresses that it is for.
     pub names: Vec<String>,
-    /// Whether it is a CA certificate.
     pub is_ca: bool,
     /// Start of validity, in Unix seconds.
     pub begins_s: i64,
@@ -30,22 +27,16 @@ pub struct Certificate {
     pub public_key: Vec<u8>,
 }
 
-/// Why certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum UnusableCertificate {
-    /// Text that looks like PEM but is not.
     #[error("it is not valid PEM: {0}")]
     Pem(pem::Error),
-    /// The PEM contains no certificate.
     #[error("it holds no certificate")]
     Empty,
-    /// The certificate is malformed.
     #[error("it contains no readable certificate: {0}")]
     Malformed(String),
-    /// It was signed by an untrusted CA.
     #[error("it is not signed by the configured CA")]
     UnknownCa,
-    /// It has expired or is not valid yet.
     #[error("it is valid only from {begins} to {ends}")]
     OutOfPeriod {
         /// Its first day.
@@ -53,7 +44,6 @@ pub enum UnusableCertificate {
         /// Its last day.
         ends: String,
     },
-    /// It is for other uses.
     #[error("it cannot be used as a client certificate: {0}")]
     WrongUsage(String),
 }

@@ -102,7 +102,6 @@ pub struct TlsSection {
     pub ca: PathBuf,
     /// The process's certificate.
     pub certificate: PathBuf,
-    /// Its private key.
     pub key: PathBuf,
 }
 
@@ -113,11 +112,9 @@ pub struct Pem {
     pub ca: Vec<u8>,
     /// The process's certificate.
     pub certificate: Vec<u8>,
-    /// Its private key.
     pub key: Vec<u8>,
 }
 
-/// A certificate or key cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("{key} = {}: {source}", path.display())]
 pub struct PemError {

@@ -53,7 +53,8 @@ pub fn at<'v>(values: &'v Table, path: &str) -> Option<&'v Value> {
 
 fn head(text: &mut String, section: &Section, mark: &str) {
     let name = section.name;
-    text.push_str(&if section.is_list { format!("{mark}[[{name}]]\n") } else { format!("{mark}[{name}]\n") });
+    let line = if section.is_list { format!("{mark}[[{name}]]\n") } else { format!("{mark}[{name}]\n") };
+    text.push_str(&line);
 }
 
 /// Writes a section's keys; `values` is `None` if the section is absent.

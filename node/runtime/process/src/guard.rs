@@ -22,17 +22,13 @@ pub struct Visit<'a> {
     pub credentials: Option<(&'a str, &'a str)>,
     /// The client's address.
     pub address: Option<SocketAddr>,
-    /// The site's name.
     pub site: &'a str,
-    /// The requested path.
     pub path: &'a str,
-    /// The query string.
     pub query: &'a str,
     /// Whether the path's status is public.
     pub is_probe: bool,
 }
 
-/// Why access is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AccessDenied {
     /// Unknown user, wrong password or no credentials.
@@ -41,10 +37,8 @@ pub enum AccessDenied {
          `evenkeel user password NAME` creates one"
     )]
     Unknown,
-    /// The user lacks permission.
     #[error("access denied: requires read permission on all tables")]
     Forbidden,
-    /// Users are not loaded yet.
     #[error("permissions are not loaded yet; retry shortly")]
     NotReady,
 }

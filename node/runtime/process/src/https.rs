@@ -35,29 +35,23 @@ const TLS_REQUIRED: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/pla
 pub struct HttpTlsSection {
     /// The certificate and its chain to a CA that clients trust.
     pub certificate: PathBuf,
-    /// Its private key.
     pub key: PathBuf,
 }
 
 /// Why a certificate and its key cannot be used. The text begins with the setting; callers prepend its section.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpsError {
-    /// A file cannot be read.
     #[error("{key} = {}: {source}", path.display())]
     Read {
         /// The configuration's key.
         key: &'static str,
-        /// The file.
         path: PathBuf,
-        /// The I/O error.
         source: io::Error,
     },
-    /// A file does not hold what it should.
     #[error("{key}: {source}; it must be a PEM file")]
     Pem {
         /// The configuration's key.
         key: &'static str,
-        /// What is wrong with the file.
         source: pem::Error,
     },
     /// Applications would not accept the certificate.

@@ -21,7 +21,6 @@ pub const LOG: Key = Key::default(
     "\"text\"",
     "Log format on standard error: \"text\", or \"json\" for one object per line.",
 );
-/// The shared `[admin]` section.
 pub const ADMIN: &[Key] = &[
     Key::required(
         "listen",
@@ -45,7 +44,6 @@ pub const ADMIN: &[Key] = &[
     )
     .defaults_to("true"),
 ];
-/// The shared `[admin.tls]` section.
 pub const ADMIN_TLS: Section = Section {
     name: "admin.tls",
     is_list: false,
@@ -80,7 +78,6 @@ pub const STORE_CREDENTIALS: Key = Key::default(
     "Fetch credentials from the cloud's instance metadata service.",
 );
 
-/// The shared `[encryption]` section.
 pub const ENCRYPTION: &[Key] = &[
     Key::optional(
         "key_file",
@@ -100,7 +97,9 @@ pub const ENCRYPTION: &[Key] = &[
         ValueKind::Text,
         "\"transit\"",
         "The transit engine's path, if not `transit`.",
-    ),
+    )
+    .defaults_to("\"transit\"")
+    .only_with("vault_address"),
     Key::optional("vault_namespace", ValueKind::Text, "\"team\"", "The Vault namespace."),
     Key::optional(
         "vault_token_file",
@@ -125,7 +124,6 @@ pub const fn tls(certificate: &'static str) -> [Key; 3] {
     ]
 }
 
-/// A section of a file.
 #[derive(Clone, Copy, Debug)]
 pub struct Section {
     /// Its header; empty for top-level keys.
@@ -138,41 +136,32 @@ pub struct Section {
     pub keys: &'static [Key],
 }
 
-/// A key of a section.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
-    /// Its name.
     pub name: &'static str,
-    /// What kind of value it has.
     pub kind: ValueKind,
-    /// The behaviour when it is omitted.
     pub absent: WhenAbsent,
     /// The default of an optional key, as TOML.
     pub unwritten_default: Option<&'static str>,
+    /// Another key of the section, without which this one has no default.
+    only_with: Option<&'static str>,
     /// Its description, in full sentences.
     pub text: &'static str,
     /// Whether a reload applies it without a restart.
     pub is_live: bool,
 }
 
-/// A kind of value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueKind {
-    /// A string.
     Text,
-    /// A whole number.
     Number,
-    /// `true` or `false`.
     Bool,
-    /// A list of strings.
     Texts,
     /// A path, or a list of paths.
     Paths,
-    /// A list of whole numbers.
     Numbers,
 }
 
-/// The behaviour when a key is omitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WhenAbsent {
     /// The key is required.
@@ -184,19 +173,33 @@ pub enum WhenAbsent {
 }
 
 impl Key {
-    /// A required key.
     pub const fn required(name: &'static str, kind: ValueKind, text: &'static str) -> Key {
-        Key { name, kind, absent: WhenAbsent::Refused, unwritten_default: None, text, is_live: false }
+        Key {
+            name,
+            kind,
+            absent: WhenAbsent::Refused,
+            unwritten_default: None,
+            only_with: None,
+            text,
+            is_live: false,
+        }
     }
 
-    /// A key with a default.
     pub const fn default(
         name: &'static str,
         kind: ValueKind,
         value: &'static str,
         text: &'static str,
     ) -> Key {
-        Key { name, kind, absent: WhenAbsent::Value(value), unwritten_default: None, text, is_live: false }
+        Key {
+            name,
+            kind,
+            absent: WhenAbsent::Value(value),
+            unwritten_default: None,
+            only_with: None,
+            text,
+            is_live: false,
+        }
     }
 
     /// An optional key whose description explains the default behaviour.
@@ -211,6 +214,7 @@ impl Key {
             kind,
             absent: WhenAbsent::Example(example),
             unwritten_default: None,
+            only_with: None,
             text,
             is_live: false,
         }
@@ -220,6 +224,19 @@ impl Key {
     #[must_use]
     pub const fn defaults_to(self, value: &'static str) -> Key {
         Key { unwritten_default: Some(value), ..self }
+    }
+
+    const fn only_with(self, other: &'static str) -> Key {
+        Key { only_with: Some(other), ..self }
+    }
+
+    /// The unwritten default, if it applies to a file with these values. An omitted section is disabled, so it has none.
+    pub fn default_in(&self, section: &Section, values: &Table) -> Option<&'static str> {
+        let is_enabled = match self.only_with {
+            Some(other) => at(values, &section.path(other)).is_some(),
+            None => section.name.is_empty() || at(values, section.name).is_some(),
+        };
+        self.unwritten_default.filter(|_| is_enabled)
     }
 
     /// Marks the key as reloadable.

@@ -21,7 +21,6 @@ impl Liveness {
         Liveness { name, beats: Mutex::new(vec![now; threads]) }
     }
 
-    /// Records a heartbeat.
     pub fn beat(&self, thread: usize, now: Instant) {
         self.beats.lock().unwrap_or_else(PoisonError::into_inner)[thread] = now;
     }

@@ -3,12 +3,10 @@
 
 use metrics::{Counter, Gauge, Label, counter, gauge};
 
-/// A metric's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricKind {
     /// Monotonic, except across restarts.
     Counter,
-    /// It rises and falls.
     Gauge,
     /// A distribution of durations in seconds.
     Histogram,
@@ -25,24 +23,20 @@ impl MetricKind {
     }
 }
 
-/// A metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metric {
     /// Its name, with the unit.
     pub name: &'static str,
-    /// Its type.
     pub kind: MetricKind,
     /// Help text for operators.
     pub help: &'static str,
 }
 
 impl Metric {
-    /// Defines a counter.
     pub const fn counter(name: &'static str, help: &'static str) -> Metric {
         Metric { name, kind: MetricKind::Counter, help }
     }
 
-    /// Defines a gauge.
     pub const fn gauge(name: &'static str, help: &'static str) -> Metric {
         Metric { name, kind: MetricKind::Gauge, help }
     }

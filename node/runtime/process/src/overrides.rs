@@ -8,7 +8,6 @@ use crate::keys::{Section, ValueKind, find, nearest};
 use std::ffi::OsString;
 use toml::{Table, Value};
 
-/// The variable name prefix.
 const PREFIX: &str = "EVENKEEL__";
 /// The separator between name components.
 const SEPARATOR: &str = "__";
@@ -77,7 +76,6 @@ fn unknown(sections: &[Section], path: &str) -> String {
     format!("this file has no key {path}{}", hint.unwrap_or_default())
 }
 
-/// Reads a value of a kind.
 fn read(kind: ValueKind, text: &str) -> Result<Value, &'static str> {
     let number = |text: &str| text.parse().map(Value::Integer).map_err(|_| "is not an integer");
     let parts = || text.split(',').map(str::trim).filter(|part| !part.is_empty());

@@ -50,7 +50,6 @@ impl Warning {
         *lock(&self.0) = text;
     }
 
-    /// The current text.
     pub fn get(&self) -> Option<String> {
         lock(&self.0).clone()
     }

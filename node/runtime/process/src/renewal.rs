@@ -18,7 +18,6 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// File polling interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const DAY_S: i64 = 86_400;
 /// Warning thresholds: the days before expiry, but at most 1/N of the lifetime. cert-manager renews at a third.
@@ -180,7 +179,11 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
             (urgency(ends_s - now_s, ends_s - begins_s), expiry_text(&self.file, ends_s, now_s));
         self.urgency.set(urgency as f64);
         if urgency > self.reported {
-            if urgency < URGENT { tracing::warn!("{text}") } else { tracing::error!("{text}") }
+            if urgency < URGENT {
+                tracing::warn!("{text}");
+            } else {
+                tracing::error!("{text}");
+            }
         }
         self.reported = urgency;
         (urgency > 0).then_some(text)

@@ -23,7 +23,6 @@ pub enum Source {
 /// A [`Summary`] or a [`Detail`] of one interval.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Sample<T> {
-    /// The process.
     pub source: Source,
     /// Counts the samples of the source. It identifies the copies that several nodes keep.
     pub sequence: u64,
@@ -32,7 +31,6 @@ pub struct Sample<T> {
     /// How long after the interval it was sent, if the first attempt failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay_ms: Option<u64>,
-    /// The figures.
     pub figures: T,
 }
 
@@ -47,7 +45,6 @@ impl<T: Serialize> Sample<T> {
         Sample::new(source, sequence, span, figures).to_json()
     }
 
-    /// The sample as JSON.
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("all map keys are strings or numbers")
     }
@@ -63,7 +60,6 @@ pub struct Rates {
     pub writes: f32,
     /// Requests that failed with a server error.
     pub failed: f32,
-    /// Requests that were throttled.
     pub throttled: f32,
 }
 
@@ -105,9 +101,7 @@ pub struct NodeUsage {
     pub memory_bytes: u64,
     /// The memory of its machine or control group.
     pub memory_bytes_max: Option<u64>,
-    /// Disk space in use.
     pub used_bytes: u64,
-    /// Disk space available.
     pub free_bytes: u64,
     /// Partitions led here. Only leaders measure replica lag.
     pub leaders: usize,

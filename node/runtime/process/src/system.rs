@@ -12,7 +12,6 @@ pub fn random() -> u64 {
     getrandom::u64().expect("the kernel's random source works on every supported kernel")
 }
 
-/// The host name.
 pub fn host_name() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
     name.map_or_else(|_| "localhost".to_owned(), |name| name.trim().to_owned())

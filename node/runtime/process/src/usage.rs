@@ -60,12 +60,10 @@ pub fn process_metrics() -> impl Iterator<Item = Metric> {
         .chain(USAGE.map(|(metric, _)| metric))
 }
 
-/// The resources that this process uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessUsage {
     /// User and system CPU time of all threads.
     pub cpu_ms: u64,
-    /// Resident memory.
     pub resident_bytes: u64,
     virtual_bytes: u64,
     threads: u64,

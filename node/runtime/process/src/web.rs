@@ -27,7 +27,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
 /// A web server's request handler.
 pub trait Site: Send + Sync + 'static {
-    /// Handles a request.
     fn answer(&self, request: RequestHead) -> impl Future<Output = Response<Full<Bytes>>> + Send;
 
     /// Whether anonymous callers get this path's status code, for service managers' health probes.
@@ -39,11 +38,8 @@ pub trait Site: Send + Sync + 'static {
 /// A request head. The body is ignored.
 #[derive(Clone, Debug)]
 pub struct RequestHead {
-    /// The HTTP method.
     pub method: Method,
-    /// The request URI.
     pub uri: Uri,
-    /// All headers.
     pub headers: HeaderMap,
 }
 
@@ -102,7 +98,6 @@ impl WebServer {
         format!("{}://{}", self.scheme, self.address)
     }
 
-    /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

@@ -44,7 +44,6 @@ impl Head {
         serde_json::to_string(self).expect("all keys are strings")
     }
 
-    /// Decodes it.
     pub fn decode(json: &str) -> Option<Head> {
         serde_json::from_str(json).ok()
     }
@@ -111,7 +110,6 @@ pub struct Verifier {
     pub anchor: Option<(u64, String)>,
     /// The number of intact events.
     pub verified: u64,
-    /// What is wrong.
     pub problems: Vec<String>,
 }
 

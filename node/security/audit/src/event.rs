@@ -42,11 +42,9 @@ pub enum Category {
     /// Anything but items.
     #[default]
     Management,
-    /// Items.
     Data,
 }
 
-/// How a request ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Outcome {
     /// It was executed.
@@ -196,7 +194,6 @@ impl Event {
         }
     }
 
-    /// Adds a request parameter.
     pub fn add_parameter(&mut self, name: &str, value: impl Into<Value>) {
         let value = value.into();
         let value = if is_decodable(&value, PARAMETER_DEPTH_MAX) { value } else { value.to_string().into() };
@@ -210,7 +207,6 @@ impl Event {
         self.error_message = message.map(str::to_owned);
     }
 
-    /// The trail that it belongs to.
     pub fn trail(&self) -> Trail {
         Trail::of(self.event_category, self.outcome)
     }

@@ -20,11 +20,8 @@ use aes_gcm_siv::{
 use arc_swap::ArcSwap;
 use std::{cell::Cell, collections::BTreeMap, fmt, sync::Arc};
 
-/// Length of a data key.
 pub const KEY_BYTES: usize = 32;
-/// Length of a nonce.
 pub const NONCE_BYTES: usize = 12;
-/// Length of an authentication tag.
 pub const TAG_BYTES: usize = 16;
 /// Length of an encoded [`Seal`].
 pub const SEAL_BYTES: usize = size_of::<u32>() + NONCE_BYTES + TAG_BYTES;
@@ -32,28 +29,17 @@ pub const SEAL_BYTES: usize = size_of::<u32>() + NONCE_BYTES + TAG_BYTES;
 /// Why a unit cannot be decrypted. Callers verify a checksum of the ciphertext first, so this never means damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// The key is not loaded.
     #[error("data key {key_id} is missing")]
-    Missing {
-        /// The key that the unit names.
-        key_id: u32,
-    },
-    /// The tag does not match.
+    Missing { key_id: u32 },
     #[error("data key {key_id} is the wrong key, or the data was tampered with")]
-    Wrong {
-        /// The key that the unit names.
-        key_id: u32,
-    },
+    Wrong { key_id: u32 },
 }
 
 /// What is stored with a ciphertext to decrypt it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seal {
-    /// The data key.
     pub key_id: u32,
-    /// The nonce.
     pub nonce: [u8; NONCE_BYTES],
-    /// The authentication tag.
     pub tag: [u8; TAG_BYTES],
 }
 

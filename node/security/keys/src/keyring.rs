@@ -95,7 +95,6 @@ impl Keyring {
         &self.stored.wrapped.root_key
     }
 
-    /// The root key.
     pub fn root(&self) -> &RootKey {
         &self.root
     }

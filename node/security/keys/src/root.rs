@@ -21,7 +21,6 @@ pub struct EncryptionSection {
     pub vault_key: Option<String>,
     /// The path of the transit engine, if not `transit`.
     pub vault_mount: Option<String>,
-    /// The Vault namespace.
     pub vault_namespace: Option<String>,
     /// A file with the token, instead of `VAULT_TOKEN`.
     pub vault_token_file: Option<PathBuf>,
@@ -57,7 +56,6 @@ impl EncryptionSection {
 pub struct Wrapped {
     /// The root key's id.
     pub root_key: String,
-    /// The encrypted secret.
     pub ciphertext: String,
 }
 

@@ -10,7 +10,6 @@ use crate::statement::{Decision, Scope, Statement};
 /// Maximum size of a document, including whitespace.
 pub const DOCUMENT_BYTES_MAX: usize = 20 * 1024;
 
-/// Why a document is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
     /// It has this many bytes.

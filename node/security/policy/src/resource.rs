@@ -7,7 +7,6 @@ use evenkeel_model::time::time_text;
 /// What a request accesses. Tables are given by name, never by the caller's ARN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource<'a> {
-    /// A table.
     Table(&'a str),
     /// A table's index, by name.
     Index(&'a str, &'a str),

@@ -42,11 +42,8 @@ pub struct Role {
 /// A role that is ready for use.
 #[derive(Debug)]
 pub struct CompiledRole {
-    /// Its definition.
     pub role: Role,
-    /// Its parsed trust policy.
     pub trust: TrustPolicy,
-    /// Its parsed permissions.
     pub permissions: Arc<Permissions>,
 }
 

@@ -272,7 +272,6 @@ impl Decision {
 /// What a document is written for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope<'a> {
-    /// A user.
     User,
     /// This table or stream.
     Resource(Resource<'a>),

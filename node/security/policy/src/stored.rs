@@ -32,7 +32,6 @@ const POLICY_NAME_BYTES_MAX: usize = 128;
 pub enum Holder {
     /// A user or `role/NAME`, and the policy's name.
     User(String, String),
-    /// A table.
     Table(String),
     /// A table's stream, and its creation time in Unix milliseconds.
     Stream(String, u64),
@@ -41,7 +40,6 @@ pub enum Holder {
 /// A document with its holder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredPolicy {
-    /// What it is attached to.
     pub holder: Holder,
     /// False if it was accepted without effect. It then stays so, even in releases that understand it.
     pub is_enforced: bool,
@@ -65,7 +63,6 @@ impl Holder {
         }
     }
 
-    /// The scope of its documents.
     pub fn scope(&self) -> Scope<'_> {
         match self {
             Holder::User(..) => Scope::User,

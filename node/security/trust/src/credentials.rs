@@ -47,7 +47,6 @@ impl Credentials {
         serde_json::to_vec(self).expect("plain data")
     }
 
-    /// Reads a report.
     pub fn decode(report: &[u8]) -> Option<Credentials> {
         serde_json::from_slice(report).ok()
     }

@@ -15,7 +15,6 @@ use webpki::{EndEntityCert, anchor_from_trusted_cert};
 pub struct Fingerprint(pub [u8; 32]);
 
 impl Fingerprint {
-    /// Hashes these bytes.
     pub fn of(bytes: &[u8]) -> Fingerprint {
         Fingerprint(digest(&SHA256, bytes).as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }

@@ -66,7 +66,6 @@ impl Trust {
         lock(&self.state).list.keys.contains(&key)
     }
 
-    /// All revoked keys.
     pub fn revoked(&self) -> Vec<Fingerprint> {
         lock(&self.state).list.keys.iter().copied().collect()
     }

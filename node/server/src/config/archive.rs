@@ -13,7 +13,6 @@ const BACKLOG_DIVISOR: u64 = 4;
 /// Minimum background read rate.
 const BYTES_PER_SECOND_MIN: u64 = 4096;
 
-/// The archive's location and settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ArchiveSection {
@@ -25,7 +24,6 @@ pub struct ArchiveSection {
     /// Whether instance credentials may be used.
     #[serde(default)]
     pub instance_credentials: bool,
-    /// When archiving starts.
     #[serde(default)]
     pub when: ArchiveMode,
     /// Maximum delay between a write and its upload.
@@ -39,7 +37,6 @@ pub struct ArchiveSection {
     pub reference_bytes_per_second: u64,
 }
 
-/// When archiving starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ArchiveMode {
@@ -72,7 +69,6 @@ impl ArchiveSection {
         }
     }
 
-    /// The store.
     pub fn store(&self) -> StoreSection {
         let ArchiveSection { url, options, instance_credentials, .. } = self;
         StoreSection {

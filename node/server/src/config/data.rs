@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged, expecting = "data must be a directory or a list of directories")]
 pub enum DataDirectories {
-    /// One directory.
     One(PathBuf),
     /// One directory per drive, in any order.
     Several(Vec<PathBuf>),

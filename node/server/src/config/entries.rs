@@ -8,13 +8,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::net::Ipv6Addr;
 
-/// One node of the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeEntry {
     /// Its id, not 0.
     pub id: u32,
-    /// Its availability zone.
     pub zone: String,
     /// Name or IP address.
     pub host: String,

@@ -12,7 +12,8 @@ use evenkeel_node_service::gateway::{LinkReply, RegionLink};
 use evenkeel_node_service::transport::Encoder;
 use evenkeel_quic::limits::WIDE_AREA_LANES;
 use evenkeel_quic::{
-    CloseCode, Connection, ConnectionId, Endpoint, Handler, Lane, NodeVerifier, SERVER_NAME,
+    CloseCode, ConnectError, Connection, ConnectionId, Endpoint, Handler, Lane, LossCause, NodeVerifier,
+    SERVER_NAME,
 };
 use evenkeel_wire::Frame;
 use evenkeel_wire::message::{RegionError, TrafficClass};
@@ -39,10 +40,37 @@ const UNANSWERED_BYTES_MAX: usize = 32 << 20;
 /// A region, the address of one of its gateways, and a class.
 type Destination = (String, String, TrafficClass);
 
+#[derive(Clone, Debug, thiserror::Error)]
+enum LinkFailure {
+    #[error("{0}; check that each side has paired the other's current file")]
+    Untrusted(String),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl LinkFailure {
+    fn lost(cause: Option<LossCause>, reason: String) -> LinkFailure {
+        match cause {
+            // After the handshake, a gateway refuses a node only if its certificate is revoked or not paired.
+            Some(LossCause::Certificate | LossCause::Refused) => LinkFailure::Untrusted(reason),
+            _ => LinkFailure::Other(reason),
+        }
+    }
+}
+
+impl From<ConnectError> for LinkFailure {
+    fn from(error: ConnectError) -> LinkFailure {
+        match error {
+            ConnectError::Lost { cause, .. } => LinkFailure::lost(Some(cause), error.to_string()),
+            _ => LinkFailure::Other(error.to_string()),
+        }
+    }
+}
+
 /// The last attempt to connect to a destination.
 struct Dialled {
     at_ns: u64,
-    lanes: Result<Vec<Lane>, String>,
+    lanes: Result<Vec<Lane>, LinkFailure>,
 }
 
 /// Locked during a handshake, which concurrent requests share.
@@ -127,7 +155,7 @@ impl Connections {
         }
     }
 
-    async fn lane(&self, destination: Destination, request_id: u64) -> Result<Lane, String> {
+    async fn lane(&self, destination: Destination, request_id: u64) -> Result<Lane, LinkFailure> {
         let (runtime, outbound) =
             (self.core.runtime(), self.outbound.borrow_mut().entry(destination.clone()).or_default().clone());
         let mut dialled = outbound.lock().await;
@@ -139,8 +167,9 @@ impl Connections {
             Some(current) => current,
             None => {
                 let lanes = runtime.within(CONNECT_TIMEOUT, self.connect(&destination)).await;
-                let lanes =
-                    lanes.unwrap_or_else(|| Err(format!("no response on UDP within {CONNECT_TIMEOUT:?}")));
+                let lanes = lanes.unwrap_or_else(|| {
+                    Err(LinkFailure::Other(format!("no response on UDP within {CONNECT_TIMEOUT:?}")))
+                });
                 Dialled { at_ns: runtime.now_ns(), lanes }
             }
         };
@@ -148,23 +177,26 @@ impl Connections {
         Ok(lanes[request_id as usize % lanes.len()].clone())
     }
 
-    async fn connect(&self, (region, address, _): &Destination) -> Result<Vec<Lane>, String> {
+    async fn connect(&self, (region, address, _): &Destination) -> Result<Vec<Lane>, LinkFailure> {
         let parsed = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-        let (host, port) = parsed.ok_or("the address is not HOST:PORT")?;
+        let (host, port) =
+            parsed.ok_or_else(|| LinkFailure::Other("the address is not HOST:PORT".to_owned()))?;
         let ip = crate::dns::find(
             &self.names,
             &self.core,
             host.trim_matches(['[', ']']),
             self.endpoint.local_addr().ip(),
         )
-        .await?;
-        let connection = self.endpoint.connect(SocketAddr::new(ip, port), SERVER_NAME).await;
-        let connection = connection.map_err(|error| error.to_string())?;
+        .await
+        .map_err(LinkFailure::Other)?;
+        let connection = self.endpoint.connect(SocketAddr::new(ip, port), SERVER_NAME).await?;
         if self.regions.borrow().get(&connection.id()) != Some(region) {
             connection.close(CloseCode::Unwanted, "another region was expected");
-            return Err("its certificate is from another region".to_owned());
+            return Err(LinkFailure::Untrusted("its certificate is from another region".to_owned()));
         }
-        (0..WIDE_AREA_LANES).map(|_| connection.open_lane().map_err(|error| error.to_string())).collect()
+        (0..WIDE_AREA_LANES)
+            .map(|_| connection.open_lane().map_err(|error| LinkFailure::Other(error.to_string())))
+            .collect()
     }
 }
 
@@ -177,17 +209,8 @@ impl RegionLink for Connections {
         request: Encoder<'a>,
     ) -> LinkReply<'a> {
         Box::pin(async move {
-            let unreachable = |reason: String| {
-                let is_rejected = reason.contains("certificate");
-                let hint = if is_rejected {
-                    "; check that each side has paired the other's current file"
-                } else {
-                    ""
-                };
-                RegionError::Unreachable(format!(
-                    "cannot reach region {} at {address}: {reason}{hint}",
-                    peer.name
-                ))
+            let unreachable = |failure: LinkFailure| {
+                RegionError::Unreachable(format!("cannot reach region {} at {address}: {failure}", peer.name))
             };
             let request_id = self.next_request.replace(self.next_request.get() + 1);
             let lane = self
@@ -197,9 +220,11 @@ impl RegionLink for Connections {
             let response = self.send(&lane, request_id, request);
             let busy = || RegionError::Busy(format!("the link to region {} is congested", peer.name));
             let response = response.ok_or_else(busy)?;
-            let lost =
-                || unreachable(lane.connection().lost().unwrap_or_else(|| "the lane is closed".to_owned()));
-            response.await.map_err(|_| lost())
+            response.await.map_err(|_| {
+                let connection = lane.connection();
+                let reason = connection.lost().unwrap_or_else(|| "the lane is closed".to_owned());
+                unreachable(LinkFailure::lost(connection.loss_cause(), reason))
+            })
         })
     }
 }

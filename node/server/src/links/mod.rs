@@ -102,7 +102,6 @@ impl Links {
         })
     }
 
-    /// The link counters.
     pub fn counts(&self) -> &LinkCounts {
         &self.counts
     }
@@ -113,7 +112,6 @@ impl Links {
         self.joined.borrow().values().filter_map(connection).collect()
     }
 
-    /// How many are up.
     pub fn up_count(&self) -> usize {
         self.joined.borrow().len()
     }
@@ -206,7 +204,6 @@ impl Links {
         self.nodes.get(self.own.node).ok_or_else(unknown)
     }
 
-    /// Handles a lost connection.
     pub fn lost(&self, connection: ConnectionId) {
         let Some(link) = self.joined.borrow_mut().remove(&connection) else { return };
         let is_present = link.up.borrow().as_ref().is_some_and(|up| up.connection.id() == connection);
@@ -216,9 +213,9 @@ impl Links {
             let unused_ns =
                 link.used_ns.get().map(|used_ns| self.core.runtime().now_ns().saturating_sub(used_ns));
             if unused_ns.is_some_and(|unused_ns| Duration::from_nanos(unused_ns) < IDLE_TIMEOUT) {
-                self.dial(&link)
+                self.dial(&link);
             } else {
-                link.used_ns.set(None)
+                link.used_ns.set(None);
             }
         }
     }

@@ -14,17 +14,13 @@ use std::path::Path;
 /// The default listen port.
 const PORT: u16 = 7100;
 
-/// The whole configuration of a metadata server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MetadataConfig {
-    /// The process log format.
     #[serde(default)]
     pub log: LogFormat,
-    /// This server.
     #[serde(default)]
     pub metadata: MetadataSection,
-    /// The cluster it serves.
     pub cluster: ClusterSection,
     /// Its identity.
     pub tls: TlsSection,
@@ -33,16 +29,13 @@ pub struct MetadataConfig {
     pub admin: Option<AdminSection>,
 }
 
-/// This server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct MetadataSection {
-    /// Where it listens.
     #[serde(deserialize_with = "listen_address")]
     pub listen: SocketAddr,
     /// Whether its thread is pinned to its own CPU.
     pub pin: bool,
-    /// How it does I/O.
     #[serde(skip_serializing_if = "IoBackend::is_default")]
     pub io_backend: IoBackend,
 }
@@ -57,7 +50,6 @@ impl Default for MetadataSection {
     }
 }
 
-/// The cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterSection {
@@ -96,7 +88,6 @@ impl MetadataConfig {
         check_nodes(&self.cluster.nodes)
     }
 
-    /// The server's resource requirements.
     pub fn needs(&self) -> Requirements {
         Requirements { processors: 1, backend: self.metadata.io_backend, ..Requirements::for_cores(1, 0) }
     }
@@ -106,7 +97,6 @@ impl MetadataConfig {
         Changes::between(KEYS, self, self, new)
     }
 
-    /// The cluster's id.
     pub(super) fn cluster_id(&self) -> Result<ClusterId, ConfigError> {
         cluster_id(&self.cluster.id)
     }

@@ -3,7 +3,6 @@
 use crate::keys::NODES;
 use evenkeel_process::keys::{ADMIN, ADMIN_TLS, Key, LOG, Section, ValueKind, tls};
 
-/// All keys, by section.
 pub const KEYS: &[Section] = &[
     Section { name: "", is_list: false, text: "", keys: &[LOG] },
     Section { name: "metadata", is_list: false, text: "This server.", keys: METADATA },
@@ -52,7 +51,6 @@ mod tests {
     use crate::metadata::MetadataConfig;
     use evenkeel_process::keys::check;
 
-    /// A minimal file.
     const MINIMAL: &str = r#"
         tls = { ca = "ca.pem", certificate = "metadata.pem", key = "metadata.key" }
         [cluster]

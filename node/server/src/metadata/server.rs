@@ -35,7 +35,6 @@ const REMINDER: Duration = Duration::from_secs(10);
 
 /// The inputs of the server's thread.
 pub struct Plan {
-    /// Its configuration.
     pub config: MetadataConfig,
     /// Its current certificates.
     pub identity: watch::Receiver<Identity>,
@@ -47,7 +46,6 @@ pub struct Plan {
     pub map: Arc<MapHealth>,
     /// Its liveness heartbeat.
     pub pulse: Arc<Liveness>,
-    /// The shutdown signal.
     pub stop: watch::Receiver<bool>,
 }
 

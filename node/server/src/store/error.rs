@@ -4,7 +4,6 @@ use evenkeel_keys::KeyError;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why the data directories cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     #[error("{path}: {source}")]

@@ -38,7 +38,6 @@ pub struct Cluster {
     pub port: u16,
 }
 
-/// A currently free port.
 pub fn free_port() -> u16 {
     UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port()
 }
@@ -118,7 +117,6 @@ impl Cluster {
         NodeConfig::load(&self.write("node", &[SERVER_NAME, "1.node.evenkeel"], &text)).unwrap()
     }
 
-    /// Starts the node.
     pub fn start(&self, further: &str) -> NodeHandle {
         evenkeel_node::start(self.node(further), &AtomicBool::new(false)).unwrap()
     }

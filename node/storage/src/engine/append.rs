@@ -62,7 +62,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         entries: impl IntoIterator<Item = &'a Entry>,
     ) -> Result<(), Refused> {
         let partitions = self.inner.state.partitions.borrow();
-        if partitions.get(id).is_some_and(|partition| partition.standing.is_sealed()) {
+        if partitions.get(id).is_some_and(|partition| partition.status.is_sealed()) {
             return Err(Refused::Busy);
         }
         let admitted = self.check_space(source, id, &partitions, entries);
@@ -164,7 +164,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.check_unsealed(partition)?;
         let slots = partition.tail.applied().slot.next()..=partition.tail.end().slot.next();
         assert!(slots.contains(&entry.slot), "slots of partition {id} have no holes, and applied ones stay");
-        let header = entry.header(id, partition.standing.generation());
+        let header = entry.header(id, partition.status.generation());
         let (frame, segment) = write_entry(&mut log, &header, checksum, entry)
             .map_err(|refused| self.inner.state.refuse(refused))?;
         let slot = entry.slot;
@@ -216,13 +216,13 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let header = RecordHeader {
             ballot,
             chosen,
-            ..control_record(id, partition.standing.generation(), kind, at.slot)
+            ..control_record(id, partition.status.generation(), kind, at.slot)
         };
         let (frame, segment) =
             write(&mut log, &header, at.checksum, 0, |_| ()).map_err(|full| self.inner.state.refuse(full))?;
         partitions.counted(id, |partition| {
             pin(&mut log, partition, segment, Slot(0));
-            partition.standing.note_promise(ballot);
+            partition.status.note_promise(ballot);
             partition.accept(ballot, at.slot);
         });
         let durable = log.commits.wait(frame);
@@ -254,10 +254,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.check_unsealed(partition)?;
         assert!(base.slot >= partition.tail.applied().slot, "a log never begins before what is applied");
         let kind = RecordKind::Begin;
-        let header = RecordHeader {
-            timestamp,
-            ..control_record(id, partition.standing.generation(), kind, base.slot)
-        };
+        let header =
+            RecordHeader { timestamp, ..control_record(id, partition.status.generation(), kind, base.slot) };
         // Replay would skip the record in a checkpoint's frame. New log replicas have no checkpoint, and share frames
         // because thousands start at once when a node is lost.
         if partition.content.checkpoint().is_some() {
@@ -297,7 +295,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// A loaded or installed partition accepts records only once it is durable.
     fn check_unsealed(&self, partition: &Partition) -> Result<(), Refused> {
-        if partition.standing.is_sealed() { Err(self.inner.state.refuse(Refused::Busy)) } else { Ok(()) }
+        if partition.status.is_sealed() { Err(self.inner.state.refuse(Refused::Busy)) } else { Ok(()) }
     }
 
     /// Applies entries up to `slot` to the memtable; a log replica discards them. `visit` sees each entry first and may
@@ -344,12 +342,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// The greatest timestamp in a partition's log; 0 if the partition is not here.
     pub fn last_timestamp(&self, id: PartitionId) -> Timestamp {
         let partitions = self.inner.state.partitions.borrow();
-        partitions.get(id).map_or(Timestamp(0), |partition| partition.standing.last_timestamp())
+        partitions.get(id).map_or(Timestamp(0), |partition| partition.status.last_timestamp())
     }
 
     /// The generation of a local partition.
     pub fn generation(&self, id: PartitionId) -> Option<Generation> {
-        self.inner.state.partitions.borrow().get(id).map(|partition| partition.standing.generation())
+        self.inner.state.partitions.borrow().get(id).map(|partition| partition.status.generation())
     }
 
     /// An entry that is still in memory, and its chained checksum. All entries that are not applied are in memory.

@@ -130,7 +130,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let mut log = self.state.log.borrow_mut();
         let can_flush = partitions.can_flush(id);
         let begun = partitions.counted(id, |partition| {
-            if !can_flush || partition.standing.part_of().is_some() {
+            if !can_flush || partition.status.part_of().is_some() {
                 return Err(CheckpointError::InProgress { id });
             }
             let frozen = self.frozen(&mut log, id, partition, state)?;
@@ -286,7 +286,7 @@ impl<D: Disk, R: Runtime> FlushGuard<D, R> {
     fn back_off(&self) {
         let until_ns = self.writer.state.runtime.now_ns().saturating_add(FLUSH_RETRY_NS);
         let mut partitions = self.writer.state.partitions.borrow_mut();
-        let same = |partition: &&mut Partition| partition.standing.incarnation() == self.incarnation;
+        let same = |partition: &&mut Partition| partition.status.incarnation() == self.incarnation;
         if let Some(partition) = partitions.get_mut(self.id).filter(same) {
             partition.content.back_off(until_ns);
         }

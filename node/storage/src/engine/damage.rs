@@ -52,18 +52,14 @@ pub(super) struct ContentVersion {
 }
 
 impl ContentVersion {
-    /// The present edition of a partition.
+    /// The current version of a partition.
     pub(super) fn of(id: PartitionId, partition: &Partition) -> ContentVersion {
-        ContentVersion {
-            id,
-            incarnation: partition.standing.incarnation(),
-            content: partition.content.epoch(),
-        }
+        ContentVersion { id, incarnation: partition.status.incarnation(), content: partition.content.epoch() }
     }
 
-    /// Whether this is still the partition's edition.
+    /// Whether this is still the partition's version.
     pub(super) fn is_in(&self, partition: &Partition) -> bool {
-        (partition.standing.incarnation(), partition.content.epoch()) == (self.incarnation, self.content)
+        (partition.status.incarnation(), partition.content.epoch()) == (self.incarnation, self.content)
     }
 }
 

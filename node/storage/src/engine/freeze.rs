@@ -72,8 +72,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let mut partitions = self.state.partitions.borrow_mut();
         let mut log = self.state.log.borrow_mut();
         let marked = partitions.counted(id, |partition| {
-            let standing = &partition.standing;
-            if partition.content.is_marked() || standing.is_sealed() || standing.part_of().is_some() {
+            let status = &partition.status;
+            if partition.content.is_marked() || status.is_sealed() || status.part_of().is_some() {
                 return Err(CheckpointError::InProgress { id });
             }
             let frozen = freeze(&mut log, id, partition, state)?;
@@ -146,6 +146,6 @@ pub(super) fn freeze<D: Disk>(
         logged_bytes: partition.tail.logged_bytes(),
         state: Rc::from(state),
         is_mark: false,
-        isolation: partition.standing.isolation.clone(),
+        isolation: partition.status.isolation.clone(),
     })
 }

@@ -79,7 +79,6 @@ pub(super) enum Source {
 }
 
 impl<D: Disk, R: Runtime> EngineState<D, R> {
-    /// The current figures.
     pub fn headroom(&self) -> Headroom {
         let (pages, partitions) = (&self.pages, self.partitions.borrow());
         let (memtable_bytes, used, growth) =

@@ -27,7 +27,6 @@ const BYTES_MAX: u64 = 1 << 60;
 /// Pages are walked without use of the cache.
 const CACHE_BYTES: u64 = 1 << 20;
 
-/// The result of an inspection.
 #[derive(Debug, Default)]
 pub struct Inspection {
     /// The cluster, node and shard that wrote the files.
@@ -42,7 +41,6 @@ pub struct Inspection {
     pub superblock_offsets: [u64; 4],
     /// Byte offsets of the manifest pieces.
     pub manifest_offsets: Vec<u64>,
-    /// Manifest size in blocks.
     pub manifest_blocks: u64,
     /// The manifest's partitions, with the totals from walking their trees.
     pub manifest: Vec<(ManifestRow, VerifyTotals)>,
@@ -50,7 +48,6 @@ pub struct Inspection {
     pub segment_bytes: u64,
     /// Live WAL segments, oldest first: file and segment sequence.
     pub segments: Vec<(FileId, u32)>,
-    /// Free segments.
     pub segments_free: usize,
     /// The WAL's contents, if readable.
     pub log: Option<Recovery>,
@@ -58,7 +55,6 @@ pub struct Inspection {
     pub faults: Vec<String>,
 }
 
-/// Progress of an inspection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// This many bytes of a partition's pages were walked.

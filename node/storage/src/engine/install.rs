@@ -83,11 +83,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
                 let partition = partitions.get_mut(id).ok_or(CheckpointError::Gone { id })?;
                 if partition.can_flush() {
                     partition.content.begin_flush();
-                    let in_flight = FlushGuard {
-                        writer: self.clone(),
-                        id,
-                        incarnation: partition.standing.incarnation(),
-                    };
+                    let in_flight =
+                        FlushGuard { writer: self.clone(), id, incarnation: partition.status.incarnation() };
                     return Ok((in_flight, partition.content.checkpoint().cloned()));
                 }
             }
@@ -119,7 +116,7 @@ impl<D: Disk, R: Runtime> PreparedSnapshot<D, R> {
             return Err(reason.into());
         }
         let present =
-            partitions.get(id).filter(|present| present.standing.incarnation() == in_flight.incarnation);
+            partitions.get(id).filter(|present| present.status.incarnation() == in_flight.incarnation);
         let present = present.ok_or(CheckpointError::Gone { id })?;
         assert!(base.slot >= present.tail.applied().slot.max(Slot(1)), "content never goes back");
         let logged_bytes = present.tail.logged_bytes();

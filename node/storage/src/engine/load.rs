@@ -23,9 +23,7 @@ const LOAD_PRESSURE: f64 = 2.0 / 3.0;
 /// A partition to be loaded.
 #[derive(Clone, Copy, Debug)]
 pub struct NewPartition<'a> {
-    /// The partition id.
     pub id: PartitionId,
-    /// Its generation.
     pub generation: Generation,
     /// The caller's description of the partition.
     pub meta: &'a [u8],
@@ -48,29 +46,15 @@ pub struct Content<D: Disk, R: Runtime> {
 /// A partition was not loaded. Unless a variant says otherwise, nothing of it exists.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
-    /// There is a partition with this id.
     #[error("partition {id} already exists")]
-    Exists {
-        /// The id.
-        id: PartitionId,
-    },
-    /// Keys are not in ascending order.
+    Exists { id: PartitionId },
     #[error("key {} is not greater than the previous key", key.escape_ascii())]
-    OutOfOrder {
-        /// The key.
-        key: Box<[u8]>,
-    },
-    /// The page file is full or has failed.
+    OutOfOrder { key: Box<[u8]> },
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// The partition exists, but the checkpoint commit failed. It stays sealed until the next one is durable.
     #[error("the load of partition {id} is not durable yet: {reason}")]
-    NotDurable {
-        /// The partition.
-        id: PartitionId,
-        /// Why the commit failed.
-        reason: CheckpointError,
-    },
+    NotDurable { id: PartitionId, reason: CheckpointError },
 }
 
 impl<D: Disk, R: Runtime> TreeWriter<D, R> {

@@ -50,7 +50,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let missing = {
             let mut partitions = self.inner.state.partitions.borrow_mut();
             let partition = partitions.get_mut(id).ok_or(CheckpointError::Gone { id })?;
-            partition.standing.describe(meta);
+            partition.status.describe(meta);
             let missing = partition.found.missing();
             partition.found.set_missing(None);
             missing

@@ -43,9 +43,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             partition.clear_pending();
             if has_spill(partition) && partition.tail.oldest_segment().is_none() {
                 partition.content.replace(partition.content.tree());
-                partition.standing.isolation = Isolation::Spilled;
+                partition.status.isolation = Isolation::Spilled;
             } else {
-                partition.standing.isolation = Isolation::Unsaved(Rc::new(found.clone()));
+                partition.status.isolation = Isolation::Unsaved(Rc::new(found.clone()));
             }
         });
     }
@@ -68,7 +68,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 self.quarantine(found);
             }
         }
-        let is_due = |partition: &Partition| match partition.standing.isolation {
+        let is_due = |partition: &Partition| match partition.status.isolation {
             Isolation::InService => has_spill(partition),
             Isolation::Unsaved(_) => partition.can_flush(),
             Isolation::Spilled => false,

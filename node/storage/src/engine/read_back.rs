@@ -87,7 +87,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
         let partition = partitions.get(id)?;
         let (from, to) = partition.tail.waypoints().around(after)?;
         let first_frame = log.records.first_frame().max(log.ring.index().first()?);
-        (from.frame >= first_frame).then_some((partition.standing.generation(), from, to))
+        (from.frame >= first_frame).then_some((partition.status.generation(), from, to))
     }
 
     /// The partition's entries among these records, unverified.

@@ -274,7 +274,6 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
     }
 }
 
-/// The result of a step.
 #[derive(Clone, Copy, Debug)]
 enum Progress {
     /// Other work on the partition must end first.

@@ -38,7 +38,7 @@ pub(super) fn rewrite_pending<D: Disk>(
         partition.tail.pending().map(|(entry, checksum, _)| (entry.clone(), checksum)).collect();
     let mut places = Vec::with_capacity(pending.len());
     for (entry, checksum) in &pending {
-        let header = RecordHeader { again: true, ..entry.header(id, partition.standing.generation()) };
+        let header = RecordHeader { again: true, ..entry.header(id, partition.status.generation()) };
         let (frame, segment) = write_entry(log, &header, *checksum, entry)?;
         pin(log, partition, segment, entry.slot);
         places.push((entry.slot, RecordLocation { segment, frame }));

@@ -49,12 +49,10 @@ use std::{
 /// Corruption found on disk.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScrubFault {
-    /// A page of a tree.
     #[error("page of partition {partition}: {fault}")]
     Page {
-        /// The page's partition.
         partition: PartitionId,
-        /// Its first block.
+        /// The page's first block.
         block: u64,
         /// What is wrong, with what is expected and what was found.
         fault: Fault,
@@ -90,7 +88,6 @@ pub struct ScrubCounts {
     pub bad_frames: u64,
 }
 
-/// Location of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum FaultLocation {
     Page(u64),
@@ -197,7 +194,6 @@ impl<D: Disk, R: Runtime> Scrubber<D, R> {
         scrubbed.sleeper.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Scrub counters.
     pub fn scrub_counts(&self) -> ScrubCounts {
         let scrubbed = self.progress.borrow();
         let bad_pages = scrubbed.bad(|place| matches!(place, FaultLocation::Page(_)));

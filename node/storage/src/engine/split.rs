@@ -44,11 +44,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let mut partitions = self.inner.state.partitions.borrow_mut();
         for id in children.map(|child| child.id) {
             if let Some(present) = partitions.get(id) {
-                return Err(PartitionError::Exists { id, generation: present.standing.generation() });
+                return Err(PartitionError::Exists { id, generation: present.status.generation() });
             }
         }
         let parent = partitions.get(id).expect(HERE);
-        if parent.standing.is_sealed() {
+        if parent.status.is_sealed() {
             return Err(self.inner.state.refuse(Refused::Busy).into());
         }
         let (end, damage) = (parent.tail.end(), parent.content.damage().cloned());
@@ -58,7 +58,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             return Ok(log.commits.refused(reason));
         }
         assert!(log.version() >= SPLITS_FROM, "no group is split before the logs of all members can say so");
-        let header = control_record(id, parent.standing.generation(), RecordKind::Split, end.slot);
+        let header = control_record(id, parent.status.generation(), RecordKind::Split, end.slot);
         let payload = encode_split(key, &children);
         // Replay would skip the record in a checkpoint's frame.
         log.end_frame();

@@ -135,10 +135,9 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
         self.count(|counts| counts.failed += u64::from(failed));
     }
 
-    /// Whether a partition is quarantined.
     pub fn is_quarantined(&self, id: PartitionId) -> bool {
         let partitions = self.partitions.borrow();
-        partitions.get(id).is_some_and(|one| !matches!(one.standing.isolation, Isolation::InService))
+        partitions.get(id).is_some_and(|one| !matches!(one.status.isolation, Isolation::InService))
     }
 
     /// Frees the state of a row that is replaced or dropped, with its chunks if it is a spill.
@@ -152,7 +151,7 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
 
     /// Pins a partition's pages; those of all partitions while it shares its parent's tree.
     pub fn pin_pages(&self, id: PartitionId, partition: &Partition) -> space::Pin<D, R> {
-        match partition.standing.part_of() {
+        match partition.status.part_of() {
             Some(_) => self.pages.pin(),
             None => self.pages.pin_partition(id),
         }

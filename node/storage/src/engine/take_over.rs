@@ -31,10 +31,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     ) -> Result<Durable, PartitionError> {
         assert!(meta.len() <= META_BYTES_MAX, "a partition's description is small");
         let mut partitions = self.inner.state.partitions.borrow_mut();
-        let present = partitions.get(id).filter(|present| present.standing.generation() == generation);
+        let present = partitions.get(id).filter(|present| present.status.generation() == generation);
         let present = present.ok_or(PartitionError::Unknown { id, generation })?;
         assert!(!present.content.is_absent(), "there is no content to go on with");
-        if present.standing.is_sealed() {
+        if present.status.is_sealed() {
             return Err(self.inner.state.refuse(Refused::Busy).into());
         }
         let mut log = self.inner.state.log.borrow_mut();

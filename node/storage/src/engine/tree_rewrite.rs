@@ -32,8 +32,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     /// A partition's root, if it is intact and the one in its manifest row.
     pub(super) fn rewritable_root(&self, id: PartitionId) -> Option<RootReference> {
         let partitions = self.state.partitions.borrow();
-        let Partition { content, standing, .. } = partitions.get(id)?;
-        let is_own = standing.part_of().is_none() && content.checkpoint()?.root == content.tree();
+        let Partition { content, status, .. } = partitions.get(id)?;
+        let is_own = status.part_of().is_none() && content.checkpoint()?.root == content.tree();
         let is_intact = self.damage.damage(id).is_none() && !self.state.is_quarantined(id);
         content.tree().filter(|_| is_own && is_intact)
     }

@@ -211,7 +211,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             let Frozen { memtable, memtable_bytes, checkpoint, moved_frame, logged_bytes, .. } = frozen;
             let segment = checkpoint.log.segment;
             self.schedule.add_trim(Trim { id, incarnation, segment, moved_frame, logged_bytes });
-            if partitions.get(id).is_some_and(|partition| partition.standing.incarnation() == incarnation) {
+            if partitions.get(id).is_some_and(|partition| partition.status.incarnation() == incarnation) {
                 partitions.counted(id, |partition| partition.unshare(&memtable, checkpoint));
             } else {
                 let is_there = partitions.flushed_before_split(incarnation, tree, &memtable, checkpoint);

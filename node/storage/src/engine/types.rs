@@ -16,7 +16,6 @@ use std::rc::Rc;
 
 pub use evenkeel_model::log::{Operation, Position};
 
-/// Configuration of a shard's engine.
 #[derive(Clone, Debug)]
 pub struct EngineConfig {
     /// The cluster; other clusters' files are rejected.
@@ -25,7 +24,6 @@ pub struct EngineConfig {
     pub node: NodeId,
     /// The shard; other shards' files are rejected.
     pub shard: ShardId,
-    /// The WAL.
     pub wal: WalConfig,
     /// Memory budget of all memtables. It also covers entries cached for follower catch-up and the caller's state
     /// charged through [remember](crate::Engine::remember).
@@ -39,14 +37,12 @@ pub struct EngineConfig {
     pub held_log_bytes: u64,
 }
 
-/// Page file and cache settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageSettings {
     /// The page file grows by this much, a multiple of 4096 above 256 KiB.
     pub step_bytes: u64,
     /// Maximum size of the page file.
     pub bytes_max: u64,
-    /// Memory of the page cache.
     pub cache_bytes: u64,
     /// Page sizes.
     pub limits: Limits,
@@ -104,9 +100,7 @@ pub struct Recovery {
 /// A partition's recovered state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveredPartition {
-    /// Which partition.
     pub id: PartitionId,
-    /// Its generation.
     pub generation: Generation,
     /// What [`Engine::create_partition`](crate::Engine::create_partition) was given.
     pub meta: Vec<u8>,
@@ -159,7 +153,6 @@ pub struct RangeQuery {
 /// A partition's item count and size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Items.
     pub items: u64,
     /// Total size, as recorded in the item headers.
     pub bytes: u64,
@@ -199,7 +192,6 @@ pub struct EngineStatistics {
     pub frames_queued: u64,
     /// Bytes of the segments in use now.
     pub wal_bytes: u64,
-    /// The WAL budget.
     pub wal_bytes_max: u64,
     /// Segments in use now.
     pub segments_live: u64,
@@ -233,13 +225,9 @@ pub struct EngineStatistics {
     pub returned_bytes: u64,
     /// Partitions here now.
     pub partitions: u64,
-    /// Appends rejected because the memtables were full.
     pub refused_memtable_full: u64,
-    /// Appends rejected because the WAL was full.
     pub refused_log_full: u64,
-    /// Appends rejected because the disk was full.
     pub refused_disk_full: u64,
-    /// Appends rejected because the queue was full.
     pub refused_busy: u64,
     /// Appends rejected because memory or WAL space was low and the partition exceeded its share.
     pub refused_above_share: u64,

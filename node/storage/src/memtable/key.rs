@@ -20,7 +20,6 @@ pub(super) struct Probe<'a> {
 pub(super) trait Keyed {
     /// The first bytes, as a number that sorts as they do; a shorter key is padded with zeros.
     fn head(&self) -> u64;
-    /// All bytes.
     fn bytes(&self) -> &[u8];
 }
 

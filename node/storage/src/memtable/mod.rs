@@ -32,7 +32,6 @@ const FOLDED_PER_CHANGE: usize = 4;
 /// Fold steps performed by a pin that would otherwise be rejected.
 const FOLDS_PER_PIN: usize = 1024;
 
-/// A memtable.
 #[derive(Debug, Default)]
 pub(crate) struct Memtable {
     active: Generation,

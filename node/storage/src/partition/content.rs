@@ -30,7 +30,6 @@ pub(crate) struct Content {
 }
 
 impl Content {
-    /// The content of a new partition.
     pub(super) fn new(kind: MemberKind) -> Content {
         Content { is_absent: kind == MemberKind::Log, ..Content::default() }
     }
@@ -48,7 +47,6 @@ impl Content {
         self.is_absent
     }
 
-    /// Storage replica or log replica.
     pub(super) fn kind(&self) -> MemberKind {
         if self.is_absent { MemberKind::Log } else { MemberKind::Storage }
     }
@@ -108,9 +106,9 @@ impl Content {
     /// Charges the memory of a pending or retained entry.
     pub(super) fn charge(&mut self, entry: &Entry) {
         if self.is_absent {
-            self.pending.hold(entry.operations.iter().map(waiting_bytes).sum())
+            self.pending.hold(entry.operations.iter().map(waiting_bytes).sum());
         } else {
-            self.pending.charge(entry, &self.memtable)
+            self.pending.charge(entry, &self.memtable);
         }
     }
 
@@ -256,7 +254,6 @@ impl Content {
         self.last_mark
     }
 
-    /// The detected corruption, if any.
     pub(crate) fn damage(&self) -> Option<&Damage> {
         self.damage.as_ref()
     }

@@ -105,7 +105,7 @@ impl PartitionStatus {
     /// The parent's incarnation, until the physical split.
     pub(crate) fn part_of(&self) -> Option<u64> {
         match self.stage {
-            Stage::Part(whole) => Some(whole),
+            Stage::Part(parent) => Some(parent),
             Stage::Recorded | Stage::Sealed => None,
         }
     }

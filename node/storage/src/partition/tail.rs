@@ -53,7 +53,6 @@ impl TailEntry {
 }
 
 impl Tail {
-    /// The tail of a new partition.
     pub(super) fn new(created_at: Option<RecordLocation>) -> Tail {
         let frame = created_at.map_or(0, |at| at.frame);
         Tail { created_in: created_at.map(|at| at.segment), ..Tail::behind(Position::default(), frame) }

@@ -55,7 +55,7 @@ impl Partitions {
         match self.map.get_mut(&id) {
             // The partition has since been created again in the same generation.
             Some(present) if present.is_younger_than(at) => {}
-            Some(present) if present.standing.generation() == generation => drop(self.remove(id, at)),
+            Some(present) if present.status.generation() == generation => drop(self.remove(id, at)),
             _ => {}
         }
     }
@@ -66,7 +66,7 @@ impl Partitions {
         let RecordHeader { partition: id, generation, slot, .. } = record.header;
         let (key, children) = read_split(record.payload)?;
         let is_parent =
-            |present: &Partition| present.standing.generation() == generation && !present.is_younger_than(at);
+            |present: &Partition| present.status.generation() == generation && !present.is_younger_than(at);
         if self.get(id).is_some_and(is_parent) {
             self.split(id, Position { slot, checksum: record.checksum }, at, key, &children);
             return Ok(());
@@ -89,14 +89,14 @@ impl Partitions {
     fn replay_logged(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault> {
         let RecordHeader { partition: id, generation, .. } = record.header;
         let (notes_ns, is_salvage) = (self.notes_ns, self.is_salvage);
-        if is_salvage && self.get(id).is_none_or(|present| present.standing.generation() < generation) {
+        if is_salvage && self.get(id).is_none_or(|present| present.status.generation() < generation) {
             // Its create record and the previous incarnation's drop record are lost.
             self.remove(id, at);
             let mut unnamed = Partition::new(generation, MemberKind::Storage, Vec::new(), Some(at));
             unnamed.found.miss_description();
             self.insert(id, unnamed);
         }
-        let Some(present) = self.map.get(&id).map(|partition| partition.standing.generation()) else {
+        let Some(present) = self.map.get(&id).map(|partition| partition.status.generation()) else {
             self.orphans.entry(id).or_insert_with(|| Orphan {
                 id,
                 at,
@@ -171,10 +171,10 @@ fn replay(
         // The checkpoint covers promises in earlier frames, except those of a previous replica.
         let is_last =
             partition.content.checkpoint().is_some_and(|checkpoint| at.frame == checkpoint.log.frame);
-        if is_last && header.ballot > partition.standing.promised() {
+        if is_last && header.ballot > partition.status.promised() {
             // The promise was made after the flush started, in the frame open at that time, so this is its only record.
             partition.tail.note_segment(at.segment, Slot(0));
-            partition.standing.note_promise(header.ballot);
+            partition.status.note_promise(header.ballot);
         }
         return Ok(());
     }
@@ -200,13 +200,13 @@ fn replay(
                     return Err(out_of_place(partition, header));
                 }
                 partition.found.miss(partition.tail.end().slot.next().min(header.slot), header.slot);
-                partition.standing.note_promise(header.ballot);
+                partition.status.note_promise(header.ballot);
                 return Ok(());
             }
             partition.accept(header.ballot, header.slot);
             partition.replay_chosen(header.chosen, notes_ns);
         }
-        RecordKind::Promise => partition.standing.note_promise(header.ballot),
+        RecordKind::Promise => partition.status.note_promise(header.ballot),
         RecordKind::Begin if header.slot < partition.tail.applied().slot => {
             if !may_lack {
                 return Err(out_of_place(partition, header));
@@ -281,7 +281,7 @@ fn out_of_place(partition: &Partition, header: &RecordHeader) -> ReplayFault {
         expected: format!(
             "a slot of partition {} generation {} from {} to {}",
             header.partition,
-            partition.standing.generation(),
+            partition.status.generation(),
             partition.tail.applied().slot.next(),
             partition.tail.end().slot.next(),
         ),

@@ -70,13 +70,13 @@ impl Partitions {
         children: &[Child<'_>; 2],
     ) {
         let parent = self.take(id).expect("only a partition that is here is split");
-        let whole = parent.standing.part_of();
-        let inside =
-            whole.filter(|incarnation| self.unsplit.get(incarnation).is_some_and(|whole| whole.is_splitting));
-        let incarnation = whole.filter(|_| inside.is_none()).unwrap_or(parent.standing.incarnation());
+        let ancestor = parent.status.part_of();
+        let inside = ancestor
+            .filter(|incarnation| self.unsplit.get(incarnation).is_some_and(|pending| pending.is_splitting));
+        let incarnation = ancestor.filter(|_| inside.is_none()).unwrap_or(parent.status.incarnation());
         let new = children.iter().map(|child| child.id).filter(|child| !self.map.contains_key(child));
         let new: Vec<PartitionId> = new.collect();
-        let whole = self.unsplit.entry(incarnation).or_insert_with(|| SplitParent {
+        let pending = self.unsplit.entry(incarnation).or_insert_with(|| SplitParent {
             id,
             checkpoint: parent.content.checkpoint().cloned(),
             segments: Vec::new(),
@@ -89,10 +89,10 @@ impl Partitions {
             inside,
             retry_at_ns: 0,
         });
-        whole.segments.extend(parent.tail.kept_segments().chain([at.segment]));
-        whole.split.push(id);
-        whole.frame = at.frame;
-        whole.replace_child(id, &new);
+        pending.segments.extend(parent.tail.kept_segments().chain([at.segment]));
+        pending.split.push(id);
+        pending.frame = at.frame;
+        pending.replace_child(id, &new);
         let created = parent.split(incarnation, end, at.frame, key, children);
         for (child, partition) in children.iter().zip(created).filter(|(child, _)| new.contains(&child.id)) {
             self.insert(child.id, partition);
@@ -102,17 +102,17 @@ impl Partitions {
 
     /// Records that a child no longer depends on its parent, as of WAL frame `frame`.
     pub(super) fn leave(&mut self, incarnation: u64, part: PartitionId, frame: u64) {
-        let whole = self.unsplit.get_mut(&incarnation).expect("a parent exists while it has children");
-        whole.replace_child(part, &[]);
-        whole.frame = frame.max(whole.frame);
+        let parent = self.unsplit.get_mut(&incarnation).expect("a parent exists while it has children");
+        parent.replace_child(part, &[]);
+        parent.frame = frame.max(parent.frame);
         self.release_parent(incarnation);
     }
 
     /// Releases a parent that no child depends on.
     fn release_parent(&mut self, incarnation: u64) {
-        let Entry::Occupied(whole) = self.unsplit.entry(incarnation) else { return };
-        if whole.get().parts.is_empty() {
-            let SplitParent { id, checkpoint: unreleased, segments, frame, inside, .. } = whole.remove();
+        let Entry::Occupied(parent) = self.unsplit.entry(incarnation) else { return };
+        if parent.get().parts.is_empty() {
+            let SplitParent { id, checkpoint: unreleased, segments, frame, inside, .. } = parent.remove();
             self.gone.push(DroppedPartition { unreleased, frame, segments });
             if let Some(outer) = inside {
                 self.leave(outer, id, frame);
@@ -123,73 +123,73 @@ impl Partitions {
     /// Whether recovery would replay the split of an earlier partition with this id, because its descendants are not
     /// all physically split. If so, a later one must stay out of the manifest.
     pub(crate) fn is_split_pending(&self, id: PartitionId) -> bool {
-        self.unsplit.values().any(|whole| whole.split.contains(&id))
+        self.unsplit.values().any(|parent| parent.split.contains(&id))
     }
 
-    fn can_split_now(&self, whole: &SplitParent, now_ns: u64) -> bool {
+    fn can_split_now(&self, parent: &SplitParent, now_ns: u64) -> bool {
         // The children's rows replace their own parent's, so only other parents can conflict.
-        let others = || self.unsplit.values().filter(|other| !std::ptr::eq(*other, whole));
+        let others = || self.unsplit.values().filter(|other| !std::ptr::eq(*other, parent));
         let is_free = |part: &PartitionId| {
             self.get(*part).is_some_and(Partition::can_flush)
                 && !others().any(|other| other.split.contains(part))
         };
-        let is_stuck = now_ns < whole.retry_at_ns;
-        !whole.is_flushing && whole.inside.is_none() && !is_stuck && whole.parts.iter().all(is_free)
+        let is_stuck = now_ns < parent.retry_at_ns;
+        !parent.is_flushing && parent.inside.is_none() && !is_stuck && parent.parts.iter().all(is_free)
     }
 
     /// Whether a physical split can start now.
     pub(crate) fn can_split(&self, now_ns: impl Fn() -> u64) -> bool {
-        self.unsplit.values().any(|whole| self.can_split_now(whole, now_ns()))
+        self.unsplit.values().any(|parent| self.can_split_now(parent, now_ns()))
     }
 
     /// Reports the parents ready for a physical split, oldest first.
     pub(crate) fn report_pending_splits(&mut self, now_ns: u64) -> Vec<PendingTreeSplit> {
-        let may_be_cut = |(_, whole): &(&u64, &SplitParent)| self.can_split_now(whole, now_ns);
-        let lives: Vec<u64> =
+        let may_be_cut = |(_, parent): &(&u64, &SplitParent)| self.can_split_now(parent, now_ns);
+        let incarnations: Vec<u64> =
             self.unsplit.iter().filter(may_be_cut).map(|(incarnation, _)| *incarnation).collect();
         let report = |incarnation: u64| {
-            let whole = self.unsplit.get_mut(&incarnation).expect("it was found on the line above");
-            whole.is_reported = true;
-            PendingTreeSplit { parent: whole.id, parts: whole.parts.clone() }
+            let parent = self.unsplit.get_mut(&incarnation).expect("it was found on the line above");
+            parent.is_reported = true;
+            PendingTreeSplit { parent: parent.id, parts: parent.parts.clone() }
         };
-        lives.into_iter().map(report).collect()
+        incarnations.into_iter().map(report).collect()
     }
 
     /// The incarnation and children of a parent ready for a physical split, if they were reported to the caller. Each
     /// attempt needs a new report.
     pub(crate) fn take_reported(&mut self, id: PartitionId, now_ns: u64) -> Option<(u64, Vec<PartitionId>)> {
-        let is_meant = |(_, whole): &(&u64, &SplitParent)| {
-            whole.id == id && whole.is_reported && self.can_split_now(whole, now_ns)
+        let is_meant = |(_, parent): &(&u64, &SplitParent)| {
+            parent.id == id && parent.is_reported && self.can_split_now(parent, now_ns)
         };
         let incarnation = *self.unsplit.iter().find(is_meant)?.0;
-        let whole = self.unsplit.get_mut(&incarnation)?;
-        whole.is_reported = false;
-        Some((incarnation, whole.parts.clone()))
+        let parent = self.unsplit.get_mut(&incarnation)?;
+        parent.is_reported = false;
+        Some((incarnation, parent.parts.clone()))
     }
 
     /// Starts a physical split. Returns the row that it replaces.
     pub(crate) fn begin_split(&mut self, incarnation: u64) -> Option<ManifestRow> {
-        let whole = self.unsplit.get_mut(&incarnation)?;
-        (whole.is_flushing, whole.is_splitting) = (true, true);
-        for part in &whole.parts {
+        let parent = self.unsplit.get_mut(&incarnation)?;
+        (parent.is_flushing, parent.is_splitting) = (true, true);
+        for part in &parent.parts {
             self.map.get_mut(part).into_iter().for_each(|partition| partition.content.begin_flush());
         }
-        whole.checkpoint.clone()
+        parent.checkpoint.clone()
     }
 
     /// Records the end of a flush or physical split, successful or not.
     pub(crate) fn end_flush(&mut self, id: PartitionId, incarnation: u64) {
-        match self.get_mut(id).filter(|partition| partition.standing.incarnation() == incarnation) {
+        match self.get_mut(id).filter(|partition| partition.status.incarnation() == incarnation) {
             Some(partition) => partition.content.end_flush(),
             None => self.end_parent_flush(incarnation),
         }
     }
 
     fn end_parent_flush(&mut self, incarnation: u64) {
-        let Some(whole) = self.unsplit.get_mut(&incarnation) else { return };
-        (whole.is_flushing, whole.is_splitting) = (false, false);
+        let Some(parent) = self.unsplit.get_mut(&incarnation) else { return };
+        (parent.is_flushing, parent.is_splitting) = (false, false);
         // The physical split failed. Children that split meanwhile are replaced by their own children.
-        let is_inside = |(_, whole): &(&u64, &SplitParent)| whole.inside == Some(incarnation);
+        let is_inside = |(_, parent): &(&u64, &SplitParent)| parent.inside == Some(incarnation);
         let inside: Vec<u64> =
             self.unsplit.iter().filter(is_inside).map(|(incarnation, _)| *incarnation).collect();
         for inner in inside {
@@ -197,24 +197,24 @@ impl Partitions {
             let SplitParent { id, segments, split, frame, parts, .. } = inner.expect("it was found above");
             for part in &parts {
                 let partition = self.map.get_mut(part).expect("a part that has ended is on no list");
-                partition.standing.set_stage(Stage::Part(incarnation));
+                partition.status.set_stage(Stage::Part(incarnation));
             }
-            let whole = self.unsplit.get_mut(&incarnation).expect("it was found above");
-            whole.replace_child(id, &parts);
-            whole.segments.extend(segments);
-            whole.split.extend(split);
-            whole.frame = frame.max(whole.frame);
+            let parent = self.unsplit.get_mut(&incarnation).expect("it was found above");
+            parent.replace_child(id, &parts);
+            parent.segments.extend(segments);
+            parent.split.extend(split);
+            parent.frame = frame.max(parent.frame);
         }
     }
 
     /// Defers the physical split until `until_ns`, after an unreadable page.
     pub(crate) fn defer_split(&mut self, incarnation: u64, until_ns: u64) {
-        self.unsplit.get_mut(&incarnation).into_iter().for_each(|whole| whole.retry_at_ns = until_ns);
+        self.unsplit.get_mut(&incarnation).into_iter().for_each(|parent| parent.retry_at_ns = until_ns);
     }
 
     /// Whether a parent still has exactly these children.
     pub(crate) fn has_children(&self, incarnation: u64, parts: impl Iterator<Item = PartitionId>) -> bool {
-        self.unsplit.get(&incarnation).is_some_and(|whole| whole.parts.iter().copied().eq(parts))
+        self.unsplit.get(&incarnation).is_some_and(|parent| parent.parts.iter().copied().eq(parts))
     }
 
     /// Finishes a physical split: every child has its own tree, and the parent's pages are released.
@@ -233,13 +233,13 @@ impl Partitions {
         memtable: &Pinned,
         checkpoint: ManifestRow,
     ) -> bool {
-        let Some(whole) = self.unsplit.get_mut(&incarnation) else { return false };
+        let Some(parent) = self.unsplit.get_mut(&incarnation) else { return false };
         let fits = |part: &Partition| part.content.tree() == from && part.content.memtable().holds(memtable);
-        if !whole.parts.iter().all(|part| self.map.get(part).is_some_and(|part| fits(part))) {
+        if !parent.parts.iter().all(|part| self.map.get(part).is_some_and(|part| fits(part))) {
             return false;
         }
-        let (parts, tree) = (whole.parts.clone(), checkpoint.root);
-        (whole.checkpoint, whole.inside) = (Some(checkpoint), None);
+        let (parts, tree) = (parent.parts.clone(), checkpoint.root);
+        (parent.checkpoint, parent.inside) = (Some(checkpoint), None);
         for part in parts {
             self.counted(part, |partition| partition.content.take_tree(memtable, tree));
         }
@@ -248,7 +248,7 @@ impl Partitions {
 
     /// The WAL segments pinned by dropped or split partitions.
     pub(crate) fn pinned_by_removed(&self) -> impl Iterator<Item = u32> {
-        let unsplit = self.unsplit.values().flat_map(|whole| &whole.segments);
+        let unsplit = self.unsplit.values().flat_map(|parent| &parent.segments);
         unsplit.chain(self.gone.iter().flat_map(|gone| &gone.segments)).copied()
     }
 
@@ -257,9 +257,10 @@ impl Partitions {
         let map = &self.map;
         let is_damaged =
             |part: &PartitionId| map.get(part).is_some_and(|partition| partition.found.missing().is_some());
-        let same = |whole: &&mut SplitParent| whole.checkpoint.as_ref() == Some(row);
-        let whole = self.unsplit.values_mut().find(same).filter(|whole| whole.parts.iter().any(is_damaged));
-        let checkpoint = whole.and_then(|whole| whole.checkpoint.as_mut());
+        let same = |parent: &&mut SplitParent| parent.checkpoint.as_ref() == Some(row);
+        let parent =
+            self.unsplit.values_mut().find(same).filter(|parent| parent.parts.iter().any(is_damaged));
+        let checkpoint = parent.and_then(|parent| parent.checkpoint.as_mut());
         checkpoint.map(ManifestRow::mark_damaged).is_some()
     }
 }

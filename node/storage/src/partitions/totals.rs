@@ -54,7 +54,7 @@ pub(super) struct Account {
 
 impl Account {
     pub(super) fn of(partition: &Partition) -> Account {
-        let Partition { tail, content, standing, .. } = partition;
+        let Partition { tail, content, status, .. } = partition;
         Account {
             bytes: content.bytes(),
             waiting_bytes: content.waiting_bytes(),
@@ -62,7 +62,7 @@ impl Account {
             items: content.memtable().len(),
             tree: content.tree_counts(),
             recent: tail.recent(),
-            remembered_bytes: standing.remembered_bytes(),
+            remembered_bytes: status.remembered_bytes(),
             waypoints: tail.waypoints().first_frame(),
             is_flushable: content.memtable().bytes() > 0 || tail.oldest_segment().is_some(),
             has_tree: content.tree().is_some(),

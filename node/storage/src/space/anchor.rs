@@ -65,8 +65,8 @@ fn reject_unknown(decoded: &[Result<Superblock, SuperblockFault>]) -> Result<(),
 }
 
 fn no_pair(decoded: &[Result<Superblock, SuperblockFault>]) -> Result<Option<SuperblockCopies>, OpenError> {
-    let flipped = decoded.iter().flatten().any(|copy| copy.sequence > 0);
-    if !flipped {
+    let has_checkpoint = decoded.iter().flatten().any(|copy| copy.sequence > 0);
+    if !has_checkpoint {
         return Ok(None);
     }
     let summary = |copy: &Result<Superblock, SuperblockFault>| match copy {

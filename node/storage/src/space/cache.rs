@@ -127,18 +127,14 @@ impl<B: Deref<Target = [u8]>> Deref for Page<B> {
     }
 }
 
-/// A page could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PageError {
-    /// The device failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The page is intact, but cannot be decrypted.
     #[error("{file} at block {block} is intact but cannot be decrypted: {fault}", file = FileId::Pages)]
     Key {
-        /// Its first block.
+        /// The page's first block.
         block: u64,
-        /// What is wrong with the key.
         fault: KeyError,
     },
     /// The page does not match the checksum in its reference.
@@ -146,11 +142,9 @@ pub enum PageError {
         "{file} at block {block} ({blocks} blocks) is corrupt: expected checksum {expected:016x}, found {found:016x}"
     )]
     Corrupt {
-        /// The file.
         file: FileId,
-        /// Its first block.
+        /// The page's first block.
         block: u64,
-        /// Its length in blocks.
         blocks: u32,
         /// The checksum in the reference.
         expected: u64,
@@ -172,11 +166,8 @@ pub struct CacheCounts {
     pub leaf_misses: u64,
     /// Misses that joined an in-flight read.
     pub shared_reads: u64,
-    /// Device reads.
     pub device_reads: u64,
-    /// Bytes read from the device.
     pub device_read_bytes: u64,
-    /// Pages evicted.
     pub evictions: u64,
     /// Pages whose checksum was wrong.
     pub corrupt_pages: u64,
@@ -562,7 +553,6 @@ impl<D: Disk> PageCache<D> {
         state.share_budget();
     }
 
-    /// Cache statistics.
     pub fn counts(&self) -> CacheCounts {
         let state = self.state.borrow();
         CacheCounts {

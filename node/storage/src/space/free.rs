@@ -23,22 +23,18 @@ pub struct ExtentSet {
 }
 
 impl ExtentSet {
-    /// An empty set.
     pub fn new() -> Self {
         ExtentSet::default()
     }
 
-    /// Number of blocks in the set.
     pub fn blocks(&self) -> u64 {
         self.blocks
     }
 
-    /// Number of runs.
     pub fn run_count(&self) -> usize {
         self.runs.len()
     }
 
-    /// Whether there is no block in it.
     pub fn is_empty(&self) -> bool {
         self.runs.is_empty()
     }
@@ -83,12 +79,10 @@ impl ExtentSet {
         std::iter::successors(Some(0), |&from| self.encode_step(from, bytes)).for_each(drop);
     }
 
-    /// The first run.
     pub fn first(&self) -> Option<Range<u64>> {
         self.iter().next()
     }
 
-    /// The last run.
     pub fn last(&self) -> Option<Range<u64>> {
         self.runs.last_key_value().map(|(&first, &blocks)| first..first + blocks)
     }

@@ -123,9 +123,7 @@ pub struct RootReference {
     pub height: u32,
     /// No page of the tree has an older data key; 0 if they are not encrypted.
     pub key_id: u32,
-    /// Items in the tree.
     pub item_count: u64,
-    /// Bytes of the items.
     pub item_bytes: u64,
     /// Sum of the items' hashes.
     pub content_hash: u128,
@@ -134,9 +132,7 @@ pub struct RootReference {
 /// The caller's partition state at a slot, stored in separate blocks so that commits need not rewrite it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateReference {
-    /// The blocks.
     pub page: PageReference,
-    /// Length of the state in bytes.
     pub bytes: u32,
     /// Neither the blocks nor any that they refer to have an older data key; 0 if they are not encrypted.
     pub key_id: u32,
@@ -145,11 +141,8 @@ pub struct StateReference {
 /// A partition's manifest row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ManifestRow {
-    /// The partition id.
     pub id: PartitionId,
-    /// Its generation.
     pub generation: Generation,
-    /// Storage replica or log replica.
     pub kind: MemberKind,
     /// The caller's description of the partition.
     pub meta: Rc<[u8]>,
@@ -191,7 +184,6 @@ pub struct Manifest {
 /// A decoded manifest and its free map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DecodedManifest {
-    /// The partitions.
     pub manifest: Manifest,
     /// Blocks used by neither the manifest nor anything it references.
     pub free: ExtentSet,

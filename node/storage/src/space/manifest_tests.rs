@@ -133,9 +133,9 @@ fn a_partition_that_keeps_only_its_log_makes_version_5_with_a_flag() {
 fn runs_and_memo_follow_the_partitions_in_version_4() {
     let before = manifest().encode(7, &extents());
     let runs = vec![Run { id: 0x0102_0304, first: 1, last: 8 }, Run { id: 0x0506_0708, first: 9, last: 9 }];
-    let told = Manifest { history: History(runs), memo: Rc::from(*b"memo"), ..manifest() };
-    let bytes = told.encode(7, &extents());
-    assert_eq!(Manifest::decode(&bytes, 7, BLOCKS).unwrap().manifest, told);
+    let with_history = Manifest { history: History(runs), memo: Rc::from(*b"memo"), ..manifest() };
+    let bytes = with_history.encode(7, &extents());
+    assert_eq!(Manifest::decode(&bytes, 7, BLOCKS).unwrap().manifest, with_history);
     let golden = "0200000004000000\
                   040302010000000001000000000000000800000000000000\
                   080706050000000009000000000000000900000000000000\

@@ -66,7 +66,6 @@ impl Extent {
         self.first_block * BLOCK_BYTES as u64
     }
 
-    /// Length in bytes.
     pub fn bytes(self) -> usize {
         self.blocks as usize * BLOCK_BYTES
     }
@@ -81,7 +80,6 @@ impl fmt::Display for Extent {
 /// A page's location and checksum. Stored outside the page, so that lost or misdirected writes are detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PageReference {
-    /// The page's blocks.
     pub extent: Extent,
     /// xxh3-64 of all bytes of the extent.
     pub checksum: u64,

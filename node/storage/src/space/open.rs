@@ -23,7 +23,6 @@ use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime, Unpaced};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// The result of opening the page file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenedPages {
     /// The last durable checkpoint's manifest.

@@ -36,7 +36,6 @@ use std::{
 /// Reclaim steps before an allocation that does not depend on them.
 const RECLAIM_STEPS: usize = 15;
 
-/// Page file configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct PagesConfig {
     /// The cluster; another cluster's file is rejected.
@@ -51,11 +50,9 @@ pub struct PagesConfig {
     pub step_bytes: u64,
     /// Maximum length of the file.
     pub bytes_max: u64,
-    /// Memory of the page cache.
     pub cache_bytes: u64,
 }
 
-/// The page file is full or has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpaceError {
     /// The file is full and cannot grow. Clears when pages are released or disk space is freed.
@@ -74,7 +71,6 @@ pub enum SpaceError {
 /// Totals of what was written since the file was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WriteCounts {
-    /// Pages written.
     pub pages: u64,
     /// Page and manifest bytes written.
     pub bytes: u64,
@@ -249,7 +245,6 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         if can_grow { u64::MAX } else { self.used().free_blocks * BLOCK_BYTES as u64 }
     }
 
-    /// The device.
     pub(crate) fn disk(&self) -> &D {
         &self.inner.disk
     }
@@ -295,7 +290,6 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         self.inner.space.borrow().extents.durable()
     }
 
-    /// Space usage.
     pub fn used(&self) -> SpaceUsed {
         self.inner.space.borrow().extents.used()
     }
@@ -310,7 +304,6 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         self.inner.space.borrow().manifest.blocks()
     }
 
-    /// Cache statistics.
     pub fn cache_counts(&self) -> CacheCounts {
         self.inner.cache.counts()
     }
@@ -335,7 +328,6 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         self.inner.cache.read_latency()
     }
 
-    /// Write statistics.
     pub fn write_counts(&self) -> WriteCounts {
         self.inner.counts.get()
     }
@@ -469,7 +461,6 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         growing
     }
 
-    /// The out-of-space error.
     pub(super) fn full(&self) -> SpaceError {
         let space = self.space.borrow();
         let SpaceUsed { free_blocks, returned_blocks, .. } = space.extents.used();

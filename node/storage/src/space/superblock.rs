@@ -37,7 +37,6 @@ use xxhash_rust::xxh3::xxh3_128;
 pub const SUPERBLOCK_MAGIC: u32 = 0x454B_5342;
 /// The version that this program writes and reads.
 pub const SUPERBLOCK_VERSION: u16 = 1;
-/// Maximum number of manifest pieces.
 pub const PIECES_MAX: usize = 160;
 
 const CHECKSUM_AT: usize = 80;
@@ -51,23 +50,18 @@ const _: () = assert!(PIECES_AT + PIECES_MAX * PIECE_BYTES <= BLOCK_BYTES);
 pub struct Superblock {
     /// The oldest data key that the shard needs; 0 if it is not encrypted.
     pub key_id: u32,
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The node.
     pub node: NodeId,
-    /// The shard.
     pub shard: u32,
     /// The checkpoint sequence.
     pub sequence: u64,
     /// Length of the page file in blocks.
     pub blocks_total: u64,
-    /// Manifest size in bytes.
     pub manifest_bytes: u64,
     /// The manifest's pieces; empty only before the first checkpoint.
     pub pieces: Vec<PageReference>,
 }
 
-/// Why a superblock copy is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SuperblockFault {
     /// The magic number is missing.
@@ -80,12 +74,7 @@ pub enum SuperblockFault {
         found: u128,
     },
     /// The copy is intact but has an unsupported format.
-    Unsupported {
-        /// Which field.
-        what: &'static str,
-        /// Its value.
-        found: u64,
-    },
+    Unsupported { what: &'static str, found: u64 },
 }
 
 impl From<DecodeError> for SuperblockFault {

@@ -45,7 +45,6 @@ enum LeftBound {
     Separator(Vec<u8>),
 }
 
-/// A tree being built.
 pub(super) struct Builder<'a, D: Disk, R: Runtime> {
     batch: &'a mut Batch<D, R>,
     partition: PartitionId,

@@ -14,7 +14,6 @@ use crate::space::{DecodeError, Page, PageKind, PageReference, Pages, RootRefere
 use evenkeel_host::{Disk, Runtime};
 use std::{future::Future, ops::Deref};
 
-/// Where the pages of a tree come from.
 pub trait PageSource {
     /// The bytes of a page.
     type Page: Deref<Target = [u8]>;
@@ -36,7 +35,6 @@ impl<D: Disk, R: Runtime> PageSource for Pages<D, R> {
     }
 }
 
-/// A range of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
     /// The lower bound, inclusive.
@@ -62,9 +60,7 @@ impl KeyRange {
 
 /// One of the trees: its pages, and its root unless it is empty.
 pub struct Side<'a, S> {
-    /// Its pages.
     pub pages: &'a S,
-    /// Its root.
     pub root: Option<RootReference>,
 }
 

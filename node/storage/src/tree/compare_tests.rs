@@ -9,7 +9,6 @@ use std::{cell::Cell, collections::BTreeSet};
 
 const SEEDS: u64 = 40;
 
-/// Counts the pages read.
 struct Counted<'a> {
     pages: &'a Pages<MemoryDisk, TestRuntime>,
     reads: Cell<u64>,

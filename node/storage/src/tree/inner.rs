@@ -40,9 +40,8 @@ pub const CHILD_OVERHEAD_BYTES: usize = OFFSET_BYTES + KEY_LENGTH_BYTES + CHILD_
 /// Sums over the items below a page, or in a leaf.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sums {
-    /// Items.
     pub items: u64,
-    /// Their sizes, as stored items give them in their headers.
+    /// The items' sizes, from their headers.
     pub bytes: u64,
     /// The sum of their hashes.
     pub hash: u128,
@@ -64,7 +63,6 @@ impl Sums {
         })
     }
 
-    /// The sums of both together.
     pub fn plus(self, other: Sums) -> Sums {
         Sums {
             items: self.items.wrapping_add(other.items),
@@ -77,7 +75,6 @@ impl Sums {
 /// A page of the next level, and what is below it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Child {
-    /// Where it is.
     pub page: PageReference,
     /// What is below it.
     pub sums: Sums,
@@ -85,7 +82,6 @@ pub struct Child {
     pub key_id: u32,
 }
 
-/// An inner page.
 #[derive(Clone, Copy, Debug)]
 pub struct InnerView<'a>(PageView<'a>);
 
@@ -119,7 +115,6 @@ impl<'a> InnerView<'a> {
         self.0.count()
     }
 
-    /// Where a child is.
     pub(super) fn reference(&self, index: usize) -> PageReference {
         let (_, child) = self.0.entry(index);
         let extent = Extent { first_block: u64_at(child, 0), blocks: u32_at(child, 8) };

@@ -19,7 +19,6 @@ use crate::{
 /// Overhead per item in a leaf, excluding key and image.
 pub const ITEM_OVERHEAD_BYTES: usize = OFFSET_BYTES + KEY_LENGTH_BYTES;
 
-/// A leaf.
 #[derive(Clone, Copy, Debug)]
 pub struct LeafView<'a>(PageView<'a>);
 
@@ -51,7 +50,6 @@ impl<'a> LeafView<'a> {
         (self.0.prefix(), rest, image)
     }
 
-    /// The image of a key.
     pub fn get(&self, key: &[u8]) -> Option<&'a [u8]> {
         let at = self.first_at(key);
         let (prefix, rest, image) = (at < self.count()).then(|| self.item(at))?;

@@ -9,10 +9,8 @@ use crate::{
 use evenkeel_host::{Disk, Runtime};
 use std::rc::Rc;
 
-/// A tree was not loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LoadFault {
-    /// Keys are not in ascending order.
     OutOfOrder(Rc<[u8]>),
     Space(SpaceError),
 }

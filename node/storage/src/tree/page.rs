@@ -199,7 +199,6 @@ impl<'a> PageView<'a> {
     }
 }
 
-/// Builds a page.
 pub struct PageWriter<'a> {
     bytes: &'a mut Vec<u8>,
     count: usize,

@@ -7,7 +7,6 @@ use super::routes::Routes;
 use crate::space::{DecodeError, Page, PageError, PageKind, PageReference, Pages, SpaceError};
 use evenkeel_host::{Disk, FileId, Runtime};
 
-/// A tree could not be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TreeError {
     /// A page could not be read, or does not match its reference.
@@ -18,12 +17,9 @@ pub enum TreeError {
     Malformed {
         /// Its first block.
         block: u64,
-        /// Its length in blocks.
         blocks: u32,
-        /// What is wrong with it.
         fault: DecodeError,
     },
-    /// The page file is full or has failed.
     #[error(transparent)]
     Space(#[from] SpaceError),
 }

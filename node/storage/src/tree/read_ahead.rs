@@ -46,7 +46,6 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
         ReadAhead::new(self.pages.clone(), self.pin.clone(), self.access)
     }
 
-    /// The pages of the tree.
     pub(super) fn pages(&self) -> &Pages<D, R> {
         &self.pages
     }

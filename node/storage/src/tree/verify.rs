@@ -11,7 +11,6 @@ use super::subtree::Subtree;
 use crate::space::{DecodeError, Extent, Page, Pages, RootReference};
 use evenkeel_host::{Disk, FileId, Runtime};
 
-/// What is wrong with a page.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     /// It is unreadable, fails its checksum or is malformed.
@@ -20,7 +19,6 @@ pub enum Fault {
     /// It is well-formed but inconsistent with its position in the tree.
     #[error("{file} at {page}: expected {expected}, found {found}", file = FileId::Pages)]
     OutOfPlace {
-        /// The page.
         page: Extent,
         /// What its position requires.
         expected: String,
@@ -44,10 +42,8 @@ pub struct VerifyTotals {
     pub faults: u64,
 }
 
-/// A page that was checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerifiedPage {
-    /// Where it is.
     pub extent: Extent,
     /// Whether a leaf is expected at its position.
     pub is_leaf: bool,

@@ -74,7 +74,6 @@ const _: () = assert!(FRAME_HEADER_BYTES < BLOCK_BYTES && BLOCK_BYTES.is_multipl
 /// The fields of a frame's header, without magic and checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
-    /// The format version.
     pub version: u16,
     /// First frame of a run: it chains to the last intact frame found by recovery.
     pub run_start: bool,
@@ -82,9 +81,7 @@ pub struct FrameHeader {
     pub resumes: bool,
     /// The oldest data key of its blocks; 0 if they are not encrypted.
     pub key_id: u32,
-    /// The shard.
     pub shard: u32,
-    /// The cluster.
     pub cluster: ClusterId,
     /// The run id, chosen randomly at each start.
     pub run: u64,
@@ -98,21 +95,17 @@ pub struct FrameHeader {
     pub durable: u64,
     /// Checksum of the frame before.
     pub previous: u128,
-    /// Bytes of records.
     pub records_bytes: u32,
-    /// Number of records.
     pub record_count: u32,
     /// Offset of the frame in its segment.
     pub offset: u32,
     /// Oldest segment that is needed.
     pub oldest_segment: u32,
-    /// The node.
     pub node: NodeId,
     /// The last checkpoint known durable when the frame was built. A page file with an older one has lost it.
     pub checkpoint: u64,
 }
 
-/// Why a frame is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameFault {
     /// The magic number is missing or the length is impossible.
@@ -125,12 +118,7 @@ pub enum FrameFault {
         found: u128,
     },
     /// The frame is intact but has an unsupported format.
-    Unsupported {
-        /// Which field.
-        what: &'static str,
-        /// Its value.
-        found: u64,
-    },
+    Unsupported { what: &'static str, found: u64 },
 }
 
 /// The seed of a frame's checksum.
@@ -202,9 +190,7 @@ pub(crate) fn records<'a>(
 pub struct Claim {
     /// Bytes of the whole frame.
     pub frame_bytes: usize,
-    /// The run.
     pub run: u64,
-    /// The segment.
     pub segment: u32,
     /// The frame sequence.
     pub sequence: u64,

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 /// Distance between index entries.
 const STEP_BYTES: u64 = 256 * 1024;
 
-/// A frame's location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FrameLocation {
     pub(crate) frame: u64,

@@ -540,7 +540,6 @@ impl<D: Disk> Log<D> {
         !self.queue.is_empty()
     }
 
-    /// Whether the WAL is closing.
     pub(crate) fn closing(&self) -> bool {
         self.closing
     }

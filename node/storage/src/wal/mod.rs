@@ -107,7 +107,6 @@ impl WalConfig {
         usize::try_from(self.wal_bytes_max / self.segment_bytes).unwrap_or(usize::MAX)
     }
 
-    /// Validates the configuration.
     pub(crate) fn check(&self) -> Result<(), OpenError> {
         let block = BLOCK_BYTES as u64;
         let whole = |bytes: u64| bytes != 0 && bytes.is_multiple_of(block);

@@ -21,7 +21,6 @@ const BUDGET_BYTES_MIN: u64 = 4 * 1024 * 1024;
 
 const _: () = assert!(crate::limits::STORED_FRAME_BYTES_MAX / SECTOR_BYTES < u16::MAX as usize);
 
-/// Where a record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordExtent {
     pub(crate) segment: u32,

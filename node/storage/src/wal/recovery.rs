@@ -58,7 +58,6 @@ pub(crate) struct RecoveredWal {
     pub(crate) free: Vec<FileId>,
     /// Files that may be overwritten once the first frame of this run is durable.
     pub(crate) leaving: Vec<FileId>,
-    /// The next segment sequence.
     pub(crate) segment_next: u32,
     /// A file number that is not in use.
     pub(crate) file_next: u32,
@@ -72,7 +71,6 @@ pub(crate) struct RecoveredWal {
     pub(crate) read_bytes: u64,
     /// The last checkpoint that a frame records as durable.
     pub(crate) checkpoint: u64,
-    /// The frame index.
     pub(crate) index: FrameIndex,
     /// Lost acknowledged frames; empty unless the WAL was [salvaged](super::salvage).
     pub(crate) gaps: Vec<Gap>,
@@ -110,9 +108,9 @@ impl fmt::Display for Gap {
         let Gap { file, offset, first, last, .. } = self;
         write!(f, "{file} at offset {offset} is corrupt: ")?;
         if first == last {
-            write!(f, "frame {first} is lost")?
+            write!(f, "frame {first} is lost")?;
         } else {
-            write!(f, "frames {first} to {last} are lost")?
+            write!(f, "frames {first} to {last} are lost")?;
         }
         if self.had_records { Ok(()) } else { f.write_str(", which held no records") }
     }
@@ -121,7 +119,6 @@ impl fmt::Display for Gap {
 /// A record's location in the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecordLocation {
-    /// The segment.
     pub(crate) segment: u32,
     /// Sequence of the frame.
     pub(crate) frame: u64,

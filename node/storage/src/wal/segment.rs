@@ -22,7 +22,6 @@ const READY_FILES: usize = 2;
 pub(crate) struct LiveSegment {
     /// The segment sequence.
     pub(crate) sequence: u32,
-    /// The file.
     pub(crate) file: FileId,
     /// The first frame in it.
     pub(crate) first_frame: u64,
@@ -395,7 +394,6 @@ impl SegmentRing {
         self.past.iter().copied().chain(self.live())
     }
 
-    /// The frame index.
     pub(crate) fn index(&self) -> &FrameIndex {
         &self.index
     }

@@ -67,9 +67,7 @@ fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> Result<&'a [u8], RecordFault> 
 /// A child partition of a split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Child<'a> {
-    /// The partition id.
     pub id: PartitionId,
-    /// Its generation.
     pub generation: Generation,
     /// The caller's description of the partition.
     pub meta: &'a [u8],

@@ -21,7 +21,6 @@ pub fn key(number: u64) -> Vec<u8> {
 /// Long enough for the WAL to write all appends.
 const WRITTEN_WITHIN: Duration = Duration::from_millis(40);
 
-/// The outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeOutcome {
     Done,
@@ -29,7 +28,6 @@ pub enum ChangeOutcome {
     Refused,
 }
 
-/// Why the change failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     #[error("it is made, which is not durable yet: {0}")]

@@ -22,7 +22,6 @@ pub enum FaultProfile {
 }
 
 impl FaultProfile {
-    /// The fault profile of a seed.
     pub fn of(seed: u64) -> FaultProfile {
         match seed % 4 {
             0 | 1 => FaultProfile::Calm,

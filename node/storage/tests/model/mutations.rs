@@ -8,6 +8,7 @@ use super::{
 };
 use evenkeel_host::{BLOCK_BYTES, FileId, Mutant, memory::TestRuntime};
 use evenkeel_model::PartitionId;
+use evenkeel_storage::OpenError;
 use evenkeel_storage::mutants::{
     ACKNOWLEDGED_UNFLUSHED, CHAIN_IGNORED, CLIP_FORGOTTEN, DURABLE_MARK_IGNORED, FOLD_INTERRUPTED,
     GAP_IGNORED, INSTALLED_UNCOMMITTED, KEY_NOT_IN_FILTER, MARK_OVERRUN, ONE_PAIR, PAGE_UNCHECKED,
@@ -106,8 +107,12 @@ fn replays_a_stale_frame(mutants: &'static [Mutant], earlier: u64, later: u64) -
         runtime.set_mutants(mutants);
         let engine = match open(&runtime, &disk, config()) {
             Ok((engine, _)) if engine.end(P1).slot.0 == last => engine,
-            Err(error) if !error.to_string().contains("expected a slot") => panic!("{error}"),
-            _ => return true,
+            Ok(_) => return true,
+            Err(OpenError::Corrupt { expected, found, .. }) => {
+                assert!(expected.starts_with("a slot"), "expected {expected}, found {found}");
+                return true;
+            }
+            Err(error) => panic!("{error}"),
         };
         let append = |slot| engine.append_next(P1, put(slot, "k", &[1; 3000])).unwrap();
         for _ in 0..durable {

@@ -12,13 +12,11 @@ use evenkeel_host::Objects;
 use evenkeel_model::log::record::{RecordHeader, RecordKind, RecordView, stored_checksum};
 use evenkeel_model::log::{PayloadView, Position};
 
-/// A key range.
 pub(super) struct Range {
     pub lower: Vec<u8>,
     pub upper: Option<Vec<u8>>,
 }
 
-/// Log replay state.
 pub(super) struct Replay<'a, S> {
     /// The last applied entry.
     pub at: Position,
@@ -118,7 +116,6 @@ impl<'a, S: Objects> Replay<'a, S> {
     }
 }
 
-/// Why one attempt has failed.
 #[derive(Debug)]
 pub(crate) enum AttemptError {
     /// An object is lost or damaged: its name, and why.

@@ -12,12 +12,10 @@ use std::vec;
 /// Approximate chunk size for in-memory items.
 const MEMORY_CHUNK_BYTES: usize = 256 * 1024;
 
-/// Why a merge failed.
 #[derive(Debug)]
 pub(crate) enum MergeError {
     /// The snapshot is not intact: its manifest's name, and the reason.
     Base(String, String),
-    /// A store request failed.
     Store(ObjectError),
     /// A snapshot part was written by a newer version.
     Newer(FormatError),

@@ -83,7 +83,7 @@ async fn errors_keep_the_code_of_the_store() {
         ),
         (
             |_, _| error(404, "NoSuchBucket"),
-            ObjectError::Refused("404 Not Found: NoSuchBucket: Some advice.".into()),
+            ObjectError::NoBucket("404 Not Found: NoSuchBucket: Some advice.".into()),
         ),
     ];
     for (script, expected) in cases {

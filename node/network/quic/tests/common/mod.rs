@@ -18,7 +18,6 @@ use std::{
     time::Duration,
 };
 
-/// A test CA.
 pub struct Authority {
     pem: String,
     issuer: Issuer<'static, KeyPair>,

@@ -4,7 +4,6 @@ use super::*;
 
 const LIMITS: Limits = Limits { memlock_bytes: 8 << 20, files: 1024 };
 
-/// Severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Good,

@@ -9,7 +9,6 @@ use crate::{cycles::Cycles, limits::POLL_INTERVAL_NS, tasks, timer};
 use evenkeel_host::runtime::yield_now;
 use std::{rc::Rc, time::Duration};
 
-/// Maximum sleep.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 /// glommio accounts sleeps as its queue's run time, and overflows after 50 days unless the queue yields.
 const PASSES_PER_QUEUE_YIELD: u32 = 1024;

@@ -31,7 +31,6 @@ pub struct Received {
     pub remote: SocketAddr,
     /// The local address it was sent to.
     pub local_ip: Option<IpAddr>,
-    /// The ECN codepoint.
     pub ecn: Option<EcnCodepoint>,
     /// The datagrams, one after the other.
     pub bytes: BytesMut,

@@ -23,7 +23,6 @@ use std::{
     task::{Context, Poll},
 };
 
-/// An IO buffer.
 #[derive(Debug)]
 pub struct MemoryBuffer(Box<[u8]>);
 
@@ -188,7 +187,6 @@ impl MemoryDisk {
         self.state.borrow().history.clone()
     }
 
-    /// How many appends there were so far.
     pub fn append_count(&self) -> usize {
         self.state.borrow().history.len()
     }
@@ -265,7 +263,6 @@ impl MemoryDisk {
         self.state.borrow().bytes_read
     }
 
-    /// The files.
     pub fn file_ids(&self) -> Vec<FileId> {
         self.state.borrow().files.keys().copied().collect()
     }

@@ -14,7 +14,6 @@ pub const CERTAIN_PPM: u32 = 1_000_000;
 /// Disk fault probabilities in parts per million, per operation unless stated otherwise. The default is no faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// The seed of the random numbers.
     pub seed: u64,
     /// For each write that is not durable at a power-off: some of its sectors are written and others are
     /// not. Without this fault a write is stored whole or not at all.
@@ -27,7 +26,6 @@ pub struct Faults {
     pub misdirected_write_ppm: u32,
     /// A bit in the data being read is permanently flipped on the medium.
     pub rot_ppm: u32,
-    /// A read fails.
     pub read_error_ppm: u32,
     /// A write or append fails, and any of its sectors may be written.
     pub write_error_ppm: u32,
@@ -58,10 +56,8 @@ impl Faults {
     }
 }
 
-/// How often each fault happened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FaultCounts {
-    /// Power-offs.
     pub power_offs: u64,
     /// Sectors of completed writes that a power-off removed from the volatile cache.
     pub cache_sectors_lost: u64,
@@ -71,21 +67,16 @@ pub struct FaultCounts {
     pub torn_sectors: u64,
     /// Writes that were silently lost.
     pub lost_writes: u64,
-    /// Misdirected writes.
     pub misdirected_writes: u64,
     /// Bits that changed on the medium.
     pub corrupt_bits: u64,
-    /// Reads that failed.
     pub read_errors: u64,
-    /// Writes that failed.
     pub write_errors: u64,
-    /// Syncs that failed.
     pub sync_errors: u64,
     /// Files that could not be made or grown.
     pub no_space: u64,
     /// Completions out of order.
     pub reordered: u64,
-    /// Slow operations.
     pub slow: u64,
 }
 
@@ -103,13 +94,9 @@ pub enum DamageKind {
 /// Bytes of a file that differ from what was last written to them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// What happened.
     pub kind: DamageKind,
-    /// The file.
     pub file: FileId,
-    /// Offset of the first byte.
     pub offset: u64,
-    /// Length in bytes.
     pub bytes: u64,
 }
 

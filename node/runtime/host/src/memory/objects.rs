@@ -27,16 +27,11 @@ pub struct StoreFaults {
     pub latency_ns: u64,
 }
 
-/// Call counts of an object store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreCalls {
-    /// `put` calls.
     pub puts: u64,
-    /// `get` calls.
     pub gets: u64,
-    /// `list` calls.
     pub lists: u64,
-    /// `delete` calls.
     pub deletes: u64,
 }
 
@@ -62,7 +57,6 @@ pub struct MemoryObjects<R: Runtime> {
     runtime: R,
 }
 
-/// The outcome of a call.
 enum CallOutcome {
     Answered,
     /// It has no effect.
@@ -96,7 +90,6 @@ impl<R: Runtime> MemoryObjects<R> {
         MemoryObjects { shared: Rc::clone(&self.shared), runtime }
     }
 
-    /// Replaces the fault configuration.
     pub fn set_faults(&self, faults: StoreFaults) {
         self.shared.faults.set(faults);
     }

@@ -371,11 +371,8 @@ pub(super) fn failure(operation: &'static str, file: FileId, offset: u64, kind: 
 /// submissions and completions on this disk.
 #[derive(Clone, Debug)]
 pub struct Append {
-    /// The file.
     pub file: FileId,
-    /// Offset in the file.
     pub offset: u64,
-    /// The bytes written.
     pub bytes: Rc<[u8]>,
     /// When it was submitted.
     pub submitted: u64,

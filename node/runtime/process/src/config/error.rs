@@ -3,21 +3,12 @@
 use crate::aliases::both_names;
 use std::path::PathBuf;
 
-/// What is wrong with a configuration, and where.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file cannot be read.
     #[error("configuration {}: {source}", path.display())]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// The OS error.
-        source: std::io::Error,
-    },
-    /// The file is not the TOML expected.
+    Read { path: PathBuf, source: std::io::Error },
     #[error("configuration {}: {reason}", path.display())]
     Parse {
-        /// The file.
         path: PathBuf,
         /// The parser's error, with line and column.
         reason: String,

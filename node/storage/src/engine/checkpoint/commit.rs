@@ -140,7 +140,7 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
         }
         // Capture the rest of a consistent state before the next await.
         let was_wanted = self.schedule.is_checkpoint_wanted.take();
-        let (mut manifest, lives, gone) = self.state.partitions.borrow_mut().begin_manifest();
+        let (mut manifest, incarnations, gone) = self.state.partitions.borrow_mut().begin_manifest();
         let (trims, mut finished) = (self.schedule.trims.take(), self.finished.take());
         let (bookmarks, frame) = self.bookmarks(&finished).unzip();
         let frame = gone.iter().map(|gone| gone.frame).fold(frame.unwrap_or(0), u64::max);
@@ -152,7 +152,7 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
         match checkpointed {
             Ok(sequence) => {
                 self.release(sequence, &trims, &gone, &slicer).await;
-                self.state.partitions.borrow_mut().set_listed(&lives);
+                self.state.partitions.borrow_mut().set_listed(&incarnations);
                 if let Some(bookmarks) = bookmarks {
                     self.schedule
                         .replay_segment
@@ -282,7 +282,7 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
             // A frame that announces released segments must also name the checkpoint that replaces them.
             log.checkpointed(sequence);
             self.state.partitions.borrow_mut().counted(id, |partition| {
-                if partition.standing.incarnation() != incarnation {
+                if partition.status.incarnation() != incarnation {
                     return;
                 }
                 let segment = kept_from(&log, partition, segment);

@@ -10,27 +10,18 @@ use evenkeel_model::PartitionId;
 pub enum CheckpointError {
     /// The partition is not here, or was dropped or replaced during the checkpoint.
     #[error("partition {id} is no longer on this shard")]
-    Gone {
-        /// The partition.
-        id: PartitionId,
-    },
+    Gone { id: PartitionId },
     /// Another checkpoint of the partition is in progress, or it still shares its parent's tree, which has not been
     /// [cut](crate::TreeWriter::cut) yet.
     #[error("partition {id} is already being checkpointed")]
-    InProgress {
-        /// The partition.
-        id: PartitionId,
-    },
-    /// Too many memtable snapshots are pinned.
+    InProgress { id: PartitionId },
     #[error(transparent)]
     Pinned(#[from] TooManyFrozen),
     /// The old tree could not be read, or the new one could not be written.
     #[error(transparent)]
     Tree(#[from] TreeError),
-    /// The page file is full or has failed.
     #[error(transparent)]
     Space(#[from] SpaceError),
-    /// The WAL has stopped.
     #[error(transparent)]
     Log(#[from] WalFailed),
 }

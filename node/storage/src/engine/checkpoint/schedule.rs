@@ -75,7 +75,6 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
         self.trims.borrow_mut().push(trim);
     }
 
-    /// Requests a checkpoint commit.
     pub(crate) fn want_checkpoint(&self) {
         self.is_checkpoint_wanted.set(true);
     }
@@ -293,7 +292,7 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
 }
 
 pub(super) fn may_flush(partition: &Partition, now_ns: u64) -> bool {
-    !partition.content.is_backed_off(now_ns) && partition.standing.part_of().is_none()
+    !partition.content.is_backed_off(now_ns) && partition.status.part_of().is_none()
 }
 
 /// Part of a partition's log that is no longer needed.

@@ -15,7 +15,6 @@ const FREE_SKIPS: u64 = 16;
 /// Fetching deleted items of this size costs about as much as skipping one tombstone.
 pub(super) const HIDDEN_BYTES_PER_SKIP: u64 = 512;
 
-/// A page being filled.
 pub(super) struct PageBuilder {
     pub page: Page,
     items_max: usize,

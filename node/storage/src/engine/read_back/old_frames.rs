@@ -89,7 +89,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
     /// Whether a record is an entry up to its partition's first waypoint.
     fn precedes_index(&self, record: &RecordHeader) -> bool {
         self.state.partitions.borrow().get(record.partition).is_some_and(|partition| {
-            (record.kind, record.generation) == (RecordKind::Entry, partition.standing.generation())
+            (record.kind, record.generation) == (RecordKind::Entry, partition.status.generation())
                 && record.slot <= partition.tail.waypoints().begin()
         })
     }

@@ -13,12 +13,9 @@ use crate::tree::subtree::Subtree;
 use evenkeel_host::{Disk, Runtime};
 use std::rc::Rc;
 
-/// A page that could not be read.
 #[derive(Clone, Debug)]
 pub struct UnreadablePage {
-    /// Where it is.
     pub extent: Extent,
-    /// What is wrong with it.
     pub error: TreeError,
     /// The lower bound of its keys, inclusive; empty if there is none.
     pub lower: Vec<u8>,
