@@ -1,4 +1,8 @@
-//! The in-memory stack that all tests share. Each area adds the network and the faults that it needs.
+//! One cluster on in-memory disks, a simulated network and virtual time. Each family of tests adds a [`Topic`].
+
+mod cluster;
+mod network;
+mod schedule;
 
 use evenkeel_host::Mutant;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
@@ -10,10 +14,14 @@ use evenkeel_partition::{OUTCOME_TTL_NS, Partition};
 use evenkeel_paxos::{MemberId, MemberKind};
 use evenkeel_storage::{EngineConfig, Recovery};
 use evenkeel_wire::message::{Billing, CreateTable};
+use evenkeel_wire::{Frame, Message, encode, frame};
 use std::time::Duration;
 
+pub use cluster::{Boot, Cluster, InFlight, Topic};
 pub use evenkeel_partition::testing::{TestShard, open_alone};
 pub use evenkeel_storage::testing::TestEngine;
+pub use network::{Delivery, Link, Network};
+pub use schedule::{Ordered, Shuffled};
 
 pub type TestPartition = Partition<MemoryDisk, TestRuntime>;
 
@@ -25,12 +33,21 @@ pub fn place(core: usize) -> ShardAddr {
     ShardAddr { node: NodeId(core as u32 + 1), shard: ShardId(0) }
 }
 
+fn core_at(place: ShardAddr) -> usize {
+    place.node.0 as usize - 1
+}
+
 pub fn descriptor(core: usize) -> ReplicaDescriptor {
     ReplicaDescriptor { member: MemberId(core as u32 + 1), kind: MemberKind::Storage, place: place(core) }
 }
 
 pub fn item(text: &str) -> Vec<u8> {
     compact::encode(&Attributes::from_iter([("text", AttributeValue::S(text.to_owned()))]))
+}
+
+/// A request as a node receives it.
+pub fn received<M: Message>(request: &M) -> Frame {
+    frame::open(encode(request, 0, 0)).unwrap()
 }
 
 pub fn on_demand_table(name: &str) -> CreateTable {

@@ -49,7 +49,6 @@ fn descriptions() -> Vec<Vec<u8>> {
 
 struct World {
     runtime: TestRuntime,
-    /// The engine's runtime.
     process: TestRuntime,
     disk: MemoryDisk,
     engine: TestEngine,
@@ -58,7 +57,6 @@ struct World {
     /// The partitions that are here, and how many there have been.
     hosted: Vec<PartitionId>,
     count: u64,
-    /// The entries that were applied.
     applied: BTreeMap<(PartitionId, Slot), Position>,
     /// Whether a checkpoint has released part of the WAL.
     is_checkpointed: bool,

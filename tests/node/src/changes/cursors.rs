@@ -21,7 +21,6 @@ fn take(
     world.run(partition.index_writer().apply_changes(&batch)).map(|Slot(upto)| upto)
 }
 
-/// The value of that item.
 fn value(world: &World) -> Option<evenkeel_model::AttributeValue> {
     world.content(INDEXES).into_values().next()?.get("value").cloned()
 }

@@ -40,7 +40,7 @@ fn an_index_follows_its_table_whatever_is_lost_late_or_restarted() {
             }
         }
         world.network.faults.set(0);
-        world.until("that the index has everything", World::is_filled);
+        world.wait_for("that the index has everything", World::is_filled);
         // By now the last duplicate batch has arrived.
         world.pass(6 * SECOND);
         assert_eq!(world.content(INDEXES), world.expected());
@@ -77,7 +77,7 @@ fn a_vector_index_holds_exactly_the_valid_items_under_every_stream_view() {
             } else {
                 world.restart(round % 2)
             }
-            world.until("that the index has everything", World::is_filled);
+            world.wait_for("that the index has everything", World::is_filled);
             let expected = world.content(TABLES).into_iter().filter_map(|(key, item)| {
                 let stored = compact::encode(&item);
                 let item = Item::read(&stored).unwrap();
@@ -108,10 +108,10 @@ fn an_interrupted_backfill_is_complete_when_reported() {
             }
             (0..10).for_each(|_| write_some(&mut world));
         }
-        world.until("that the index is filled", World::is_filled);
+        world.wait_for("that the index is filled", World::is_filled);
         assert_eq!(world.content(INDEXES), world.expected());
         // Only the backfill delivers the others. A busy item may be deleted before the scan reaches it.
-        let refilled = world.counts.refilled.get();
+        let refilled = world.topic.counts.refilled.get();
         assert!(refilled >= 800 - BUSY, "{refilled}");
     }
 }
@@ -125,11 +125,11 @@ fn propagated_changes_are_trimmed_and_the_feed_goes_idle() {
     let partition = world.partitions(TABLES).remove(0);
     let changes = world.run(partition.changelog().changes(FeedPosition::default(), 1, usize::MAX)).unwrap();
     assert!(changes.rows.is_empty(), "all of them are sent");
-    let state = |world: &World| (partition.applied(), world.network.batches.get());
+    let state = |world: &World| (partition.applied(), world.topic.batches.sent.get());
     let before = state(&world);
     world.pass(600 * SECOND);
     assert_eq!(state(&world), before);
-    assert_eq!(world.counts.lag_ms.get() + world.counts.unsent_bytes.get(), 0);
+    assert_eq!(world.topic.counts.lag_ms.get() + world.topic.counts.unsent_bytes.get(), 0);
 }
 
 #[test]
@@ -138,12 +138,12 @@ fn an_index_that_rejects_compact_items_gets_version_1_for_a_minute() {
     world.renew(TABLES, with_index());
     let compact_batches_after_write = |id| {
         world.write(id, Some(attributes(id, &[("group", text("a")), ("value", number(1))])));
-        world.until("that the index has it", |world| world.content(INDEXES) == world.expected());
-        world.network.compact_batches.get()
+        world.wait_for("that the index has it", |world| world.content(INDEXES) == world.expected());
+        world.topic.batches.compact.get()
     };
-    world.network.is_index_old.set(true);
+    world.topic.batches.is_index_old.set(true);
     assert_eq!([1, 2].map(compact_batches_after_write), [1, 1]);
-    world.network.is_index_old.set(false);
+    world.topic.batches.is_index_old.set(false);
     world.pass(60 * SECOND);
     assert_eq!(compact_batches_after_write(3), 2);
 }
@@ -153,7 +153,7 @@ fn a_deleted_index_gets_no_changes() {
     let mut world = World::new(1);
     world.renew(TABLES, with_index());
     world.write(1, Some(attributes(1, &[("group", text("a")), ("value", number(1))])));
-    world.until("that the index has it", World::is_filled);
+    world.wait_for("that the index has it", World::is_filled);
     world.renew(TABLES, TableFeatures::default());
     world.write(1, None);
     world.pass(10 * SECOND);
@@ -172,10 +172,10 @@ fn backfill_is_complete(mutants: &'static [Mutant]) -> bool {
     };
     (1..=4).for_each(|id| world.write(id, large(id, 1)));
     world.renew(TABLES, with_index());
-    world.until("that the index has three items", |world| world.content(INDEXES).len() == 3);
+    world.wait_for("that the index has three items", |world| world.content(INDEXES).len() == 3);
     world.network.faults.set(1);
     (1..=2).for_each(|id| world.write(id, large(id, 2)));
-    world.until("that the walk comes to the last item", |world| world.counts.refilled.get() > 4);
+    world.wait_for("that the walk comes to the last item", |world| world.topic.counts.refilled.get() > 4);
     world.pass(SECOND);
     world.network.faults.set(0);
     let end_ns = world.runtime.now_ns() + 60_000_000_000;

@@ -24,16 +24,16 @@ fn items_expire_when_their_time_has_come_unless_they_were_renewed() {
     world.write(4, Some(item(4, now + 30)));
     world.write(5, Some(item(5, now + 9000)));
     world.write(2, Some(item(2, now + 9000)));
-    world.until("that the index has everything", World::is_filled);
+    world.wait_for("that the index has everything", World::is_filled);
     assert_eq!(world.content(TABLES).len(), 5, "it is too early");
 
-    world.until("that items expire", |world| world.counts.expired.get() == 3);
+    world.wait_for("that items expire", |world| world.topic.counts.expired.get() == 3);
     assert!(world.runtime.wall_ns() / 1_000_000_000 >= now + 30);
     let left: Vec<_> = world.content(TABLES).into_values().collect();
     let mut expected = vec![item(2, now + 9000), item(5, now + 9000)];
     expected.sort_by_key(key_of);
     assert_eq!(left, expected);
-    world.until("that the index has heard of it", World::is_filled);
+    world.wait_for("that the index has heard of it", World::is_filled);
     assert_eq!(world.content(INDEXES), world.expected());
 }
 
@@ -45,7 +45,7 @@ fn a_stream_keeps_its_records_for_a_day() {
     // This is backfilled into an index. Such changes are trimmed early, and stream readers do not miss them.
     world.write(7, Some(attributes(7, &[("group", text("a")), ("value", number(7))])));
     world.renew(TABLES, TableFeatures { stream: Some(stream), ..with_index() });
-    world.until("that the index is filled", World::is_filled);
+    world.wait_for("that the index is filled", World::is_filled);
     world.pass(5 * SECOND);
     let partition = world.partitions(TABLES).remove(0);
     let records = |world: &World| {

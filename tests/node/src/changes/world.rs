@@ -2,13 +2,13 @@
 //!
 //! Requests between them are lost, duplicated or delayed. A restarted core loses its tasks and non-durable writes.
 
+use crate::harness::{Boot, Cluster, Link, Ordered, Topic, place, small_engine};
 pub use crate::harness::{SECOND, TestPartition, TestShard};
-use crate::harness::{open_alone, place, small_engine};
 use evenkeel_changes::{
     Counts, Owner, RateLimits, Reply, TableRef, Transport, WorkerReply, WorkerRequest, handlers, run_workers,
 };
 use evenkeel_host::Runtime;
-use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime};
+use evenkeel_host::memory::Random;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, Role, index_table};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableFeatures, TableRow};
 use evenkeel_model::compact::{Format, Item};
@@ -19,55 +19,40 @@ use evenkeel_model::{
     AttributeValue, Attributes, ItemView, KeyAttribute, KeySchema, KeyType, PartitionId, ShardAddr, TableId,
     encode_item,
 };
-use evenkeel_partition::{RangeRequest, WriteError};
+use evenkeel_partition::{CoreConfig, RangeRequest, WriteError};
+use evenkeel_storage::EngineConfig;
 use evenkeel_wire::message::{FeedState, IndexCursorState, PartitionLocation, RouteVersion, TakeChanges};
 use evenkeel_wire::{Frame, RefusalCode, decode, encode, frame};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// The core of the table, and that of its index.
 pub const TABLES: usize = 0;
-/// See [`TABLES`].
 pub const INDEXES: usize = 1;
 pub const TABLE: TableId = TableId(3);
 pub const INDEX: TableId = TableId(9);
 
-/// The timeout of a lost request.
 const LOSS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The network between the cores.
-pub struct Network {
-    runtime: TestRuntime,
-    random: RefCell<Random>,
-    shards: RefCell<Vec<Option<Rc<TestShard>>>>,
-    /// One in this many requests and responses is lost, and one in this many batches is duplicated late. 0 disables
-    /// faults.
-    pub faults: Cell<u64>,
-    /// The number of batches sent.
-    pub batches: Cell<u64>,
+#[derive(Default)]
+pub struct Batches {
+    pub sent: Cell<u64>,
+    /// Those that had compact items.
+    pub compact: Cell<u64>,
     /// Whether the index rejects compact items, as release 0.2.0 does.
     pub is_index_old: Cell<bool>,
-    /// The number of batches that had such items.
-    pub compact_batches: Cell<u64>,
 }
 
-/// One core's transport.
-struct Port(Rc<Network>);
+/// The workers' transport. A network fault loses a request or a response, or repeats a batch late.
+#[derive(Clone)]
+struct Port {
+    link: Link,
+    batches: Rc<Batches>,
+}
 
-impl Network {
-    fn draw_fault(&self) -> bool {
-        let faults = self.faults.get();
-        faults > 0 && self.random.borrow_mut().once_in(faults)
-    }
-
-    fn partitions(&self) -> Vec<(usize, Rc<TestPartition>)> {
-        let shards = self.shards.borrow();
-        let up = shards.iter().enumerate().filter_map(|(core, shard)| Some((core, shard.as_ref()?)));
-        up.flat_map(|(core, shard)| shard.partitions().into_iter().map(move |one| (core, one))).collect()
-    }
-
+impl Port {
     /// Delivers an encoded batch to a core.
     async fn take(&self, shard: &TestShard, sent: &Frame) -> WorkerReply {
         let batch = decode::<TakeChanges>(sent).unwrap();
@@ -82,25 +67,24 @@ impl Network {
         }
     }
 
-    async fn answer(self: &Rc<Self>, shard: Rc<TestShard>, asked: WorkerRequest<'_>) -> WorkerReply {
+    async fn answer(&self, shard: Rc<TestShard>, asked: WorkerRequest<'_>) -> WorkerReply {
         match asked {
             WorkerRequest::Take(batch) => {
-                self.batches.set(self.batches.get() + 1);
+                self.batches.sent.update(|count| count + 1);
                 if batch.rows.iter().any(|row| row.item.map(Format::of) == Some(Format::Compact)) {
-                    self.compact_batches.update(|count| count + 1);
-                    if self.is_index_old.get() {
+                    self.batches.compact.update(|count| count + 1);
+                    if self.batches.is_index_old.get() {
                         return WorkerReply::Refused(RefusalCode::Invalid);
                     }
                 }
                 let sent = frame::open(encode(&batch, 1, 0)).unwrap();
-                if self.draw_fault() {
-                    let (network, copy) = (self.clone(), sent.clone());
-                    let delay = Duration::from_millis(self.random.borrow_mut().below(5000));
-                    self.runtime.spawn(async move {
-                        network.runtime.sleep(delay).await;
-                        let shard = network.shards.borrow()[INDEXES].clone();
-                        if let Some(shard) = shard {
-                            network.take(&shard, &copy).await;
+                if self.link.network.draw_fault() {
+                    let (port, copy) = (self.clone(), sent.clone());
+                    let delay = Duration::from_millis(self.link.network.draw_below(5000));
+                    self.link.runtime.spawn(async move {
+                        port.link.runtime.sleep(delay).await;
+                        if let Some(shard) = port.link.network.shard(place(INDEXES)) {
+                            port.take(&shard, &copy).await;
                         }
                     });
                 }
@@ -119,7 +103,7 @@ impl Network {
                 let (feed, end) = (report.feed, report.end);
                 WorkerReply::Feed(FeedState { feed, end, sent: sent.collect(), ..FeedState::default() })
             }
-            WorkerRequest::Clock => WorkerReply::Clock(self.runtime.wall_ns()),
+            WorkerRequest::Clock => WorkerReply::Clock(self.link.runtime.wall_ns()),
             _ => WorkerReply::Refused(RefusalCode::Unsupported),
         }
     }
@@ -132,7 +116,7 @@ impl Transport for Port {
             return Box::pin(async { Owner::NoTable });
         }
         let is_owner = |(_, one): &(usize, Rc<TestPartition>)| one.row().table == id && one.row().owns(key);
-        let found = self.0.partitions().into_iter().find(is_owner).map(|(core, partition)| {
+        let found = self.link.network.replicas().into_iter().find(is_owner).map(|(core, partition)| {
             let row = partition.row();
             let word =
                 RouteVersion { partition: row.id, generation: row.generation, ..RouteVersion::default() };
@@ -144,15 +128,14 @@ impl Transport for Port {
 
     fn ask<'a>(&'a self, at: ShardAddr, asked: WorkerRequest<'a>) -> Reply<'a, WorkerReply> {
         Box::pin(async move {
-            let network = &self.0;
-            network.runtime.sleep(Duration::from_micros(200)).await;
-            let shard = network.shards.borrow()[at.node.0 as usize - 1].clone();
-            let reply = match shard.filter(|_| !network.draw_fault()) {
-                Some(shard) => network.answer(shard, asked).await,
+            let Link { runtime, network, .. } = &self.link;
+            runtime.sleep(Duration::from_micros(200)).await;
+            let reply = match network.shard(at).filter(|_| !network.draw_fault()) {
+                Some(shard) => self.answer(shard, asked).await,
                 None => WorkerReply::Silent,
             };
             if matches!(reply, WorkerReply::Silent) || network.draw_fault() {
-                network.runtime.sleep(LOSS_TIMEOUT).await;
+                runtime.sleep(LOSS_TIMEOUT).await;
                 return WorkerReply::Silent;
             }
             reply
@@ -160,42 +143,45 @@ impl Transport for Port {
     }
 }
 
-pub struct World {
-    pub runtime: TestRuntime,
-    pub random: Random,
-    pub network: Rc<Network>,
+pub type World = Cluster<Workers>;
+
+#[derive(Default)]
+pub struct Workers {
     pub counts: Rc<Counts>,
-    disks: [MemoryDisk; 2],
-    runtimes: [Option<TestRuntime>; 2],
+    pub batches: Rc<Batches>,
     /// Versions of the table's row, and ids of partitions.
     next: u64,
 }
 
-impl Drop for World {
-    /// Breaks the reference cycle between tasks and cores.
-    fn drop(&mut self) {
-        self.network.shards.borrow_mut().clear();
-        self.runtime.stop();
+impl Topic for Workers {
+    type Id = usize;
+
+    fn place(core: usize) -> ShardAddr {
+        place(core)
+    }
+
+    fn configure(&self, config: &mut CoreConfig) -> EngineConfig {
+        small_engine(config.place, 16 << 20)
+    }
+
+    fn start(&mut self, _: usize, boot: Boot) -> Rc<TestShard> {
+        let port = Rc::new(Port { link: boot.link.clone(), batches: self.batches.clone() });
+        let (process, shard, counts) = (boot.process.clone(), boot.open_shard(), self.counts.clone());
+        let pace = RateLimits {
+            refill_bytes_per_second: Box::new(|| 64 * 1024),
+            expired_per_second: Box::new(|| 1000),
+            expiry_delay: Box::new(|| Duration::ZERO),
+        };
+        process.spawn(run_workers(shard.clone(), port, process.clone(), Rc::new(pace), counts, |_| ()));
+        shard
     }
 }
 
 impl World {
     /// A table and an index with one partition each. The table does not know the index yet.
     pub fn new(seed: u64) -> World {
-        println!("seed={seed}");
-        let runtime = TestRuntime::new(seed);
-        let network = Rc::new(Network {
-            runtime: runtime.clone(),
-            random: RefCell::new(Random(seed ^ 1)),
-            shards: RefCell::new(vec![None, None]),
-            faults: Cell::default(),
-            batches: Cell::default(),
-            is_index_old: Cell::default(),
-            compact_batches: Cell::default(),
-        });
-        let (random, counts) = (Random(seed), Rc::default());
-        let disks = [MemoryDisk::automatic(), MemoryDisk::automatic()];
-        let mut world = World { runtime, random, network, counts, disks, runtimes: [None, None], next: 10 };
+        let schedule = Ordered { poll_interval: SECOND / 4, timeout: 500 * SECOND, drains_first_disk: true };
+        let mut world = World::empty(seed, schedule, |_| Workers { next: 10, ..Workers::default() });
         for (core, table) in [(TABLES, TABLE), (INDEXES, INDEX)] {
             world.start(core);
             let id = PartitionId(core as u64 + 1);
@@ -208,53 +194,6 @@ impl World {
         world
     }
 
-    fn start(&mut self, core: usize) {
-        let process = self.runtime.begin_incarnation();
-        let shard = Rc::new(open_alone(&process, &self.disks[core], small_engine(place(core), 16 << 20)));
-        self.network.shards.borrow_mut()[core] = Some(shard.clone());
-        let pace = RateLimits {
-            refill_bytes_per_second: Box::new(|| 64 * 1024),
-            expired_per_second: Box::new(|| 1000),
-            expiry_delay: Box::new(|| Duration::ZERO),
-        };
-        let (way, counts) = (Rc::new(Port(self.network.clone())), self.counts.clone());
-        process.spawn(run_workers(shard, way, process.clone(), Rc::new(pace), counts, |_| ()));
-        self.runtimes[core] = Some(process);
-    }
-
-    /// Stops a core at once, and starts it on what is durable.
-    pub fn restart(&mut self, core: usize) {
-        self.runtimes[core].take().unwrap().end_incarnation();
-        self.network.shards.borrow_mut()[core] = None;
-        self.disks[core] = self.disks[core].cut_power(|_, _, _| false);
-        self.start(core);
-    }
-
-    /// Runs a future along with all other tasks.
-    pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
-        self.runtime.block_on(&self.disks[TABLES], future)
-    }
-
-    pub fn pass(&self, duration: Duration) {
-        self.run(self.runtime.sleep(duration));
-    }
-
-    /// Lets time pass until something holds, a quarter of a second at a time.
-    #[track_caller]
-    pub fn until(&self, what: &str, holds: impl Fn(&World) -> bool) {
-        for _ in 0..2000 {
-            if holds(self) {
-                return;
-            }
-            self.pass(SECOND / 4);
-        }
-        panic!("{what} does not come true");
-    }
-
-    pub fn shard(&self, core: usize) -> Rc<TestShard> {
-        self.network.shards.borrow()[core].clone().unwrap()
-    }
-
     /// The partitions of a core, in the order of their keys.
     pub fn partitions(&self, core: usize) -> Vec<Rc<TestPartition>> {
         let mut partitions = self.shard(core).partitions();
@@ -264,8 +203,8 @@ impl World {
 
     /// Sends new table features to all partitions of a core.
     pub fn renew(&mut self, core: usize, features: TableFeatures) {
-        self.next += 1;
-        let row = encode_item(&table(core, self.next, features).to_attributes());
+        self.topic.next += 1;
+        let row = encode_item(&table(core, self.topic.next, features).to_attributes());
         for partition in self.partitions(core) {
             self.run(partition.changelog().update_features(&row)).unwrap();
         }
@@ -278,8 +217,8 @@ impl World {
         let keys: Vec<Vec<u8>> = self.items(partition).into_keys().collect();
         let Some(key) = keys.get(keys.len() / 2).map(|key| split_key(key, false)) else { return };
         if partition.row().may_part_at(&key) {
-            let (left, right) = (PartitionId(self.next + 1), PartitionId(self.next + 2));
-            self.next += 2;
+            let (left, right) = (PartitionId(self.topic.next + 1), PartitionId(self.topic.next + 2));
+            self.topic.next += 2;
             let split = PlannedSplit { key, left, right };
             while let Err(error) = self.run(partition.splitter().split(&split)) {
                 assert!(matches!(error, WriteError::Refused(_)), "{error}");
@@ -310,7 +249,6 @@ impl World {
         panic!("the item is never written");
     }
 
-    /// The items of a partition, by their keys.
     fn items(&self, partition: &TestPartition) -> BTreeMap<Vec<u8>, Attributes> {
         let (items_max, bytes_max) = (usize::MAX, usize::MAX);
         let all =
@@ -325,7 +263,6 @@ impl World {
         self.partitions(core).iter().flat_map(|partition| self.items(partition)).collect()
     }
 
-    /// What the index should have.
     pub fn expected(&self) -> BTreeMap<Vec<u8>, Attributes> {
         let (index, schema) = (by_group(IndexStatus::Active), schema());
         let mut rows = BTreeMap::new();
@@ -360,7 +297,6 @@ pub fn attribute(name: &str, key_type: KeyType) -> KeyAttribute {
     KeyAttribute { name: name.to_owned(), key_type }
 }
 
-/// The index that the table has.
 pub fn by_group(status: IndexStatus) -> GlobalIndex {
     GlobalIndex {
         name: "byGroup".to_owned(),
@@ -375,12 +311,10 @@ pub fn by_group(status: IndexStatus) -> GlobalIndex {
     }
 }
 
-/// The features of a table with this index.
 pub fn with_index() -> TableFeatures {
     TableFeatures { global: vec![by_group(IndexStatus::Backfilling)], ..TableFeatures::default() }
 }
 
-/// The row of the table of a core.
 fn table(core: usize, version: u64, features: TableFeatures) -> TableRow {
     let (id, name) = match core {
         TABLES => (TABLE, "orders".to_owned()),
@@ -394,7 +328,6 @@ pub fn key_of(item: &Attributes) -> Vec<u8> {
     encode_item_key(&schema(), item).unwrap()
 }
 
-/// An item with this id and other attributes.
 pub fn attributes(id: u64, others: &[(&str, AttributeValue)]) -> Attributes {
     [("id", AttributeValue::N(id.into()))].into_iter().chain(others.iter().cloned()).collect()
 }

@@ -2,11 +2,10 @@
 
 use crate::control::features::table_command;
 use crate::control::world::{TIMEOUT, World};
-use crate::harness::on_demand_table;
+use crate::harness::{on_demand_table, received};
 use evenkeel_audit::{Category, Event, Trail, Verifier};
 use evenkeel_control::TRAIL_BYTES_MAX;
 use evenkeel_host::Runtime;
-use evenkeel_wire::{encode, frame};
 use std::future::poll_fn;
 use std::task::Poll;
 
@@ -16,8 +15,7 @@ fn named(name: &str) -> Event {
 
 impl World {
     fn begin_audited_creation(&self, table: &'static str) {
-        let (control, request) =
-            (self.control.clone(), frame::open(encode(&on_demand_table(table), 0, 0)).unwrap());
+        let (control, request) = (self.control.clone(), received(&on_demand_table(table)));
         self.process.spawn(async move {
             let request = &table_command(&request);
             let creation = control.run_table_command(request, TIMEOUT);
@@ -55,7 +53,7 @@ fn a_change_and_its_event_survive_a_crash_together_or_not_at_all() {
 fn concurrent_changes_get_their_own_events_and_failed_ones_none() {
     let world = World::new();
     ["ships", "ports", "ships", "crews"].into_iter().for_each(|table| world.begin_audited_creation(table));
-    world.pass();
+    world.settle();
     let events = world.audit_events();
     assert_eq!(events.len(), 3);
     assert!(events.iter().all(|event| event.resources[0].name == event.event_name), "{events:?}");
@@ -96,7 +94,7 @@ fn a_flooded_trail_stays_bounded_and_displaces_no_other() {
     large.add_parameter("padding", "x".repeat(60_000));
     for _ in 0..TRAIL_BYTES_MAX / 60_000 + 5 {
         world.run(world.control.append_audit(vec![large.clone()])).unwrap();
-        world.runtime.pass(&world.disk, TIMEOUT / 10);
+        world.pass(TIMEOUT / 10);
     }
     let head = world.run(world.control.audit_head(Trail::Data)).unwrap();
     assert!(

@@ -1,6 +1,7 @@
 //! Creating and updating tables with indexes, streams and TTL, and propagating that to their partitions.
 
 use crate::control::world::{TIMEOUT, World};
+use crate::harness::received;
 use evenkeel_control::ControlError;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::features::{
@@ -12,11 +13,11 @@ use evenkeel_model::catalogue::{
 use evenkeel_model::index::{IndexKey, Projection};
 use evenkeel_model::{ItemView, KeyAttribute, KeySchema, KeyType, PartitionId, TableId, encode_item};
 use evenkeel_partition::{Change, WriteOptions};
+use evenkeel_wire::Frame;
 use evenkeel_wire::message::{
     Billing, CreateFullTable, CreateTable, ExpiryChange, StreamChange, UpdateFullTable, UpdateTable,
 };
 use evenkeel_wire::table_command::TableCommand;
-use evenkeel_wire::{Frame, Message, encode, frame};
 
 pub const TABLE: &str = "orders";
 /// The table of its index `byItem`.
@@ -26,7 +27,6 @@ fn key(name: &str, key_type: KeyType) -> KeyAttribute {
     KeyAttribute { name: name.to_owned(), key_type }
 }
 
-/// A global index as requested.
 pub fn index(name: &str) -> GlobalIndex {
     GlobalIndex {
         name: name.to_owned(),
@@ -38,14 +38,8 @@ pub fn index(name: &str) -> GlobalIndex {
     }
 }
 
-/// The features of a table with an index.
 pub fn with_index() -> TableFeatures {
     TableFeatures { global: vec![index("byItem")], ..TableFeatures::default() }
-}
-
-/// A request as the control plane receives it.
-pub fn received<M: Message>(request: &M) -> Frame {
-    frame::open(encode(request, 0, 0)).unwrap()
 }
 
 pub fn table_command(request: &Frame) -> TableCommand<'_> {
@@ -62,7 +56,7 @@ fn creation(features: &TableFeatures) -> Frame {
         tags: vec![("team".to_owned(), "sea".to_owned())],
     };
     let (settings, features) = (SettingsChange::default(), features.encode());
-    received(&CreateFullTable { table, settings, duties: &features, billings: Vec::new() })
+    received(&CreateFullTable { table, settings, features: &features, billings: Vec::new() })
 }
 
 fn read(stored: &[u8]) -> TableRow {
@@ -70,14 +64,12 @@ fn read(stored: &[u8]) -> TableRow {
 }
 
 impl World {
-    /// Creates the table and returns the response.
     pub fn make(&self, features: &TableFeatures) -> TableRow {
         let request = creation(features);
         let request = &table_command(&request);
         read(&self.run(self.control.run_table_command(request, TIMEOUT)).unwrap())
     }
 
-    /// Updates the table and returns the response.
     pub fn update(&self, request: UpdateFullTable) -> Result<TableRow, String> {
         let change = UpdateTable { name: TABLE.to_owned(), ..request.change };
         let request = received(&UpdateFullTable { change, ..request });
@@ -93,10 +85,10 @@ impl World {
             // There is nothing to propagate.
             return;
         }
-        let told = self.node.groups.told.borrow();
+        let rows = self.node.groups.known.borrow();
         for partition in self.node.shards.iter().flat_map(|shard| shard.partitions()) {
             if partition.row().table == table.id {
-                let known = told.get(&partition.row().id).unwrap();
+                let known = rows.get(&partition.row().id).unwrap();
                 assert_eq!((known.version, known.status), (table.version, TableStatus::Active));
                 assert_eq!(known.duties.global, table.duties.global);
             }
@@ -148,12 +140,12 @@ pub fn lose_control_in(
     for entries in 0..100 {
         let mut world = World::apart();
         prepare(&world);
-        world.pass();
+        world.settle();
         begin(&world);
         let is_over = !world.apply(entries);
         println!("the control plane is lost after {entries} entries");
         world.lose_control();
-        world.pass();
+        world.settle();
         let found = check(&world);
         let first = *first.get_or_insert(found);
         if is_over {
@@ -182,7 +174,7 @@ fn a_table_rejected_during_placement_leaves_nothing() {
     assert!(matches!(created, Err(ControlError::InUse { .. })), "{created:?}");
     let has_rows = || (1..20).any(|id| world.row(&partition_key(PartitionId(id))).is_some());
     assert!(has_rows());
-    world.pass();
+    world.settle();
     assert!(!has_rows());
 }
 
@@ -202,14 +194,14 @@ fn a_table_is_active_once_all_partitions_have_its_features() {
     assert_eq!(world.table(TABLE), Some(table));
 
     world.node.groups.drop_updates.set(false);
-    world.pass();
+    world.settle();
     assert!(world.has_index());
     let table = world.table(TABLE).unwrap();
     let stream = table.duties.stream.unwrap();
     assert_eq!((stream.since, stream.made_ms), (FIRST_VERSION, table.created_ms));
     assert_eq!((table.duties.local[0].id, &table.duties.expiry), (1, &request.expiry));
-    let told = world.node.groups.told.borrow();
-    assert!(told.values().all(|known| known.tags.is_empty()), "tags are of no interest to partitions");
+    let rows = world.node.groups.known.borrow();
+    assert!(rows.values().all(|known| known.tags.is_empty()), "tags are of no interest to partitions");
 }
 
 #[test]

@@ -90,7 +90,7 @@ pub fn any_followers(cluster: &Cluster) -> (PartitionId, [(ReplicaDescriptor, Sh
 fn a_change_of_members_does_not_undo_one_that_has_overtaken_it() {
     let cluster = with_table();
     let (id, [(moved, to), (lost, beside)]) = any_followers(&cluster);
-    cluster.network.slow.set(Some(to.node.0));
+    cluster.topic.slow.set(Some(to.node.0));
     cluster.replace(id, &moved, to, MemberKind::Storage);
     cluster.pass(SECOND / 50);
     cluster.replace(id, &lost, beside, MemberKind::Log);
@@ -199,7 +199,7 @@ fn a_new_control_plane_does_not_recreate_an_admitted_member() {
     };
     assert!(cluster.until(10 * SECOND, is_passed).is_some());
     cluster.pass(5 * SECOND);
-    let mut later = cluster.network.ordered.take();
+    let mut later = cluster.topic.ordered.take();
     later.retain(|(_, member)| member.0 > 3);
     let once: BTreeSet<_> = later.iter().collect();
     assert!(!later.is_empty() && once.len() == later.len(), "{later:?}");
@@ -215,10 +215,10 @@ fn a_member_created_late_is_dropped_with_its_table() {
     assert!(cluster.until(TIMEOUT, |cluster| groups(cluster).len() == 4).is_some());
     assert_eq!(cluster.held(late), 1, "it has a member of the catalogue only");
 
-    cluster.network.ordered.take();
-    cluster.network.slow.set(Some(late));
+    cluster.topic.ordered.take();
+    cluster.topic.slow.set(Some(late));
     cluster.network.cut_off.set(None);
-    let are_being_made = |cluster: &Cluster| !cluster.network.ordered.borrow().is_empty();
+    let are_being_made = |cluster: &Cluster| !cluster.topic.ordered.borrow().is_empty();
     assert!(cluster.until(10 * SECOND, are_being_made).is_some());
     cluster.run(cluster.control().delete_table("orders", 10 * SECOND)).unwrap();
     cluster.pass(SECOND);
@@ -255,10 +255,10 @@ fn a_reelected_catalogue_leader_does_not_recreate_dropped_members() {
     let is_deleted =
         |cluster: &Cluster| cluster.run(cluster.control().delete_table("orders", SECOND)).is_ok();
     assert!(cluster.until(SECOND, is_deleted).is_some());
-    cluster.network.ordered.take();
+    cluster.topic.ordered.take();
     pass_catalogue(&cluster, first);
     cluster.pass(3 * SECOND);
-    let later = cluster.network.ordered.take();
+    let later = cluster.topic.ordered.take();
     assert!(later.is_empty(), "{later:?}");
 }
 
@@ -403,7 +403,7 @@ fn a_waiting_replica_is_readmitted_early_if_its_log_replica_fails() {
 #[test]
 fn a_waiting_replica_survives_a_long_disconnection() {
     let (mut cluster, waiting) = with_waiting_replicas(with_items());
-    cluster.network.are_leaders_busy.set(true);
+    cluster.topic.are_leaders_busy.set(true);
     cluster.pass(6 * SECOND);
     assert_eq!(readmitted(&cluster, &waiting), 0);
     cluster.kill(2);

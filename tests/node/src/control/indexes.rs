@@ -1,7 +1,8 @@
 //! Adding, backfilling and deleting global indexes of an existing table.
 
-use crate::control::features::{HIDDEN, TABLE, index, lose_control_in, received, table_command, with_index};
+use crate::control::features::{HIDDEN, TABLE, index, lose_control_in, table_command, with_index};
 use crate::control::world::{TIMEOUT, World, place};
+use crate::harness::received;
 use evenkeel_host::Runtime;
 use evenkeel_model::PartitionId;
 use evenkeel_model::catalogue::features::IndexStatus;
@@ -43,8 +44,8 @@ impl World {
 
     /// Waits slightly longer than the index polling interval.
     fn wait(&self) {
-        self.pass();
-        self.pass();
+        self.settle();
+        self.settle();
     }
 
     fn index_statuses(&self) -> Vec<IndexStatus> {

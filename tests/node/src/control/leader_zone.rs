@@ -1,9 +1,10 @@
 //! Leaders follow their table's leader zone through failures, splits and new nodes.
 
 use crate::control::cluster::{Cluster, SECOND};
-use crate::control::features::{TABLE, received, table_command};
+use crate::control::features::{TABLE, table_command};
 use crate::control::healing::{TIMEOUT, with_table_on};
 use crate::control::splits::send_splits;
+use crate::harness::received;
 use evenkeel_model::catalogue::LEADER_ZONE_TAG;
 use evenkeel_model::{Generation, PartitionId};
 use evenkeel_wire::message::{SplitReason, SplitRequest, UpdateTable};

@@ -21,7 +21,7 @@ fn with_rejecting(nodes: &[u32], mutants: &'static [Mutant]) -> Cluster {
     let cluster = Cluster::new(6, 3);
     cluster.runtime.set_mutants(mutants);
     cluster.pass(3 * SECOND);
-    cluster.network.rejecting.replace(nodes.to_vec());
+    cluster.topic.rejecting.replace(nodes.to_vec());
     cluster
 }
 
@@ -153,7 +153,7 @@ fn a_replacement_in_a_leaderless_group_does_not_delay_its_missing_initial_member
         lose(&cluster, id, place(leader));
         rejoin(&cluster, leader);
         cluster.pass(SECOND / 2);
-        cluster.network.rejecting.take();
+        cluster.topic.rejecting.take();
         cluster.until(6 * SECOND, |cluster| cluster.machine(6).serving(id).is_some()).is_some()
     });
 }
@@ -165,7 +165,7 @@ fn a_replacement_in_a_split_group_does_not_delay_the_rows_of_its_children() {
         let control = place(cluster.leader(PartitionId::CATALOGUE));
         let id = groups(&cluster).into_keys().find(|id| member_at(&cluster, *id, control).is_none()).unwrap();
         let (leader, key) = (cluster.leader(id), [cluster.row(id).unwrap().lower, vec![5]].concat());
-        cluster.network.are_split_responses_lost.set(true);
+        cluster.topic.are_split_responses_lost.set(true);
         send_splits(
             &cluster,
             vec![SplitRequest { partition: id, generation: GENERATION, key, reason: SplitReason::Traffic }],
@@ -174,7 +174,7 @@ fn a_replacement_in_a_split_group_does_not_delay_the_rows_of_its_children() {
         cluster.pass(SECOND);
         rejoin(&cluster, leader);
         cluster.pass(SECOND / 2);
-        cluster.network.are_split_responses_lost.set(false);
+        cluster.topic.are_split_responses_lost.set(false);
         cluster.until(4 * SECOND, |cluster| !cluster.has_row(id)).is_some()
     });
 }
@@ -213,7 +213,7 @@ fn a_replica_that_has_found_space_after_all_is_readmitted() {
     holds_unless(&[mutants::FREED_SPACE_IGNORED], |mutants| {
         let cluster = with_table(9, mutants);
         let (id, [(lost, full), _]) = any_followers(&cluster);
-        cluster.network.are_leaders_busy.set(true);
+        cluster.topic.are_leaders_busy.set(true);
         cluster.network.uninformed.set(Some(full.node.0));
         cluster.replace(id, &lost, full, MemberKind::Storage);
         let member = cluster.until_created(id, full);
@@ -238,7 +238,7 @@ fn a_log_replica_that_is_missing_from_its_shard_is_replaced() {
         let (id, [(lost, beside), _]) = any_followers(&cluster);
         // Without a catalogue or a readmission, only the group's leader can repair it.
         (1..=3).for_each(|node| lose(&cluster, PartitionId::CATALOGUE, place(node)));
-        cluster.network.are_leaders_busy.set(true);
+        cluster.topic.are_leaders_busy.set(true);
         let log = add_log_replica(&cluster, id, &lost, beside);
         lose(&cluster, id, beside);
         write(&cluster, id);

@@ -39,7 +39,6 @@ struct Maps {
     compared: RefCell<Vec<ShardAddr>>,
 }
 
-/// One node's transport.
 struct Port {
     maps: Rc<Maps>,
     own: u32,
@@ -129,7 +128,6 @@ impl Sources for Port {
     }
 }
 
-/// A cluster whose nodes keep maps.
 fn cluster() -> (Cluster, Rc<Maps>) {
     let cluster = Cluster::new(NODES, 3);
     let runtime = cluster.runtime.clone();

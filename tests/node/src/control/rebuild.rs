@@ -9,7 +9,6 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A node that has started empty.
 struct EmptyNode {
     id: NodeId,
     started_ns: u64,

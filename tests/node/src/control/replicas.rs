@@ -25,7 +25,7 @@ fn a_replica_is_placed_elsewhere_if_a_node_is_full() {
     let cluster = with_table_on(9);
     let (id, [(moved, full), _]) = any_followers(&cluster);
     fill(&cluster, id);
-    cluster.fill_disk(full.node.0);
+    cluster.disk(full.node.0).set_full(true);
     cluster.replace(id, &moved, full, MemberKind::Storage);
     cluster.until_created(id, full);
     let is_given_up = |cluster: &Cluster| cluster.machine(full.node.0).serving(id).is_none();

@@ -3,7 +3,7 @@
 use crate::control::cluster::archive::{LOADING, MISSING};
 use crate::control::cluster::{Cluster, REPLACE_AFTER, SECOND, TestPartition, place, zone};
 use crate::control::features::table_command;
-use crate::harness::on_demand_table;
+use crate::harness::{on_demand_table, received};
 use evenkeel_control::ControlError;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{
@@ -12,10 +12,10 @@ use evenkeel_model::catalogue::{
 };
 use evenkeel_model::{Attributes, Generation, ItemView, Part, PartitionId, TableId, Timestamp, key};
 use evenkeel_partition::RangeRequest;
+use evenkeel_wire::Frame;
 use evenkeel_wire::message::{
     Recovery, RecoveryChange, RestoreTable, ShardWishes, SplitReason, SplitRequest, TableRestorePoint,
 };
-use evenkeel_wire::{Frame, encode, frame};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -29,7 +29,7 @@ const RESTORED: Restored = Restored { source: TableId(1), at_ms: 7 };
 /// Nodes that keep an archive, and a table with a partition for each.
 fn with_table(nodes: u32) -> Cluster {
     let cluster = Cluster::new(nodes, 3);
-    cluster.network.archive.is_enabled.set(true);
+    cluster.topic.archive.is_enabled.set(true);
     cluster.pass(3 * SECOND);
     cluster.create_table(TABLE);
     let are_led = |cluster: &Cluster| cluster.groups().len() == 1 + nodes as usize;
@@ -51,7 +51,6 @@ fn table(cluster: &Cluster, name: &str) -> Option<TableRow> {
     Some(TableRow::from_attributes(&attributes(&stored)).unwrap())
 }
 
-/// Whether a table is active.
 fn is_open(cluster: &Cluster, name: &str) -> bool {
     table(cluster, name).is_some_and(|table| table.status == TableStatus::Active)
 }
@@ -79,9 +78,9 @@ fn cut(cluster: &Cluster) -> TableRestorePoint {
 /// The request to restore a table from these parts.
 fn order(name: &str, parts: &[Part]) -> Frame {
     let table = on_demand_table(name);
-    let (settings, duties, parts) = (SettingsChange::default(), Vec::new(), parts.to_vec());
-    let order = RestoreTable { table, settings, duties, restored: RESTORED, parts };
-    frame::open(encode(&order, 0, 0)).unwrap()
+    let (settings, features, parts) = (SettingsChange::default(), Vec::new(), parts.to_vec());
+    let order = RestoreTable { table, settings, features, restored: RESTORED, parts };
+    received(&order)
 }
 
 fn restore(
@@ -122,14 +121,14 @@ fn is_restored(cluster: &Cluster, partitions: usize) -> bool {
 #[test]
 fn every_partition_is_in_a_cut_once() {
     let cluster = with_table(3);
-    let archive = &cluster.network.archive;
+    let archive = &cluster.topic.archive;
     let ids: Vec<PartitionId> = cluster.groups().into_keys().skip(1).collect();
     archive.stalled.borrow_mut().insert(ids[1]);
     let (control, made) = (cluster.control(), Rc::new(RefCell::new(None)));
-    let told = made.clone();
+    let result = made.clone();
     cluster.runtime.spawn(async move {
         let cut = control.cut_table(TABLE, None, TIMEOUT).await;
-        told.replace(Some(cut));
+        result.replace(Some(cut));
     });
     cluster.pass(SECOND);
     assert!(made.borrow().is_none());
@@ -159,18 +158,18 @@ fn every_partition_is_in_a_cut_once() {
 fn a_slow_restore_point_reports_why_and_survives_failover() {
     let mut cluster = with_table(3);
     let last = cluster.groups().into_keys().next_back().unwrap();
-    cluster.network.archive.stalled.borrow_mut().insert(last);
+    cluster.topic.archive.stalled.borrow_mut().insert(last);
     let late = cluster.run(cluster.control().cut_table(TABLE, Some(Timestamp(5)), SECOND)).unwrap_err();
     assert!(matches!(&late, ControlError::InProgress(text) if text.contains("it is being sent")), "{late}");
     lose_leader(&mut cluster);
-    cluster.network.archive.stalled.borrow_mut().clear();
+    cluster.topic.archive.stalled.borrow_mut().clear();
     let made = cluster.run(cluster.control().cut_table(TABLE, Some(Timestamp(5)), TIMEOUT)).unwrap();
     assert_eq!((made.time, made.parts.len()), (Timestamp(5), 3));
 
     let ahead = Some(Timestamp(cluster.runtime.wall_ns() + 10_000_000_000));
     let refused = cluster.run(cluster.control().cut_table(TABLE, ahead, SECOND));
     assert!(matches!(refused, Err(ControlError::Invalid(_))), "{refused:?}");
-    cluster.network.archive.is_enabled.set(false);
+    cluster.topic.archive.is_enabled.set(false);
     let refused = cluster.run(cluster.control().cut_table(TABLE, None, SECOND));
     assert!(matches!(refused, Err(ControlError::Unsupported(_))), "{refused:?}");
 }
@@ -178,7 +177,7 @@ fn a_slow_restore_point_reports_why_and_survives_failover() {
 #[test]
 fn a_restored_table_is_active_once_fully_replicated() {
     let cluster = with_table(3);
-    let (archive, parts) = (&cluster.network.archive, cut(&cluster).parts);
+    let (archive, parts) = (&cluster.topic.archive, cut(&cluster).parts);
     archive.is_slow.set(true);
     let begins = restore(&cluster, COPY, &parts, SECOND).unwrap();
     assert_eq!((begins.status, begins.settings.restored), (TableStatus::Creating, Some(RESTORED)));
@@ -254,12 +253,12 @@ fn follower(cluster: &Cluster) -> u32 {
 fn a_restore_that_has_begun_with_three_zones_waits_for_the_one_that_is_lost_and_says_so() {
     let mut cluster = with_table(3);
     let parts = cut(&cluster).parts;
-    cluster.network.archive.is_slow.set(true);
+    cluster.topic.archive.is_slow.set(true);
     restore(&cluster, COPY, &parts, Duration::ZERO).unwrap();
     assert!(begun(&cluster).unwrap().iter().all(|row| row.founders.len() == 1));
     let away = follower(&cluster);
     cluster.kill(away);
-    cluster.network.archive.is_slow.set(false);
+    cluster.topic.archive.is_slow.set(false);
     let says_why = |cluster: &Cluster| {
         let state = cluster.run(cluster.control().poll_restore(COPY));
         let why = "replication requires running nodes in 3 zones";
@@ -287,10 +286,10 @@ fn a_table_is_restored_while_a_zone_is_away_and_gets_its_third_copies_when_that_
     let others: Vec<u32> = (1..=3).filter(|node| *node != away).collect();
     cluster.kill(away);
     cluster.pass(3 * SECOND);
-    cluster.network.archive.is_slow.set(true);
+    cluster.topic.archive.is_slow.set(true);
     let begins = restore(&cluster, COPY, &parts, 3 * SECOND).unwrap();
     assert_eq!(begins.status, TableStatus::Creating);
-    cluster.network.archive.is_slow.set(false);
+    cluster.topic.archive.is_slow.set(false);
     // After much longer, the node would be treated as lost.
     assert!(cluster.until(REPLACE_AFTER / 2, |cluster| is_open(cluster, COPY)).is_some());
     assert!(have_replicas(&cluster, &others), "a majority has all there is");
@@ -334,7 +333,7 @@ fn a_restore_with_two_zones_survives_losing_a_loading_node() {
     let away = follower(&cluster);
     [away, away + 3].into_iter().for_each(|node| cluster.kill(node));
     cluster.pass(3 * SECOND);
-    cluster.network.archive.is_slow.set(true);
+    cluster.topic.archive.is_slow.set(true);
     restore(&cluster, COPY, &parts, Duration::ZERO).unwrap();
     let rows = begun(&cluster).unwrap();
     let holds = |node: &u32| {
@@ -345,7 +344,7 @@ fn a_restore_with_two_zones_survives_losing_a_loading_node() {
     cluster.kill(lost);
     let has_moved = |cluster: &Cluster| begun(cluster).is_some_and(|rows| rows.len() > 6);
     assert!(cluster.until(REPLACE_AFTER + TIMEOUT, has_moved).is_some());
-    cluster.network.archive.is_slow.set(false);
+    cluster.topic.archive.is_slow.set(false);
     assert!(cluster.until(TIMEOUT, |cluster| is_open(cluster, COPY)).is_some());
 
     [away, away + 3, lost].into_iter().for_each(|node| cluster.start(node));
@@ -357,7 +356,7 @@ fn a_restore_with_two_zones_survives_losing_a_loading_node() {
 fn a_lost_initial_member_is_replaced_elsewhere() {
     let mut cluster = with_table(6);
     let parts = cut(&cluster).parts;
-    cluster.network.archive.is_slow.set(true);
+    cluster.topic.archive.is_slow.set(true);
     restore(&cluster, COPY, &parts, Duration::ZERO).unwrap();
     let rows = begun(&cluster).unwrap();
     assert_eq!(rows.len(), 6);
@@ -367,7 +366,7 @@ fn a_lost_initial_member_is_replaced_elsewhere() {
     cluster.kill(lost);
     let has_moved = |cluster: &Cluster| begun(cluster).is_some_and(|rows| rows.len() > 6);
     assert!(cluster.until(REPLACE_AFTER + TIMEOUT, has_moved).is_some());
-    cluster.network.archive.is_slow.set(false);
+    cluster.topic.archive.is_slow.set(false);
     assert!(cluster.until(TIMEOUT, |cluster| is_open(cluster, COPY)).is_some());
     assert!(table(&cluster, COPY).unwrap().is_split, "its partitions do not stand in a row");
 
@@ -380,13 +379,13 @@ fn a_lost_initial_member_is_replaced_elsewhere() {
 fn a_possibly_forgotten_initial_member_restarts_under_another_id() {
     let cluster = with_table(3);
     let parts = cut(&cluster).parts;
-    cluster.network.archive.is_slow.set(true);
+    cluster.topic.archive.is_slow.set(true);
     restore(&cluster, COPY, &parts, Duration::ZERO).unwrap();
     let lost = begun(&cluster).unwrap().swap_remove(0);
     let at = lost.replicas[0].place;
     let is_seen_to = |cluster: &Cluster| cluster.run(cluster.control().rejoin(at, 7)).unwrap();
     assert!(cluster.until(TIMEOUT, is_seen_to).is_some());
-    cluster.network.archive.is_slow.set(false);
+    cluster.topic.archive.is_slow.set(false);
     assert!(cluster.until(TIMEOUT, |cluster| is_restored(cluster, 3)).is_some());
     assert!(!cluster.has_row(lost.id));
 }
@@ -395,7 +394,7 @@ fn a_possibly_forgotten_initial_member_restarts_under_another_id() {
 fn a_restored_table_is_deleted_if_the_archive_lacks_its_data() {
     let cluster = with_table(3);
     let parts = cut(&cluster).parts;
-    cluster.network.archive.is_lost.set(true);
+    cluster.topic.archive.is_lost.set(true);
     restore(&cluster, COPY, &parts, SECOND).unwrap();
     let is_gone = |cluster: &Cluster| {
         table(cluster, COPY).is_none() && begun(cluster).is_some_and(|rows| rows.is_empty())
@@ -404,7 +403,7 @@ fn a_restored_table_is_deleted_if_the_archive_lacks_its_data() {
     let state = cluster.run(cluster.control().poll_restore(COPY)).unwrap();
     assert_eq!(state.waits, [format!("the restore was aborted: {MISSING}")]);
 
-    cluster.network.archive.is_lost.set(false);
+    cluster.topic.archive.is_lost.set(false);
     restore(&cluster, COPY, &parts, SECOND).unwrap();
     assert!(cluster.until(TIMEOUT, |cluster| is_restored(cluster, 3)).is_some());
 }
@@ -417,7 +416,7 @@ fn a_restore_requires_a_free_name_complete_data_and_an_archive() {
     assert!(matches!(refused(TABLE, &parts), ControlError::Exists(name) if name == TABLE));
     assert!(matches!(refused(COPY, &parts[1..]), ControlError::Invalid(_)));
     assert!(matches!(refused(COPY, &[]), ControlError::Invalid(_)));
-    cluster.network.archive.is_enabled.set(false);
+    cluster.topic.archive.is_enabled.set(false);
     assert!(matches!(refused(COPY, &parts), ControlError::Unsupported(_)));
     assert!(begun(&cluster).unwrap().is_empty() && table(&cluster, COPY).is_none());
 }
@@ -433,11 +432,11 @@ fn a_table_is_restorable_once_all_partitions_are_archived() {
         latest_ms: None,
     };
     assert_eq!(recovery(&cluster, None), Ok(off));
-    cluster.network.archive.stalled.borrow_mut().insert(last);
+    cluster.topic.archive.stalled.borrow_mut().insert(last);
     let begins = recovery(&cluster, Some(RecoveryChange::On(Some(7))));
     assert_eq!(begins, Ok(Recovery { days: Some(7), ..off }));
     lose_leader(&mut cluster);
-    cluster.network.archive.stalled.borrow_mut().clear();
+    cluster.topic.archive.stalled.borrow_mut().clear();
     let begins = |now: Recovery| now.earliest_ms.is_some() && now.earliest_ms <= now.latest_ms;
     let has_begun = |cluster: &Cluster| recovery(cluster, None).is_ok_and(begins);
     assert!(cluster.until(TIMEOUT, has_begun).is_some(), "the next leader goes on");
@@ -464,8 +463,8 @@ fn a_restored_table_has_partitions_for_its_throughput() {
     let (table, parts, mut settings) =
         (on_demand_table(COPY), cut(&cluster).parts, SettingsChange::default());
     settings.warm.write_units = Some(6000);
-    let order = RestoreTable { table, settings, duties: Vec::new(), restored: RESTORED, parts };
-    let order = frame::open(encode(&order, 0, 0)).unwrap();
+    let order = RestoreTable { table, settings, features: Vec::new(), restored: RESTORED, parts };
+    let order = received(&order);
     cluster.run(cluster.control().run_table_command(&table_command(&order), SECOND)).unwrap();
     assert!(cluster.until(TIMEOUT, |cluster| is_restored(cluster, 6)).is_some());
 }

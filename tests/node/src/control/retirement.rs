@@ -2,11 +2,12 @@
 
 use crate::control::cluster::{Cluster, SECOND};
 use crate::control::healing::{TIMEOUT, followers, with_table_on};
+use crate::harness::received;
 use evenkeel_audit::{Event, Trail};
 use evenkeel_control::ControlError;
 use evenkeel_model::{NodeId, NodeStatus, PartitionId};
+use evenkeel_wire::decode;
 use evenkeel_wire::message::{NamedNode, NodeAddress, NodeState, PassLead, RegisterNode, WaitCause};
-use evenkeel_wire::{decode, encode, frame};
 use std::time::Duration;
 
 const GRACE: Duration = Duration::from_secs(40);
@@ -29,7 +30,7 @@ fn with_replaced_node() -> Cluster {
     cluster.join(6);
     assert_eq!(status_after(&cluster, TIMEOUT, 3), NodeStatus::Down, "it stays by default");
     assert_eq!(node(&cluster, 3).copies, 0);
-    cluster.network.remove_after.set(Some(GRACE));
+    cluster.topic.remove_after.set(Some(GRACE));
     cluster
 }
 
@@ -43,7 +44,7 @@ fn a_replaced_node_is_removed_after_the_grace_period_and_cannot_return() {
     assert_eq!((&*event.event_name, &*event.resources[0].name), ("RemoveNode", "3"));
     assert_eq!(event.request_parameters["removeAfterSeconds"], GRACE.as_secs());
     let request = RegisterNode { node: node(&cluster, 3).address, store: 3, replaces: None };
-    let frame = frame::open(encode(&request, 0, 0)).unwrap();
+    let frame = received(&request);
     let result = cluster.run(cluster.control().register_node(decode::<RegisterNode>(&frame).unwrap()));
     assert!(matches!(result, Err(ControlError::Removed(NodeId(3)))), "{result:?}");
 }
@@ -85,7 +86,7 @@ fn a_node_without_replicas_stays_while_any_partition_lacks_one() {
 #[test]
 fn a_node_with_the_last_replica_stays() {
     let mut cluster = Cluster::with_zones(2, 1, 1);
-    cluster.network.remove_after.set(Some(GRACE));
+    cluster.topic.remove_after.set(Some(GRACE));
     cluster.pass(3 * SECOND);
     cluster.create_table("orders");
     assert!(node(&cluster, 2).copies > 0);
@@ -98,7 +99,7 @@ fn a_node_with_the_last_replica_stays() {
 #[test]
 fn an_unreachable_zone_keeps_its_nodes_and_they_get_the_full_grace_period_when_it_returns() {
     let mut cluster = Cluster::with_zones(8, 3, 4);
-    cluster.network.remove_after.set(Some(GRACE));
+    cluster.topic.remove_after.set(Some(GRACE));
     cluster.pass(3 * SECOND);
     cluster.network.cut_off.set(Some(4));
     cluster.kill(8);

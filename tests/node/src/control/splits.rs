@@ -1,7 +1,8 @@
 //! Requested splits complete across catalogue leader changes and changes to their table.
 
 use crate::control::cluster::{Cluster, SECOND, TestPartition, place};
-use crate::control::features::{received, table_command};
+use crate::control::features::table_command;
+use crate::harness::received;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::catalogue::features::StreamView;
 use evenkeel_model::{
@@ -20,7 +21,6 @@ const MOMENT: Duration = Duration::from_micros(100);
 const ENDS: [u8; 2] = [1, 9];
 const MIDDLE: u8 = 5;
 
-/// How far a split has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     /// The parent's row lists its children.
@@ -38,7 +38,6 @@ struct Parent {
 }
 
 impl Parent {
-    /// A key that it owns.
     fn key(&self, end: u8) -> Vec<u8> {
         [self.lower.as_slice(), &[end]].concat()
     }
@@ -104,7 +103,6 @@ fn item(end: u8) -> Vec<u8> {
     encode_item(&attributes)
 }
 
-/// The member that leads a group.
 fn led(cluster: &Cluster, id: PartitionId) -> Rc<TestPartition> {
     cluster.machine(cluster.leader(id)).serving(id).expect("it leads")
 }

@@ -20,7 +20,7 @@ fn delete(world: &World, name: &str) {
 
 fn skip_hours(world: &World, hours: i64) {
     world.runtime.jump_wall(hours * 3600 * 1_000_000_000);
-    world.runtime.pass(&world.disk, Duration::from_secs(70));
+    world.pass(Duration::from_secs(70));
 }
 
 fn is_retired(world: &World, table: &TableRow) -> bool {
@@ -87,7 +87,7 @@ fn remnants_are_evicted_from_a_full_disk() {
     let first = create(&world);
     delete(&world, TABLE);
     // Streams are named by their creation time, and this disk takes none.
-    world.runtime.pass(&world.disk, Duration::from_millis(10));
+    world.pass(Duration::from_millis(10));
     create(&world);
     assert!(is_retired(&world, &first));
     for shard in 0..2 {
@@ -100,6 +100,6 @@ fn remnants_are_evicted_from_a_full_disk() {
         world.run(world.control.on_report(&report)).unwrap();
     }
     delete(&world, TABLE);
-    world.runtime.pass(&world.disk, Duration::from_secs(2));
+    world.pass(Duration::from_secs(2));
     assert_eq!((is_retired(&world, &first), partitions(&world)), (false, 0));
 }

@@ -20,8 +20,8 @@ fn put(world: &mut World, leader: usize, count: usize, written: &mut u64) -> u64
         .map(|(key, item)| {
             *written += 1;
             let token = RequestToken { session: 7, sequence: *written, lowest };
-            let terms = WriteOptions { token: Some(token), ..WriteOptions::default() };
-            Box::pin(partition.write(key, Change::Put(item), terms))
+            let options = WriteOptions { token: Some(token), ..WriteOptions::default() };
+            Box::pin(partition.write(key, Change::Put(item), options))
         })
         .collect();
     let mut context = Context::from_waker(Waker::noop());
@@ -47,7 +47,7 @@ fn a_put_allocates_for_its_key_and_its_item_and_for_nothing_else() {
     const FEW: usize = 50;
     const MANY: usize = 250;
     let mut world = World::new(1, 64 << 10);
-    world.instant_disks = true;
+    world.schedule.instant_disks = true;
     let (leader, mut written) = (world.leader(), 0);
     for _ in 0..10 {
         // Every list grows to its usual length.

@@ -26,8 +26,7 @@ fn a_follower_catches_up_by_the_log_or_by_a_snapshot() {
             assert_eq!(world.network.snapshots.get() > 0, by_snapshot);
             // The snapshot survives a restart.
             world.heal();
-            world.crash(behind);
-            world.start(behind);
+            world.restart(behind);
             world.settle(&[0, 1, 2]);
             put(&mut world, leader, 11, "after").unwrap().unwrap();
             world.settle(&[0, 1, 2]);
@@ -82,7 +81,7 @@ fn a_member_returning_under_load_takes_at_most_one_snapshot_without_disruption()
         world.start(behind);
         world.settle(&[0, 1, 2]);
         assert_eq!(world.network.bases.borrow().len(), 1, "the log is shorter than the content");
-        assert!(world.engines[leader].as_ref().unwrap().statistics().entries_read_back > 0);
+        assert!(world.engine(leader).statistics().entries_read_back > 0);
     }
 }
 
@@ -103,8 +102,7 @@ fn a_crash_during_a_snapshot_transfer_keeps_the_old_data() {
         let before = world.content(behind);
         let (copied, stop) = (world.network.snapshots.get(), 1 + world.random.below(8));
         assert!(world.until(20 * SECOND, |world| world.network.snapshots.get() >= copied + stop));
-        world.crash(behind);
-        world.start(behind);
+        world.restart(behind);
         let after = world.content(behind);
         assert!(after == before || after.1.len() >= 200, "all of it, or nothing");
         world.settle(&[0, 1, 2]);

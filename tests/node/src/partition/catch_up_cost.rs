@@ -37,7 +37,7 @@ struct Cluster {
 impl Cluster {
     fn new(partitions: u64, tail_bytes: u64, tuning: Tuning) -> Cluster {
         let mut world = World::tuned(1, tail_bytes, None, tuning);
-        world.instant_disks = true;
+        world.schedule.instant_disks = true;
         let ids: Vec<_> = (100..100 + partitions).map(PartitionId).collect();
         for core in 0..3 {
             ids.iter().for_each(|&id| world.create_of(id, core, descriptor(core).into()));
@@ -47,7 +47,7 @@ impl Cluster {
     }
 
     fn engine(&self, core: usize) -> TestEngine {
-        self.world.engines[core].clone().unwrap()
+        self.world.engine(core).clone()
     }
 
     fn counts(&self, core: usize) -> TransferCounts {

@@ -34,7 +34,7 @@ fn overwrite(view: Option<StreamView>, index: Option<Projection>, group: &str) -
             (world.partition(leader), encode_key(&partition_key("k"), Some(&KeyValue::N(1.into()))));
         world.run(5 * SECOND, async move { partition.put(&key, &item).await }).unwrap().unwrap();
     }
-    world.engines[leader].as_ref().unwrap().entry(ID, world.partition(leader).applied()).unwrap().0
+    world.engine(leader).entry(ID, world.partition(leader).applied()).unwrap().0
 }
 
 #[test]

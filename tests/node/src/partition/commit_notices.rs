@@ -11,7 +11,7 @@ const VISIBLE_WITHIN: Duration = Duration::from_millis(50);
 /// A group that has been idle for a while, and the core that leads it.
 fn idle_world(seed: u64) -> (World, usize) {
     let mut world = World::new(seed, 1 << 20);
-    world.instant_disks = true;
+    world.schedule.instant_disks = true;
     let leader = world.leader();
     world.pass(SECOND);
     (world, leader)

@@ -29,7 +29,6 @@ fn tamper(world: &mut World, core: usize, number: u8) {
     world.tamper(core, &key(number), &wrong);
 }
 
-/// Runs a comparison and returns its result.
 pub fn compared(world: &mut World, leader: usize) -> Comparison {
     let number = begin_comparison(world, leader);
     let is_over = |world: &World| world.partition(leader).scrub().comparison().is_over;

@@ -41,8 +41,7 @@ fn all_members_flush_equal_content_at_the_same_points() {
 
         // Recovery skips unflushed consistency points, and the log continues.
         put(&mut world, leader, 16, "c").unwrap().unwrap();
-        world.crash(behind);
-        world.start(behind);
+        world.restart(behind);
         let leader = world.leader();
         put(&mut world, leader, 17, "d").unwrap().unwrap();
         let later = |world: &World| common_point(world).is_some_and(|mark| mark.slot > second.slot);

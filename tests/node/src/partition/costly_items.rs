@@ -67,7 +67,7 @@ fn all_features() -> TableFeatures {
 
 fn start(format: Format, features: TableFeatures, mutants: &'static [Mutant]) -> (World, Rc<TestPartition>) {
     let mut world = World::new(5, 64 << 20);
-    world.instant_disks = true;
+    world.schedule.instant_disks = true;
     world.network.lacks_compact_items.set([format == Format::Archive; 4]);
     world.runtime.set_mutants(mutants);
     let leader = world.leader();

@@ -97,8 +97,7 @@ fn a_damaged_leader_steps_down_and_is_rebuilt() {
         assert_eq!(world.partition(damaged).member(), member, "it keeps its number");
         world.settle(&[0, 1, 2]);
         // It may lead again, and its data survives a restart.
-        world.crash(damaged);
-        world.start(damaged);
+        world.restart(damaged);
         world.settle(&[0, 1, 2]);
         make_leader(&mut world, damaged);
         for number in 0..KEYS {

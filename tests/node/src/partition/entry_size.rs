@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn start(format: Format) -> (World, usize) {
     let mut world = World::new(5, 1 << 20);
-    world.instant_disks = true;
+    world.schedule.instant_disks = true;
     world.network.lacks_compact_items.set([format == Format::Archive; 4]);
     let leader = world.leader();
     (world, leader)

@@ -111,8 +111,8 @@ fn a_split_leaves_the_feed_to_the_left_half_and_begins_another_one() {
         let split = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
         let is_split = (0..50).any(|_| {
             // Rejected until all members are ready.
-            let (parted, planned) = (whole.clone(), split.clone());
-            world.run(5 * SECOND, async move { parted.splitter().split(&planned).await });
+            let (splitting, planned) = (whole.clone(), split.clone());
+            world.run(5 * SECOND, async move { splitting.splitter().split(&planned).await });
             world.pass(SECOND / 10);
             whole.is_split()
         });
@@ -142,16 +142,16 @@ fn a_split_leaves_the_feed_to_the_left_half_and_begins_another_one() {
 fn readers_of_items_pass_over_a_hundred_thousand_changes_without_reading_them() {
     const CHANGES: u64 = 100_000;
     let mut world = World::new(4, 1 << 20);
-    world.instant_disks = true;
+    world.schedule.instant_disks = true;
     let single = PartitionId(8);
-    let (shard, engine) = (world.shard(0), world.engines[0].clone().unwrap());
+    let (shard, engine) = (world.shard(0), world.engine(0).clone());
     let stored = encode_item(&PartitionRow { id: single, ..row() }.to_attributes());
     let here = shard.clone();
     world.run(5 * SECOND, async move { here.create(single, &stored).await }).unwrap().unwrap();
     let partition = shard.serving(single, GENERATION).unwrap();
-    let told = partition.clone();
+    let updated = partition.clone();
     let table = table(5, stream(5));
-    world.run(5 * SECOND, async move { told.changelog().update_features(&table).await }).unwrap().unwrap();
+    world.run(5 * SECOND, async move { updated.changelog().update_features(&table).await }).unwrap().unwrap();
 
     let change = Change {
         cause: Cause::Request,

@@ -19,7 +19,7 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 /// Three groups with these leaders. The `slow` cores have a slow page file, but a fast WAL.
 fn cluster(leaders: [usize; 3], slow: &[usize], mutants: &'static [Mutant]) -> World {
     let mut world = World::tuned(1, 1 << 20, None, |engine, _| engine.table_bytes_max = 1 << 20);
-    world.instant_disks = true;
+    world.schedule.instant_disks = true;
     world.runtime.set_mutants(mutants);
     for &id in &GROUPS[1..] {
         (0..3).for_each(|core| world.create_of(id, core, descriptor(core).into()));
@@ -32,7 +32,7 @@ fn cluster(leaders: [usize; 3], slow: &[usize], mutants: &'static [Mutant]) -> W
         }));
     }
     for &core in slow {
-        let (disk, runtime) = (world.disks[core].clone(), world.runtime.clone());
+        let (disk, runtime) = (world.disk(core).clone(), world.runtime.clone());
         disk.hold_all();
         world.runtime.spawn(async move {
             loop {
@@ -131,7 +131,7 @@ fn one_slow_follower_does_not_slow_the_writers() {
 fn a_stuck_follower_is_left_behind_even_if_the_other_is_slow() {
     let mut world = cluster([0; 3], &[1], &[]);
     keep_reports_in_order(&world);
-    world.disks[2].hold_all();
+    world.disk(2).hold_all();
     load(&mut world, [0; 3]);
     let end = world.partition(0).report().end;
     assert!(world.until(2 * SECOND, |world| world.partition(0).report().end.0 > end.0 + 100));
@@ -148,7 +148,7 @@ fn slow_leaders_that_follow_each_other_make_progress() {
 #[test]
 fn a_report_holds_while_it_is_repeated_and_then_expires() {
     let mut world = cluster([0; 3], &[], &[]);
-    world.disks[1..3].iter().for_each(|disk| disk.hold_all());
+    (1..3).for_each(|core| world.disk(core).hold_all());
     assert_eq!(load(&mut world, [0; 3]).stalls, 0);
     let leader = world.partition(0);
     let end = leader.report().end;
@@ -162,7 +162,7 @@ fn a_report_holds_while_it_is_repeated_and_then_expires() {
 #[test]
 fn a_leader_of_an_earlier_release_gets_no_reports() {
     let mut world = cluster([0; 3], &[], &[]);
-    world.disks[1..3].iter().for_each(|disk| disk.hold_all());
+    (1..3).for_each(|core| world.disk(core).hold_all());
     world.network.old.set(Some(0));
     world.network.shaper.replace(Some(Box::new(|_, _, message| {
         assert!(!matches!(message.body, Body::Room { .. }));

@@ -47,7 +47,7 @@ fn start(features: TableFeatures, mutants: &'static [Mutant]) -> (World, usize) 
 fn start_in(format: Format, features: TableFeatures, mutants: &'static [Mutant]) -> (World, usize) {
     let mut world = World::new(5, 0);
     world.network.lacks_compact_items.set([format == Format::Archive; 4]);
-    world.instant_disks = true;
+    world.schedule.instant_disks = true;
     world.runtime.set_mutants(mutants);
     let leader = world.leader();
     renew(&mut world, leader, 2, TableFeatures { stream: stream(2).stream, ..features }).unwrap();

@@ -73,7 +73,7 @@ fn repeat_updates_of_large_items(
     let text = AttributeValue::S("x".repeat(100 << 10));
     let item = encode_item(&Attributes::from_iter([("count", AttributeValue::N(0.into())), ("text", text)]));
     let writes = async move {
-        let terms = |key: u8| {
+        let options = |key: u8| {
             let token = RequestToken { session: 0xFEED, sequence: key.into(), lowest: 0 };
             WriteOptions {
                 return_old: wanted,
@@ -85,11 +85,11 @@ fn repeat_updates_of_large_items(
         let mut answers = Vec::new();
         for key in 0..64 {
             partition.put(&[11, key], &item).await.unwrap();
-            add_one(&partition, &[11, key], terms(key)).await.unwrap();
+            add_one(&partition, &[11, key], options(key)).await.unwrap();
         }
         for key in 0..64 {
-            let terms = WriteOptions { is_repeated: true, ..terms(key) };
-            answers.push(add_one(&partition, &[11, key], terms).await);
+            let options = WriteOptions { is_repeated: true, ..options(key) };
+            answers.push(add_one(&partition, &[11, key], options).await);
             let stored = partition.get(&[11, key]).await.unwrap().unwrap();
             assert_eq!(count_of(&stored), 1, "added twice to item {key}");
         }

@@ -94,8 +94,7 @@ fn a_put_does_not_overtake_an_update_that_is_reading_its_item() {
     assert!(world.until(4 * MARK_INTERVAL, is_flushed));
     world.pass(TIMEOUT);
     for core in 0..3 {
-        world.crash(core);
-        world.start(core);
+        world.restart(core);
     }
     let leader = world.leader();
     let (partition, writer) = (world.partition(leader), Writer::start(&world));

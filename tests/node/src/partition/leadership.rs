@@ -62,7 +62,7 @@ fn an_orderly_stop_hands_leadership_over_within_milliseconds() {
         let (mut world, leader) = World::with_leader(seed);
         let term = world.partition(leader).term();
         assert!(term.is_some(), "seed={seed}");
-        world.instant_disks = true;
+        world.schedule.instant_disks = true;
         assert_eq!(world.shard(leader).hand_over(), 1, "seed={seed}");
         let asked = world.partition(leader);
         let led = async move { asked.until_led(Duration::from_millis(20)).await.leader };
@@ -89,8 +89,8 @@ fn a_write_bound_to_a_term_is_not_made_in_another() {
     let partition = world.partition(leader);
     let term = partition.term();
     let write = move |partition: Rc<TestPartition>| async move {
-        let terms = WriteOptions { term, ..WriteOptions::default() };
-        partition.write(&[11], Change::Put(&item("x")), terms).await.map(drop)
+        let options = WriteOptions { term, ..WriteOptions::default() };
+        partition.write(&[11], Change::Put(&item("x")), options).await.map(drop)
     };
     let made = world.run(Duration::from_secs(5), write(partition.clone())).unwrap();
     assert!(made.is_ok(), "{made:?}");

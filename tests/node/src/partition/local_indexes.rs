@@ -39,7 +39,6 @@ struct PageQuery {
     filter: Option<Condition>,
 }
 
-/// All of it.
 fn all(index: Option<u8>) -> PageQuery {
     let (lower, upper, items_max) = (Vec::new(), None, usize::MAX);
     PageQuery { index, whole: false, lower, upper, reverse: false, items_max, filter: None }

@@ -31,7 +31,7 @@ fn get(world: &mut World, core: usize, key: [u8; 2]) -> String {
 
 /// Bytes of the entries that the log replica holds.
 fn held_bytes(world: &World) -> u64 {
-    world.engines[SPARE].as_ref().unwrap().statistics().pending_bytes
+    world.engine(SPARE).statistics().pending_bytes
 }
 
 /// A group in which a log replica has replaced a lost member. Returns the cores of the leader and the other storage
@@ -60,7 +60,7 @@ fn a_new_log_replica_is_sent_nothing_that_two_others_hold() {
     for seed in seeds(6) {
         let (world, leader, _) = with_log_replica(seed);
         assert!(world.partition(leader).applied().0 > 40);
-        let records = world.engines[SPARE].as_ref().unwrap().statistics().records;
+        let records = world.engine(SPARE).statistics().records;
         assert!(records < 20, "{records} records");
     }
 }
@@ -73,7 +73,7 @@ fn a_log_replica_has_no_items_and_truncates_replicated_entries() {
             put(&mut world, leader, [12, number], "second").unwrap();
         }
         assert!(world.until(2 * SECOND, |world| held_bytes(world) == 0), "{} bytes", held_bytes(&world));
-        let statistics = world.engines[SPARE].as_ref().unwrap().statistics();
+        let statistics = world.engine(SPARE).statistics();
         assert_eq!((statistics.memtable_bytes, statistics.memtable_items), (0, 0));
         let partition = world.partition(SPARE);
         assert_eq!(partition.applied(), world.partition(leader).applied());
@@ -94,7 +94,7 @@ fn the_log_is_not_read_for_a_log_replica_that_was_away() {
         put(&mut world, leader, [12, 0], "later").unwrap();
         let is_level = |world: &World| world.partition(SPARE).applied() == world.partition(leader).applied();
         assert!(world.until(10 * SECOND, is_level), "{}", world.describe(SPARE));
-        assert_eq!(world.engines[leader].as_ref().unwrap().statistics().entries_read_back, 0);
+        assert_eq!(world.engine(leader).statistics().entries_read_back, 0);
         // It votes again.
         world.crash(other);
         retry_put(&mut world, [12, 1], "later");
@@ -109,8 +109,7 @@ fn entries_of_a_single_full_replica_survive_in_the_log_replica() {
         for number in 0..60 {
             retry_put(&mut world, [13, number], &"x".repeat(1000));
             if number == 30 {
-                world.crash(SPARE);
-                world.start(SPARE);
+                world.restart(SPARE);
             }
         }
         world.pass(SECOND);

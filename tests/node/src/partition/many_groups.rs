@@ -23,7 +23,7 @@ fn until_led(world: &mut World) -> Option<Duration> {
 fn many_groups_find_their_leaders_after_a_start_and_after_a_failure() {
     for seed in seeds(1) {
         let mut world = World::new(seed, 1 << 20);
-        world.instant_disks = true;
+        world.schedule.instant_disks = true;
         for core in 0..3 {
             (100..100 + GROUPS)
                 .for_each(|id| world.create_of(PartitionId(id), core, descriptor(core).into()));

@@ -186,8 +186,7 @@ fn growth_that_a_crash_interrupts_loses_nothing_and_can_be_repeated() {
         single(&world, 0).unwrap().membership().grow(add).unwrap();
         let pause = Duration::from_micros(world.random.below(20_000));
         world.pass(pause);
-        world.crash(0);
-        world.start(0);
+        world.restart(0);
         assert!((0..10).any(|_| grow(&mut world, add)));
         let leader = leader(&mut world);
         assert!(EARLY.into_iter().all(|key| has(&mut world, leader, key)));

@@ -21,7 +21,7 @@ fn a_replica_that_a_full_wal_has_halted_stops_its_shard() {
         });
         world.runtime.set_mutants(mutants);
         let leader = world.leader();
-        let (engine, partition) = (world.engines[leader].clone().unwrap(), world.partition(leader));
+        let (engine, partition) = (world.engine(leader).clone(), world.partition(leader));
         world.run(SECOND, async move {
             assert!((0..100_000).any(|_| engine.promise(ID, Ballot::default()).is_err()), "the WAL fills up");
             partition.membership().reserve_number().await
@@ -40,7 +40,7 @@ fn a_rejected_write_is_not_logged_as_the_no_op_of_a_new_leader() {
         let pending = partition.applied().next();
         let leader =
             world.fail_over_during(first, async move { drop(partition.membership().reserve_number().await) });
-        let engine = world.engines[leader].clone().unwrap();
+        let engine = world.engine(leader).clone();
         assert_eq!(engine.end(ID).slot, pending);
         while engine.end(ID).slot == pending {
             let partition = world.partition(leader);
@@ -58,14 +58,14 @@ fn a_rejected_write_is_not_logged_as_the_no_op_of_a_new_leader() {
 fn catch_up_on_a_failed_wal(mutants: &'static [Mutant]) {
     let (mut world, leader) = World::with_leader(1);
     world.runtime.set_mutants(mutants);
-    world.instant_disks = true;
+    world.schedule.instant_disks = true;
     world.settle(&[0, 1, 2]);
     let behind = (leader + 1) % 3;
     let applied = world.partition(behind).applied();
     world.cut_off(behind, true);
     put(&mut world, leader, 11, "missed").unwrap().unwrap();
-    world.break_disk(behind);
-    let written = world.engines[behind].as_ref().unwrap().promise(ID, Ballot::default()).unwrap();
+    world.disk(behind).fail_writes();
+    let written = world.engine(behind).promise(ID, Ballot::default()).unwrap();
     assert!(world.run(SECOND, written).unwrap().is_err());
     world.cut_off(behind, false);
     world.pass(5 * SECOND);

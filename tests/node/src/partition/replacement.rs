@@ -26,15 +26,14 @@ fn a_member_is_swapped_for_a_new_one_that_copies_the_content() {
             world.settle(&[leader, kept, 3]);
         }
         // The new member votes: it and one other form a quorum, even after restarts.
-        world.crash(3);
-        world.start(3);
+        world.restart(3);
         world.crash(leader);
         let next = world.leader();
         put(&mut world, next, 12, "later").unwrap().unwrap();
         assert_eq!(get(&mut world, next, 11), Some(Some("after".to_owned())));
         world.start(gone);
-        let told = |world: &World| world.partition(gone).is_removed();
-        assert!(world.until(20 * SECOND, told), "who was removed hears of it");
+        let is_removed = |world: &World| world.partition(gone).is_removed();
+        assert!(world.until(20 * SECOND, is_removed), "who was removed hears of it");
     }
 }
 
@@ -73,8 +72,7 @@ fn a_member_whose_log_lost_records_is_silent_and_another_one_takes_its_place_the
         assert!(matches!(refused, Err(CreateError::Forgotten { .. })), "seed={seed}: {refused:?}");
 
         // It stays inactive after another restart, and a member with a fresh id replaces it.
-        world.crash(lost);
-        world.start(lost);
+        world.restart(lost);
         assert!(world.shard(lost).broken_replica(ID).is_some(), "seed={seed}");
         let leader = world.leader();
         let member = world.reserve_number(leader);
@@ -105,7 +103,6 @@ fn the_last_replica_resumes_alone_with_every_entry_that_it_has_accepted() {
         assert!(world.partition(last).member() > old);
         assert_eq!([11, 12].map(|key| get(&mut world, last, key).flatten().unwrap()), ["chosen", "accepted"]);
         put(&mut world, last, 13, "alone").unwrap().unwrap();
-        world.crash(last);
-        world.start(last);
+        world.restart(last);
     }
 }

@@ -80,8 +80,8 @@ fn a_partition_that_begins_with_content_survives_a_crash_at_every_checkpoint() {
         assert!(steps < 1000, "it is never made");
         let (id, runtime) = (PartitionId(100 + steps), TestRuntime::new(2 * steps));
         let (shard, is_over) = (open(&runtime, &disk), Rc::new(Cell::new(false)));
-        let told = is_over.clone();
-        runtime.spawn(async move { told.set(begin(shard, id, true).await.is_ok()) });
+        let outcome = is_over.clone();
+        runtime.spawn(async move { outcome.set(begin(shard, id, true).await.is_ok()) });
         for _ in 0..steps {
             runtime.run_ready();
             runtime.step(&disk);
@@ -210,7 +210,6 @@ fn two_initial_members_begin_with_content_and_the_third_copies_it_on_return() {
     }
 }
 
-/// An ordinary create command for the partition.
 fn create(world: &mut World) -> Result<(), CreateError> {
     let shard = world.shard(FIRST);
     world.run(5 * SECOND, async move { shard.create(ID, &stored(ID)).await }).unwrap()
@@ -238,14 +237,14 @@ fn a_late_command_creates_no_empty_partition() {
 fn a_partition_that_is_dropped_while_it_is_made_does_not_appear() {
     let mut world = World::new(1, 1 << 20);
     let ended: Rc<Cell<Option<Result<(), CreateError>>>> = Rc::default();
-    let (told, beginning) = (ended.clone(), begin(world.shard(FIRST), ID, false));
-    world.runtime.spawn(async move { told.set(Some(beginning.await)) });
+    let (outcome, beginning) = (ended.clone(), begin(world.shard(FIRST), ID, false));
+    world.runtime.spawn(async move { outcome.set(Some(beginning.await)) });
     world.pass(SECOND);
     let refused = restore(&mut world);
     assert!(matches!(refused, Err(CreateError::Engine(PartitionError::Refused(_)))), "{refused:?}");
 
     let used = |world: &World| {
-        let pages = world.engines[FIRST].as_ref().unwrap().pages();
+        let pages = world.engine(FIRST).pages();
         pages.used().used_blocks - pages.manifest_blocks()
     };
     let (shard, before) = (world.shard(FIRST), used(&world));

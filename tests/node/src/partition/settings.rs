@@ -74,8 +74,7 @@ fn a_new_member_knows_the_settings_whatever_it_keeps() {
         world.partition(leader).membership().swap(descriptor(gone).member, add).unwrap();
         let knows = |world: &World| world.partition(3).settings() == settings(3);
         assert!(world.until(10 * SECOND, knows), "{kind:?}");
-        world.crash(3);
-        world.start(3);
+        world.restart(3);
         assert!(world.until(10 * SECOND, knows), "{kind:?}, after a restart");
     }
 }

@@ -287,12 +287,12 @@ fn a_condition_sees_the_newest_proposed_item_and_its_failure_waits_for_it() {
         let (partition, answers) = (partition.clone(), answers.clone());
         runtime.spawn(async move {
             let condition = wanted.map(text_is);
-            let terms = WriteOptions {
+            let options = WriteOptions {
                 condition: condition.as_deref().map(|bytes| ConditionView::check(bytes).unwrap()),
                 return_old_on_failure: true,
                 ..WriteOptions::default()
             };
-            let outcome = partition.write(&[11], Change::Put(&item(value)), terms).await.unwrap();
+            let outcome = partition.write(&[11], Change::Put(&item(value)), options).await.unwrap();
             answers.borrow_mut().push(match outcome {
                 Outcome::Written(_) => format!("{value} written"),
                 Outcome::ConditionFailed { old, .. } => format!("{value} failed for {}", text(&old.unwrap())),
@@ -324,12 +324,12 @@ fn an_update_changes_the_item_or_makes_it_from_its_key() {
         for count in 1..=3u64 {
             let change =
                 Change::Update { program: UpdateView::check(&program).unwrap(), key_item: &key_item };
-            let terms = WriteOptions {
+            let options = WriteOptions {
                 return_old: ReturnContent::Item,
                 return_new: ReturnContent::Item,
                 ..WriteOptions::default()
             };
-            let Outcome::Written(written) = partition.write(&[11], change, terms).await.unwrap() else {
+            let Outcome::Written(written) = partition.write(&[11], change, options).await.unwrap() else {
                 panic!("there is no condition")
             };
             assert_eq!((written.slot, written.old.is_some()), (Slot(FIRST.0 + count - 1), count > 1));

@@ -20,7 +20,7 @@ fn the_totals_follow_flushes_and_survive_a_restart() {
         (engine.table_bytes_max, core.check_interval_ns) = (64 << 10, 1 << 50);
         engine.pages.limits = evenkeel_storage::Limits::EAGER;
     });
-    world.instant_disks = true;
+    world.schedule.instant_disks = true;
     let (leader, mut counts) = (world.leader(), Vec::new());
     let follower = (leader + 1) % 3;
     for round in 0..12 {
@@ -30,8 +30,7 @@ fn the_totals_follow_flushes_and_survive_a_restart() {
             world.run(SECOND, put).unwrap().unwrap();
         }
         counts.push(runs(&mut world, follower));
-        world.crash(follower);
-        world.start(follower);
+        world.restart(follower);
         counts.push(runs(&mut world, follower));
     }
     assert!(counts.iter().any(|&count| count > 1) && !counts.is_sorted(), "{counts:?}");

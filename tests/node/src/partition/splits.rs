@@ -55,8 +55,8 @@ fn write(world: &mut World, key: u8, value: &str, sequence: u64) -> Slot {
         let (partition, item) = (owner(world, key).unwrap(), item(value));
         let written = world.run(5 * SECOND, async move {
             let token = Some(RequestToken { session: 7, sequence, lowest: 0 });
-            let terms = WriteOptions { token, is_repeated: attempt > 0, ..WriteOptions::default() };
-            partition.write(&[key], Change::Put(&item), terms).await
+            let options = WriteOptions { token, is_repeated: attempt > 0, ..WriteOptions::default() };
+            partition.write(&[key], Change::Put(&item), options).await
         });
         match written {
             Some(Ok(Outcome::Written(written))) => return written.slot,
@@ -286,8 +286,7 @@ fn a_child_reported_as_created_survives_a_crash() {
                 world.pass(SECOND / 10);
             }
         }
-        world.crash(follower);
-        world.start(follower);
+        world.restart(follower);
         assert_eq!(world.shard(follower).children(ID).len(), 2);
     }
 }
@@ -296,7 +295,7 @@ fn a_child_reported_as_created_survives_a_crash() {
 fn a_split_holds_up_clients_for_less_than_50_ms() {
     for seed in seeds(20) {
         let mut world = World::new(seed, 1 << 20);
-        world.instant_disks = true;
+        world.schedule.instant_disks = true;
         let leader = world.leader();
         write(&mut world, 11, "first", 1);
         world.settle(&[0, 1, 2]);
@@ -354,8 +353,7 @@ fn the_only_member_of_a_group_splits_alone() {
         assert_eq!(found.map(|item| text(&item)).as_deref(), Some("a"));
         create(&mut world);
         assert!(world.shard(0).serving(single, GENERATION).is_none(), "the order comes late");
-        world.crash(0);
-        world.start(0);
+        world.restart(0);
     }
 }
 

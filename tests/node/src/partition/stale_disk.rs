@@ -59,8 +59,7 @@ fn a_stale_disk_is_rejected_and_no_acknowledged_write_is_lost() {
         println!("seed={seed}");
         let (mut world, [old, other, away]) = with_stale_disk(seed, NONE);
         if seed % 2 == 0 {
-            world.crash(other);
-            world.start(other);
+            world.restart(other);
         }
         // Restart it in isolation until its WAL is longer than before.
         world.cut_off(old, true);

@@ -60,11 +60,10 @@ fn a_new_member_reuses_the_data_of_a_replaced_one() {
         let copies = world.network.bases.borrow().len();
         let add = storage(world.reserve_number(leader), back);
         world.create(back, add.into());
-        let kept = world.engines[back].as_ref().unwrap().counts(ID).items;
+        let kept = world.engine(back).counts(ID).items;
         assert!(kept > 150, "what is known to be chosen stays, not only {kept} items");
         if seed % 2 == 0 {
-            world.crash(back);
-            world.start(back);
+            world.restart(back);
             assert_eq!(world.partition(back).member(), add.member);
         }
         assert_eq!(world.partition(back).settings(), SETTINGS);

@@ -520,8 +520,7 @@ fn the_version_of_an_absent_key_changes_with_its_own_writes_only() {
         version = check(&mut world, &partition, version);
         put_and_delete(&mut world, &partition, 11);
         drop(partition);
-        world.crash(leader);
-        world.start(leader);
+        world.restart(leader);
         leader = world.leader();
         let partition = world.partition(leader);
         assert!(absent_version(&mut world, &partition) > version);

@@ -97,7 +97,7 @@ impl Transfer {
     fn new(seed: u64, mutants: &'static [Mutant]) -> Transfer {
         println!("seed={seed} mutants={mutants:?}");
         let mut world = World::tuned(seed, 64 << 10, None, small);
-        world.instant_disks = true;
+        world.schedule.instant_disks = true;
         world.runtime.set_mutants(mutants);
         let leader = world.leader();
         let (receiver, link) = ((leader + 1) % 3, Rc::new(Link::default()));
@@ -165,7 +165,7 @@ impl Transfer {
 
     /// Size of the leader's pages that belong to no checkpoint.
     fn temporary_bytes(&self) -> u64 {
-        let used = self.world.engines[self.leader].as_ref().unwrap().pages().used();
+        let used = self.world.engine(self.leader).pages().used();
         used.unpublished_blocks * evenkeel_host::BLOCK_BYTES as u64
     }
 }

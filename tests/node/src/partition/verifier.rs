@@ -56,7 +56,7 @@ fn one_correct_replica_against_two() {
         let wrong = [(right + 1) % 3, (right + 2) % 3];
         let (_, items) = world.content(right);
         // Members may also be compared while this is being done.
-        judge.right.replace(world.engines[right].clone());
+        judge.right.replace(Some(world.engine(right).clone()));
         // Both get the same wrong item, so the majority is wrong.
         wrong.into_iter().for_each(|core| world.tamper(core, &items[50].0, &items[51].1));
         // A leader that such a comparison found wrong has stepped down, and starts no other.

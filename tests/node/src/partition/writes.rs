@@ -48,7 +48,7 @@ fn writes_that_are_made_together_are_sent_and_acknowledged_together() {
     const GROUPS: [PartitionId; 2] = [ID, PartitionId(8)];
     const WRITES: u8 = 50;
     let mut world = World::new(5, 1 << 20);
-    world.instant_disks = true;
+    world.schedule.instant_disks = true;
     (0..3).for_each(|core| world.create_of(GROUPS[1], core, descriptor(core).into()));
     // With this, messages arrive in the order in which they were sent.
     world.network.work.set(Duration::from_micros(1));
@@ -93,8 +93,8 @@ fn a_failed_condition_waits_for_the_pending_write_it_read() {
             world.runtime.spawn(async move {
                 let condition = text_is(wanted);
                 let condition = Some(ConditionView::check(&condition).unwrap());
-                let terms = WriteOptions { condition, ..WriteOptions::default() };
-                let answer = match partition.write(&[11], Change::Put(&item(value)), terms).await {
+                let options = WriteOptions { condition, ..WriteOptions::default() };
+                let answer = match partition.write(&[11], Change::Put(&item(value)), options).await {
                     Ok(Outcome::Written(_)) => "written".to_owned(),
                     Ok(Outcome::ConditionFailed { .. }) => "failed".to_owned(),
                     Err(error) => format!("{error}"),
@@ -110,8 +110,9 @@ fn a_failed_condition_waits_for_the_pending_write_it_read() {
             assert_eq!(*answers.borrow(), ["b written", "c failed"]);
         } else {
             assert!(world.until(5 * SECOND, |_| answers.borrow().len() == 2));
-            let told = answers.borrow().iter().any(|answer| answer == "c failed" || answer == "b written");
-            assert!(!told, "what may be lost is not reported: {:?}", answers.borrow());
+            let is_reported =
+                answers.borrow().iter().any(|answer| answer == "c failed" || answer == "b written");
+            assert!(!is_reported, "what may be lost is not reported: {:?}", answers.borrow());
         }
     }
 }

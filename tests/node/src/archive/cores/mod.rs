@@ -18,11 +18,11 @@ use world::*;
 fn a_key_rotation_does_not_wait_for_the_upload_interval() {
     let keys = DataKeys::new([DataKey::new(1, &[1; 32])]);
     let world = World::encrypted(1, keys.clone());
-    world.store.set_faults(StoreFaults::default());
+    world.topic.store.set_faults(StoreFaults::default());
     world.write_all("under the old key");
     keys.add(DataKey::new(2, &[2; 32]));
-    world.until("the old key is retired", |world| {
-        (0..3).all(|core| world.core(core).engine.key_rotation().oldest_key_id() == Some(2))
+    world.wait_for("the old key is retired", |world| {
+        (0..3).all(|core| world.engine(core).key_rotation().oldest_key_id() == Some(2))
     });
     keys.remove_below(2);
     world.until_archived();
@@ -37,12 +37,13 @@ fn a_conversion_takes_one_snapshot_of_each_idle_partition() {
         world.split(20, [11, 12]);
         world.until_archived();
         let snapshots = |world: &World| {
-            let (names, folders) = (world.store.names(), [11, 12].map(|id| folder(PartitionId(id)).bases()));
+            let (names, folders) =
+                (world.topic.store.names(), [11, 12].map(|id| folder(PartitionId(id)).bases()));
             folders.map(|folder| names.iter().filter(|name| name.starts_with(&folder)).count())
         };
         assert_eq!(snapshots(&world), [0, 0]);
         (0..3).for_each(|core| world.core(core).store_proxy.set_converting(true));
-        world.until("both children have a snapshot", |world| !snapshots(world).contains(&0));
+        world.wait_for("both children have a snapshot", |world| !snapshots(world).contains(&0));
         world.pass(5 * EVERY);
         world.until_archived();
         assert_eq!((snapshots(&world), world.gap_count()), ([1, 1], 0), "seed={seed}");
@@ -61,7 +62,7 @@ fn a_partition_split_before_any_upload_is_fully_archived() {
         world.pass(seed as u32 * SECOND);
         world.fail_half();
         world.until_archived();
-        let parents: Vec<_> = world.store.names().iter().filter_map(|name| parent_in(name)).collect();
+        let parents: Vec<_> = world.topic.store.names().iter().filter_map(|name| parent_in(name)).collect();
         assert_eq!(parents, [ID, ID, PartitionId(12), PartitionId(12)]);
         assert_eq!(world.gap_count(), 0, "seed={seed}");
     }
@@ -74,6 +75,7 @@ fn slow_uploads_leave_no_gap_after_a_split() {
         world.write_all("archived");
         world.until_archived();
         world
+            .topic
             .store
             .set_faults(StoreFaults { latency_ns: latency_s * 1_000_000_000, ..StoreFaults::default() });
         world.write_all("of the parent");
@@ -81,7 +83,7 @@ fn slow_uploads_leave_no_gap_after_a_split() {
         world.split(25, [13, 14]);
         world.write_all("of the children");
         world.pass(30 * latency_s as u32 * SECOND);
-        world.store.set_faults(StoreFaults::default());
+        world.topic.store.set_faults(StoreFaults::default());
         world.until_archived();
         assert_eq!(world.gap_count(), 0, "latency={latency_s}");
     }
@@ -132,8 +134,8 @@ fn a_member_resumes_archiving_after_its_installed_snapshot() {
     world.crash(behind);
     (0..5).for_each(|round| world.write_all(&format!("round {round}")));
     world.start(behind);
-    let applied = |world: &World, core: usize| world.core(core).engine.applied(ID);
-    world.until("that it catches up", |world| applied(world, behind) == applied(world, leader));
+    let applied = |world: &World, core: usize| world.engine(core).applied(ID);
+    world.wait_for("that it catches up", |world| applied(world, behind) == applied(world, leader));
     // Its own log has a gap, and it has to lead.
     world.crash(leader);
     world.write(11, "late");
@@ -156,7 +158,7 @@ fn a_log_replica_uploads_nothing() {
     let add = ReplicaDescriptor { member, kind: MemberKind::Log, place: place(3) };
     world.create(3, add);
     partition.membership().swap(descriptor(gone).member, add).unwrap();
-    world.until("that it comes in", |_| {
+    world.wait_for("that it comes in", |_| {
         partition.redirect().members.descriptors().any(|descriptor| descriptor == add)
     });
     world.write_all("late");
@@ -176,10 +178,10 @@ fn replacing_a_member_loses_no_archive_data() {
     let add = ReplicaDescriptor { member, kind: MemberKind::Storage, place: place(3) };
     world.create(3, add);
     partition.membership().swap(descriptor(gone).member, add).unwrap();
-    world.until("that it comes in", |_| {
+    world.wait_for("that it comes in", |_| {
         partition.redirect().members.descriptors().any(|descriptor| descriptor == add)
     });
-    world.run(world.core(gone).shard.drop_partition(ID, GENERATION, Some(descriptor(gone).member))).unwrap();
+    world.run(world.shard(gone).drop_partition(ID, GENERATION, Some(descriptor(gone).member))).unwrap();
     drop(partition);
     // Only the dropped replica and the new one are up when the store returns.
     world.crash(leader);
@@ -236,12 +238,12 @@ fn a_partition_is_restored_from_others_at_a_given_time() {
     let partition = world.archive_up_to(30, time);
     let source = Source { cluster: CLUSTER, table: TABLE, partition, time };
     let (stored, archiver) = (new_row(), world.core(1).archiver.clone());
-    world.until("that it is there", |_| match archiver.loads.begin_with_content(&stored, &source) {
+    world.wait_for("that it is there", |_| match archiver.loads.begin_with_content(&stored, &source) {
         Ok(()) => true,
         Err(ArchiverError::InProgress(_)) => false,
         Err(error) => panic!("{error}"),
     });
-    let (shard, item) = (Rc::clone(&world.core(1).shard), item("wanted"));
+    let (shard, item) = (world.shard(1), item("wanted"));
     let attributes = |image: &[u8]| Item::check(image).unwrap().to_attributes();
     let begun = shard.serving(NEW, Generation::WITH_CONTENT).unwrap();
     for key in 11..=30 {
@@ -256,8 +258,8 @@ fn a_partition_is_restored_from_others_at_a_given_time() {
     // It has an archive of its own from now on.
     world.run(begun.put(&[26], &item)).unwrap();
     let mine = Folder { cluster: CLUSTER, table: TableId(9), partition: NEW };
-    world.until("that its archive begins", |world| {
-        world.store.names().iter().any(|name| name.starts_with(&mine.bases()))
+    world.wait_for("that its archive begins", |world| {
+        world.topic.store.names().iter().any(|name| name.starts_with(&mine.bases()))
     });
 }
 
@@ -268,13 +270,14 @@ fn an_archive_with_a_lost_object_restarts_and_reports_the_gap() {
     world.until_archived();
     let early = world.now();
     let logs: Vec<_> =
-        world.store.names().into_iter().filter(|name| name.starts_with(&folder(ID).logs())).collect();
-    assert!(logs.iter().all(|name| world.store.lose(name)) && !logs.is_empty());
+        world.topic.store.names().into_iter().filter(|name| name.starts_with(&folder(ID).logs())).collect();
+    assert!(logs.iter().all(|name| world.topic.store.lose(name)) && !logs.is_empty());
     // Verifying the replicas against the archive detects it.
     world.write_all("late");
-    world.until("that it is noticed", |world| {
+    world.wait_for("that it is noticed", |world| {
         world.write(11, "a consistency point needs a write");
-        let named = world.store.names().into_iter().filter(|name| name.starts_with(&gaps(CLUSTER, TABLE)));
+        let named =
+            world.topic.store.names().into_iter().filter(|name| name.starts_with(&gaps(CLUSTER, TABLE)));
         named.filter_map(|name| GapName::parse(&name)).any(|gap| gap.partition == ID)
     });
     world.until_archived();
@@ -287,22 +290,22 @@ fn an_archive_with_a_lost_object_restarts_and_reports_the_gap() {
     // A restore to that time fails without waiting for data that will never arrive.
     let source = Source { cluster: CLUSTER, table: TABLE, partition: ID, time: early };
     let begin = || archiver.loads.begin_with_content(&new_row(), &source);
-    world.until("that it is given up", |_| matches!(begin(), Err(ArchiverError::Failed(_))));
+    world.wait_for("that it is given up", |_| matches!(begin(), Err(ArchiverError::Failed(_))));
 }
 
 #[test]
 fn a_restore_from_lost_or_corrupt_objects_fails_within_seconds() {
     for (is_lost, reason) in [(true, "the archive of partition 7"), (false, "is corrupt")] {
         let world = World::new(8);
-        world.store.set_faults(StoreFaults::default());
+        world.topic.store.set_faults(StoreFaults::default());
         world.write_all("wanted");
         let time = world.now();
         let source =
             Source { cluster: CLUSTER, table: TABLE, partition: world.archive_up_to(11, time), time };
         // Otherwise followers would upload the log again.
         world.pass(60 * SECOND);
-        for name in world.store.names().iter().filter(|name| name.starts_with(&folder(ID).logs())) {
-            assert!(if is_lost { world.store.lose(name) } else { world.store.damage(name, 900) });
+        for name in world.topic.store.names().iter().filter(|name| name.starts_with(&folder(ID).logs())) {
+            assert!(if is_lost { world.topic.store.lose(name) } else { world.topic.store.damage(name, 900) });
         }
         let begin = || world.core(1).archiver.loads.begin_with_content(&new_row(), &source);
         assert!(matches!(begin(), Err(ArchiverError::InProgress(_))));
@@ -316,7 +319,7 @@ fn a_restore_from_lost_or_corrupt_objects_fails_within_seconds() {
 fn only_version_1_items_are_restored_before_adoption() {
     for has_compact_items in [false, true] {
         let world = World::without_checks(8);
-        world.store.set_faults(StoreFaults::default());
+        world.topic.store.set_faults(StoreFaults::default());
         world.write(25, "version 1");
         if has_compact_items {
             world.write_all("both formats");
@@ -330,14 +333,14 @@ fn only_version_1_items_are_restored_before_adoption() {
             world.pass(5 * SECOND);
             begin()
         };
-        world.set_lacks_compact_items(true);
+        world.network.lacks_compact_items.set([true; 4]);
         if has_compact_items {
             let ended = restore();
             assert!(
                 matches!(&ended, Err(ArchiverError::Failed(text)) if text.contains("rollout --finish")),
                 "{ended:?}"
             );
-            world.set_lacks_compact_items(false);
+            world.network.lacks_compact_items.set([false; 4]);
         }
         restore().unwrap();
     }
@@ -348,13 +351,13 @@ fn only_version_1_items_are_restored_before_adoption() {
 fn a_written_partition_costs_at_most_one_put_per_interval_and_as_many_lists() {
     const INTERVALS: u64 = 50;
     let world = World::without_checks(9);
-    world.store.set_faults(StoreFaults::default());
+    world.topic.store.set_faults(StoreFaults::default());
     let write = |intervals: u64| {
         for _ in 0..4 * intervals {
             world.write(11, "steady");
             world.pass(EVERY / 4);
         }
-        (world.store.calls(), world.store.names().len())
+        (world.topic.store.calls(), world.topic.store.names().len())
     };
     let ((before, sent_before), (after, sent)) = (write(10), write(INTERVALS));
     let (puts, lists) = ((sent - sent_before) as u64, after.lists - before.lists);
@@ -370,19 +373,19 @@ fn an_idle_core_calls_the_store_for_nothing_but_watermarks() {
     world.write_all("early");
     world.until_archived();
     world.pass(60 * SECOND);
-    let before = world.store.calls();
+    let before = world.topic.store.calls();
     world.pass(600 * SECOND);
-    assert_eq!(world.store.calls(), before);
+    assert_eq!(world.topic.store.calls(), before);
 }
 
 #[test]
 fn closing_while_the_store_hangs_takes_less_than_a_second() {
     let world = World::new(7);
     let hour_ns = 3600 * SECOND.as_nanos() as u64;
-    world.store.set_faults(StoreFaults { latency_ns: hour_ns, ..StoreFaults::default() });
+    world.topic.store.set_faults(StoreFaults { latency_ns: hour_ns, ..StoreFaults::default() });
     world.write_all("unsent");
     world.pass(20 * SECOND);
-    let calls = world.store.calls();
+    let calls = world.topic.store.calls();
     assert!(calls.lists + calls.puts > 0, "nothing waits for the store");
     (0..3).for_each(|core| world.core(core).archiver.close());
     world.pass(SECOND);

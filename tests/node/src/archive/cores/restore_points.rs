@@ -13,7 +13,7 @@ use evenkeel_wire::message::ArchiveUpTo;
 
 fn reliable_world() -> World {
     let world = World::new(1);
-    world.store.set_faults(StoreFaults::default());
+    world.topic.store.set_faults(StoreFaults::default());
     world.write(11, "first");
     world.pass(5 * SECOND);
     world
@@ -27,7 +27,7 @@ fn world_with_watermarks() -> World {
 }
 
 fn watermark(world: &World, id: PartitionId) -> Watermark {
-    world.run(Watermarks::read(&world.store, CLUSTER)).unwrap().unwrap().partitions[&id]
+    world.run(Watermarks::read(&world.topic.store, CLUSTER)).unwrap().unwrap().partitions[&id]
 }
 
 /// Prepares a put in a transaction that has the key as its number. Returns a time just after that.
@@ -74,12 +74,12 @@ fn idle_partitions_advance_with_one_put_per_shard_and_interval() {
     let world = world_with_watermarks();
     world.split(20, [11, 12]);
     world.pass(60 * SECOND);
-    let (calls, slot) = (world.store.calls(), world.owner(11).1.applied());
+    let (calls, slot) = (world.topic.store.calls(), world.owner(11).1.applied());
     world.pass(8 * EVERY);
     let recently = world.now();
     world.pass(2 * EVERY);
     let shards = if world.owner(11).0 == world.owner(30).0 { 1 } else { 2 };
-    let after = world.store.calls();
+    let after = world.topic.store.calls();
     assert_eq!((after.puts - calls.puts, after.lists - calls.lists), (10 * shards, 0));
     let [left, right] = [11, 12].map(|id| watermark(&world, PartitionId(id)));
     assert!(left.time > recently && right.time > recently && left.time < world.now());
@@ -93,9 +93,9 @@ fn a_watermark_stays_before_an_open_transaction() {
     let unresolved = || {
         world.pass(5 * EVERY);
         let plan =
-            world.run(plan(&world.store, &RebuildRequest::all(folder(ID), RebuildLimit::End))).unwrap();
+            world.run(plan(&world.topic.store, &RebuildRequest::all(folder(ID), RebuildLimit::End))).unwrap();
         assert!(watermark(&world, ID).holds_for(&plan));
-        world.run(oldest_unresolved(&world.store, &plan, Timestamp(0))).unwrap()
+        world.run(oldest_unresolved(&world.topic.store, &plan, Timestamp(0))).unwrap()
     };
     assert_eq!(unresolved(), Some(Timestamp(watermark(&world, ID).time.0 + 1)));
     world.run(world.owner(12).1.transactions().finish(12, false, Timestamp(0))).unwrap();
@@ -118,13 +118,13 @@ fn watermarks_cover_all_earlier_writes_through_restarts_and_store_failures() {
             world.core(core).archiver.start_watermarks(place(core));
         }
         world.pass(SECOND * u32::from(key % 3));
-        world.store.set_faults(StoreFaults::default());
+        world.topic.store.set_faults(StoreFaults::default());
         let Watermark { slot, time, .. } = watermark(&world, ID);
         assert!(writes.iter().all(|write| write.0 > time || write.1 <= slot), "{key}");
         world.rebuild(&RebuildRequest::all(folder(ID), RebuildLimit::Slot(slot))).unwrap();
     }
     let end = world.now();
-    world.until("that the watermark catches up", |world| watermark(world, ID).time > end);
+    world.wait_for("that the watermark catches up", |world| watermark(world, ID).time > end);
 }
 
 #[test]
@@ -155,8 +155,8 @@ fn the_reported_lag_grows_from_the_start_of_an_outage() {
             world.pass(10 * SECOND);
             assert!(lag_s().abs_diff(outage_s) <= 2 * EVERY.as_secs(), "{} of {outage_s} s", lag_s());
         }
-        world.store.set_faults(StoreFaults::default());
-        world.until("that the lag is gone", |_| lag_s() == 0);
+        world.topic.store.set_faults(StoreFaults::default());
+        world.wait_for("that the lag is gone", |_| lag_s() == 0);
     }
 }
 
@@ -173,7 +173,8 @@ fn a_partition_in_the_future_gets_one_gap_from_its_last_watermark() {
     world.crash(world.owner(11).0);
     world.write(11, "later");
     world.pass(3 * EVERY);
-    let gaps: Vec<GapName> = world.store.names().iter().filter_map(|name| GapName::parse(name)).collect();
+    let gaps: Vec<GapName> =
+        world.topic.store.names().iter().filter_map(|name| GapName::parse(name)).collect();
     let ([gap], future) = (&gaps[..], watermark(&world, ID)) else { panic!("{gaps:?}") };
     assert!((closed..jumped).contains(&gap.from) && gap.to > world.now(), "{gap:?}");
     assert!(future.is_future && future.clock > gap.to && future.settled < world.now(), "{future:?}");
@@ -188,14 +189,14 @@ fn a_gap_starts_before_a_transaction_whose_outcome_it_has_lost() {
         world.pass(SECOND);
         world.write(11, "while it is open");
         world.pass(5 * EVERY);
-        let kept = world.store.names();
+        let kept = world.topic.store.names();
         world.run(world.owner(12).1.transactions().finish(12, true, prepared)).unwrap();
-        let gap = || world.store.names().iter().find_map(|name| GapName::parse(name));
-        world.until("that the loss is noticed", |world| {
+        let gap = || world.topic.store.names().iter().find_map(|name| GapName::parse(name));
+        world.wait_for("that the loss is noticed", |world| {
             world.write(11, "a consistency point needs a write");
-            for name in world.store.names() {
+            for name in world.topic.store.names() {
                 if name.starts_with(&folder(ID).logs()) && !kept.contains(&name) {
-                    world.store.lose(&name);
+                    world.topic.store.lose(&name);
                 }
             }
             gap().is_some()

@@ -2,8 +2,8 @@
 //!
 //! Unlike in the partition tests, disks and network are reliable.
 
+use crate::harness::{Boot, Cluster, Delivery, Ordered, Topic, small_engine};
 pub use crate::harness::{GENERATION, SECOND, TestPartition, TestShard, descriptor, item, place};
-use crate::harness::{open_engine, small_engine};
 use evenkeel_archive::names::Folder;
 use evenkeel_archive::{
     ArchiveVerifier, Archiver, ArchiverError, RebuildError, RebuildLimit, RebuildRequest, RebuildSummary,
@@ -13,10 +13,10 @@ use evenkeel_host::Runtime;
 use evenkeel_host::memory::{CERTAIN_PPM, MemoryDisk, MemoryObjects, StoreFaults, TestRuntime};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
 use evenkeel_model::{ClusterId, PartitionId, ReplicaDescriptor, ShardAddr, TableId, Timestamp, encode_item};
-use evenkeel_partition::{CoreConfig, CoreMessage, Outbox, Shard, Verifier};
-use evenkeel_storage::{DataKeys, Engine, EngineConfig, Position, WalConfig, item_hash};
+use evenkeel_partition::{CoreConfig, Verifier};
+use evenkeel_storage::{DataKeys, EngineConfig, Position, WalConfig, item_hash};
 use evenkeel_wire::message::ArchiveUpTo;
-use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,68 +28,64 @@ pub const TABLE: TableId = TableId(3);
 pub const ID: PartitionId = PartitionId(7);
 /// The maximum upload delay.
 pub const EVERY: Duration = Duration::from_secs(2);
-/// Three cores have members from the beginning; the fourth one is spare.
-const CORES: usize = 4;
-
-struct Network {
-    runtime: TestRuntime,
-    shards: RefCell<Vec<Option<Rc<TestShard>>>>,
-    reads_compact_items: Cell<bool>,
-    lacks_compact_items: Cell<bool>,
-}
-
-/// One core's outbox.
-struct Link {
-    network: Rc<Network>,
-    from: ShardAddr,
-}
-
-impl Outbox for Link {
-    fn reads_compact_items(&self, _: ShardAddr) -> bool {
-        self.network.reads_compact_items.get()
-    }
-
-    fn lacks_compact_items(&self, _: ShardAddr) -> bool {
-        self.network.lacks_compact_items.get()
-    }
-
-    fn send(&self, to: ShardAddr, message: CoreMessage) {
-        let (network, from) = (self.network.clone(), self.from);
-        self.network.runtime.spawn(async move {
-            network.runtime.sleep(Duration::from_micros(50)).await;
-            let shard = network.shards.borrow()[to.node.0 as usize - 1].clone();
-            if let Some(shard) = shard {
-                shard.receive(from, message);
-            }
-        });
-    }
-}
 
 pub struct Core {
-    process: TestRuntime,
-    pub engine: Engine<MemoryDisk, TestRuntime>,
-    pub shard: Rc<TestShard>,
     pub archiver: Rc<TestArchiver>,
     pub store_proxy: StoreProxy,
 }
 
-pub struct World {
-    pub runtime: TestRuntime,
+pub type World = Cluster<Archiving>;
+
+pub struct Archiving {
     pub store: MemoryObjects<TestRuntime>,
-    network: Rc<Network>,
-    disks: Vec<MemoryDisk>,
-    cores: Vec<Option<Core>>,
+    cores: BTreeMap<usize, Core>,
     mark_interval: Duration,
     upload_interval: Duration,
     keys: Option<DataKeys>,
 }
 
-impl Drop for World {
-    /// Breaks the reference cycle between tasks and cores.
-    fn drop(&mut self) {
-        self.network.shards.borrow_mut().clear();
-        self.cores.clear();
-        self.runtime.stop();
+impl Topic for Archiving {
+    type Id = usize;
+    const DELIVERY: Delivery = Delivery::After(Duration::from_micros(50));
+
+    fn place(core: usize) -> ShardAddr {
+        place(core)
+    }
+
+    fn configure(&self, config: &mut CoreConfig) -> EngineConfig {
+        // Lagging members quickly fall back to a snapshot.
+        (config.tail_bytes_max, config.read_back_bytes) = (0, 0);
+        config.check_interval_ns = self.mark_interval.as_nanos() as u64;
+        let wal = WalConfig { keys: self.keys.clone(), ..WalConfig::new(8 << 20, 128 << 20) };
+        let small = small_engine(config.place, 16 << 20);
+        EngineConfig { held_log_bytes: wal.wal_bytes_max / 4, wal, notes_ns: 0, ..small }
+    }
+
+    fn start(&mut self, core: usize, mut boot: Boot) -> Rc<TestShard> {
+        let (process, engine) = (boot.process.clone(), boot.engine.clone());
+        let (store_proxy, runner) = store_proxy(CLUSTER, StoreLimits::default());
+        let scratch = MemoryObjects::new(process.clone(), 1);
+        process.spawn(runner.run(self.store.with(process.clone()), scratch, process.clone()));
+        let verifier = ArchiveVerifier::new(store_proxy.clone());
+        boot.config.verifier = Some(verifier.clone() as Rc<dyn Verifier>);
+        let shard = boot.open_shard();
+        let settings = Settings {
+            every: self.upload_interval,
+            kept_bytes: 1 << 20,
+            reference_bytes_per_second: Box::new(|| 1 << 30),
+        };
+        // One core reads everything from its disk, and one has little memory.
+        engine.wal().cache_tail([64 << 10, 4 << 10, 0][core % 3]);
+        let archiver =
+            Archiver::new(CLUSTER, shard.clone(), engine, process.clone(), store_proxy.clone(), settings);
+        verifier.attach(&archiver);
+        process.spawn(archiver.clone().run());
+        self.cores.insert(core, Core { archiver, store_proxy });
+        shard
+    }
+
+    fn stop(&mut self, core: usize) {
+        self.cores.remove(&core);
     }
 }
 
@@ -118,24 +114,12 @@ impl World {
     }
 
     fn with(seed: u64, mark_interval: Duration, upload_interval: Duration, keys: Option<DataKeys>) -> World {
-        println!("seed={seed}");
-        let runtime = TestRuntime::new(seed);
-        let network = Network {
-            runtime: runtime.clone(),
-            shards: RefCell::new(vec![None; CORES]),
-            reads_compact_items: Cell::default(),
-            lacks_compact_items: Cell::default(),
-        };
-        let mut world = World {
-            store: MemoryObjects::new(runtime.clone(), seed),
-            runtime,
-            network: Rc::new(network),
-            disks: (0..CORES).map(|_| MemoryDisk::automatic()).collect(),
-            cores: (0..CORES).map(|_| None).collect(),
-            mark_interval,
-            upload_interval,
-            keys,
-        };
+        let schedule = Ordered { poll_interval: SECOND / 10, timeout: 120 * SECOND, drains_first_disk: true };
+        let mut world = World::empty(seed, schedule, |runtime| {
+            let store = MemoryObjects::new(runtime.clone(), seed);
+            Archiving { store, cores: BTreeMap::new(), mark_interval, upload_interval, keys }
+        });
+        world.network.reads_compact_items.set(Some(false));
         world.fail_half();
         (0..3).for_each(|core| world.start(core));
         (0..3).for_each(|core| world.create(core, descriptor(core)));
@@ -143,110 +127,33 @@ impl World {
     }
 
     pub fn fail_half(&self) {
-        self.store.set_faults(StoreFaults { failed_ppm: CERTAIN_PPM / 2, ..StoreFaults::default() });
-    }
-
-    /// Makes the cores report that their peers have not adopted compact items, or ends that.
-    pub fn set_lacks_compact_items(&self, lacks: bool) {
-        self.network.lacks_compact_items.set(lacks);
+        self.topic.store.set_faults(StoreFaults { failed_ppm: CERTAIN_PPM / 2, ..StoreFaults::default() });
     }
 
     pub fn set_down(&self) {
-        self.store.set_faults(StoreFaults { is_away: true, ..StoreFaults::default() });
+        self.topic.store.set_faults(StoreFaults { is_away: true, ..StoreFaults::default() });
     }
 
-    /// Creates a member of the group.
     pub fn create(&self, core: usize, local_replica: ReplicaDescriptor) {
         let initial_members = [descriptor(0), descriptor(1), descriptor(2)];
         let row = encode_item(&row().to_attributes());
-        self.run(self.core(core).shard.create_member(ID, &row, &initial_members, local_replica.into()))
-            .unwrap();
-    }
-
-    /// Starts a core on what its disk holds.
-    pub fn start(&mut self, core: usize) {
-        let process = self.runtime.begin_incarnation();
-        let wal = WalConfig { keys: self.keys.clone(), ..WalConfig::new(8 << 20, 128 << 20) };
-        let small = small_engine(place(core), 16 << 20);
-        let config = EngineConfig { held_log_bytes: wal.wal_bytes_max / 4, wal, notes_ns: 0, ..small };
-        let (engine, recovery) = open_engine(&process, &self.disks[core], config);
-        let (store_proxy, runner) = store_proxy(CLUSTER, StoreLimits::default());
-        let scratch = MemoryObjects::new(process.clone(), 1);
-        process.spawn(runner.run(self.store.with(process.clone()), scratch, process.clone()));
-        let verifier = ArchiveVerifier::new(store_proxy.clone());
-        let outbox = Rc::new(Link { network: self.network.clone(), from: place(core) });
-        let mut config = CoreConfig::new(place(core), outbox);
-        // Lagging members quickly fall back to a snapshot.
-        (config.tail_bytes_max, config.read_back_bytes) = (0, 0);
-        config.check_interval_ns = self.mark_interval.as_nanos() as u64;
-        config.verifier = Some(verifier.clone() as Rc<dyn Verifier>);
-        let shard = Rc::new(Shard::open(engine.clone(), process.clone(), config, &recovery).unwrap());
-        let settings = Settings {
-            every: self.upload_interval,
-            kept_bytes: 1 << 20,
-            reference_bytes_per_second: Box::new(|| 1 << 30),
-        };
-        // One core reads everything from its disk, and one has little memory.
-        engine.wal().cache_tail([64 << 10, 4 << 10, 0][core % 3]);
-        let archiver = Archiver::new(
-            CLUSTER,
-            shard.clone(),
-            engine.clone(),
-            process.clone(),
-            store_proxy.clone(),
-            settings,
-        );
-        verifier.attach(&archiver);
-        process.spawn(archiver.clone().run());
-        self.network.shards.borrow_mut()[core] = Some(shard.clone());
-        self.cores[core] = Some(Core { process, engine, shard, archiver, store_proxy });
-    }
-
-    /// Stops a core at once; what was being written is lost.
-    pub fn crash(&mut self, core: usize) {
-        self.cores[core].take().unwrap().process.end_incarnation();
-        self.network.shards.borrow_mut()[core] = None;
-        self.disks[core] = self.disks[core].cut_power(|_, _, _| false);
+        self.run(self.shard(core).create_member(ID, &row, &initial_members, local_replica.into())).unwrap();
     }
 
     pub fn core(&self, core: usize) -> &Core {
-        self.cores[core].as_ref().unwrap()
-    }
-
-    /// Runs a future along with all other tasks.
-    pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
-        self.runtime.block_on(&self.disks[0], future)
-    }
-
-    pub fn pass(&self, duration: Duration) {
-        self.run(self.runtime.sleep(duration));
-    }
-
-    /// Lets time pass until something holds.
-    #[track_caller]
-    pub fn until(&self, what: &str, holds: impl Fn(&World) -> bool) {
-        for _ in 0..1200 {
-            if holds(self) {
-                return;
-            }
-            self.pass(SECOND / 10);
-        }
-        panic!("{what} does not come true");
+        &self.topic.cores[&core]
     }
 
     /// The members that lead, each with its core.
     pub fn leaders(&self) -> Vec<(usize, Rc<TestPartition>)> {
-        let up = self.cores.iter().enumerate().filter_map(|(core, here)| Some((core, here.as_ref()?)));
-        let all = up.flat_map(|(core, here)| here.shard.partitions().into_iter().map(move |one| (core, one)));
-        all.filter(|(_, partition)| partition.serves()).collect()
+        self.network.replicas().into_iter().filter(|(_, partition)| partition.serves()).collect()
     }
 
-    /// The replica that serves a key.
     #[track_caller]
     pub fn owner(&self, key: u8) -> (usize, Rc<TestPartition>) {
         let find =
             |world: &World| world.leaders().into_iter().find(|(_, partition)| partition.row().owns(&[key]));
-        self.until("that there is a leader", |world| find(world).is_some());
+        self.wait_for("that there is a leader", |world| find(world).is_some());
         find(self).unwrap()
     }
 
@@ -266,7 +173,7 @@ impl World {
     /// Writes many items. The first call switches to compact items midway, so that tables and archives hold both formats.
     pub fn write_all(&self, text: &str) {
         (11..=27).for_each(|key| self.write(key, text));
-        self.network.reads_compact_items.set(true);
+        self.network.reads_compact_items.set(Some(true));
         (28..=30).for_each(|key| self.write(key, text));
     }
 
@@ -298,9 +205,8 @@ impl World {
         panic!("the archive never has it");
     }
 
-    /// Rebuilds from the archive alone.
     pub fn rebuild(&self, wanted: &RebuildRequest) -> Result<RebuildSummary, RebuildError> {
-        let store = RetryStore::new(self.store.clone(), self.runtime.clone(), StoreLimits::default());
+        let store = RetryStore::new(self.topic.store.clone(), self.runtime.clone(), StoreLimits::default());
         let scratch = MemoryObjects::new(self.runtime.clone(), 1);
         self.run(rebuild(&store, &scratch, wanted, 1 << 20, async |_| ControlFlow::Continue(())))
     }
@@ -317,7 +223,7 @@ impl World {
     /// Waits until all leaders' data can be rebuilt from the archive.
     #[track_caller]
     pub fn until_archived(&self) {
-        self.until("that each key has an owner", |world| {
+        self.wait_for("that each key has an owner", |world| {
             (11..=30).all(|key| world.leaders().iter().any(|(_, one)| one.row().owns(&[key])))
         });
         let mut last = String::new();
@@ -339,14 +245,12 @@ impl World {
         panic!("the archive does not have {last}");
     }
 
-    /// The time by the wall clock.
     pub fn now(&self) -> Timestamp {
         Timestamp(self.runtime.wall_ns())
     }
 
-    /// The number of gaps in the archive.
     pub fn gap_count(&self) -> u64 {
-        self.cores.iter().flatten().map(|core| core.archiver.counts().gaps.get()).sum()
+        self.topic.cores.values().map(|core| core.archiver.counts().gaps.get()).sum()
     }
 }
 

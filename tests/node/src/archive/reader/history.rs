@@ -32,7 +32,6 @@ const LAST_MEMBERS: [u8; 24] =
 
 pub type Content = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// An entry, and the partition's contents after it.
 #[derive(Clone)]
 pub struct Step {
     pub at: Position,
@@ -41,7 +40,6 @@ pub struct Step {
     pub content: Content,
 }
 
-/// A partition's full history.
 pub struct History {
     pub row: PartitionRow,
     /// Its parent's last entry, and its initial contents.
@@ -52,7 +50,6 @@ pub struct History {
 }
 
 impl Step {
-    /// The empty initial step.
     fn nothing() -> Step {
         let (at, time) = (Position::default(), Timestamp(0));
         Step { at, time, record: Vec::new(), content: Content::new() }
@@ -77,7 +74,6 @@ impl History {
         self.steps.iter().map(|step| step.time).max().unwrap_or_default().max(self.begin.time)
     }
 
-    /// Adds an entry.
     pub fn write(&mut self, time: Timestamp, operations: &[Operation], note: &[u8]) {
         let step = self.next(self.last(), time, operations, note);
         self.steps.push(step);
@@ -207,7 +203,6 @@ pub fn random_table(random: &mut Random, step: u64) -> Vec<History> {
     done
 }
 
-/// An object store and its runtime.
 pub struct Fixture {
     pub runtime: TestRuntime,
     pub disk: MemoryDisk,
@@ -232,18 +227,15 @@ impl Fixture {
         }
     }
 
-    /// Records a partition's parent.
     pub fn put_parent(&self, history: &History) {
         self.put(history.row.parent.map(|parent| (history.folder().parent(parent), Bytes::new())));
     }
 }
 
-/// The sum of the hashes of items.
 pub fn hash(content: &Content) -> u128 {
     content.iter().fold(0, |sum, (key, image)| sum.wrapping_add(item_hash(key, image)))
 }
 
-/// Collects items into a content map.
 pub fn content(items: &[Item]) -> Content {
     items.iter().map(|item| (item.key.to_vec(), item.image.to_vec())).collect()
 }

@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 
 /// The status message of a replica that is loading data.
 pub const LOADING: &str = "40 of 100 MB";
-/// The error message if the data is missing.
 pub const MISSING: &str = "the archive of partition 7 lacks the entries from slot 3 to 5";
 
 #[derive(Default)]
@@ -40,7 +39,6 @@ impl Archive {
         if self.is_enabled.get() { Ok(()) } else { Err(refused(at, "this node keeps no archive")) }
     }
 
-    /// A core's archive state.
     pub fn state(&self, at: ShardAddr) -> Result<ArchiveState, CallError> {
         self.check(at)?;
         Ok(ArchiveState { is_on: true, ..ArchiveState::default() })

@@ -4,7 +4,9 @@
 pub mod archive;
 
 use crate::control::features::table_command;
-use crate::harness::{GENERATION, on_demand_table, open_engine, small_engine};
+use crate::harness::{
+    self, Boot, Delivery, GENERATION, InFlight, Link, Ordered, Topic, on_demand_table, received, small_engine,
+};
 pub use crate::harness::{SECOND, TestPartition, TestShard};
 use archive::Archive;
 use evenkeel_control::heartbeat::{HeartbeatOutcome, Reporter, report};
@@ -19,23 +21,24 @@ use evenkeel_model::{
     ClusterId, ItemView, MemberId, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId,
     encode_item,
 };
-use evenkeel_partition::{CoreConfig, CoreMessage, CreateError, Outbox, Shard};
+use evenkeel_partition::{CoreConfig, CreateError};
 use evenkeel_paxos::Member;
+use evenkeel_storage::EngineConfig;
+use evenkeel_wire::decode;
 use evenkeel_wire::message::{
     ArchiveState, ArchiveUpTo, AskFeed, BeginWithContent, CreatePartition, DropPartition, FeedState,
     GrowGroup, HealthReport, NodeAddress, PartitionState, PassLead, RegisterNode, RenewDuties, RenewSettings,
     ReplaceMember, ShardHealth, ShardReport, SplitPartition, SplitResponse, TakeBack,
 };
-use evenkeel_wire::{decode, encode, frame};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::{Future, ready};
+use std::fmt::Display;
+use std::future::ready;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a node may be down before its replicas are rebuilt elsewhere.
 pub const REPLACE_AFTER: Duration = Duration::from_secs(20);
-/// How long a message takes.
 const DELAY: Duration = Duration::from_micros(200);
 /// How long a slow node takes to create a replica.
 const SLOW_CREATE: Duration = Duration::from_millis(400);
@@ -53,14 +56,13 @@ pub struct Machine {
     runtime: TestRuntime,
 }
 
-/// The machines that are up, by the number of their node, and the network between them.
-pub struct Network {
-    runtime: TestRuntime,
+/// The machines that are up, by the number of their node, and the faults of commands between them.
+#[derive(Default)]
+pub struct Fleet {
     machines: RefCell<BTreeMap<u32, Rc<Machine>>>,
-    /// The node that is isolated from the network.
-    pub cut_off: Cell<Option<u32>>,
-    /// The node that receives no group messages but still exchanges heartbeats.
-    pub uninformed: Cell<Option<u32>>,
+    /// Every node that has ever started.
+    known: RefCell<BTreeSet<u32>>,
+    zones: u32,
     /// The node that creates replicas slowly.
     pub slow: Cell<Option<u32>>,
     /// Whether leaders are too busy to respond to orphan polls.
@@ -76,47 +78,25 @@ pub struct Network {
     pub archive: Archive,
 }
 
-/// One node's network endpoint.
+/// One node's transport for commands.
 struct Port {
-    network: Rc<Network>,
-    own: ShardAddr,
-}
-
-impl Network {
-    fn machine(&self, node: NodeId) -> Option<Rc<Machine>> {
-        self.machines.borrow().get(&node.0).cloned()
-    }
-
-    /// A machine, if it is reachable from another.
-    fn reach(&self, from: NodeId, to: NodeId) -> Option<Rc<Machine>> {
-        let is_cut = from != to && [from, to].iter().any(|node| self.cut_off.get() == Some(node.0));
-        self.machine(to).filter(|_| !is_cut && self.machine(from).is_some())
-    }
-}
-
-impl Outbox for Port {
-    fn send(&self, to: ShardAddr, message: CoreMessage) {
-        let (network, from) = (self.network.clone(), self.own);
-        if matches!(message, CoreMessage::Group(_)) && network.uninformed.get() == Some(to.node.0) {
-            return;
-        }
-        self.network.runtime.spawn(async move {
-            network.runtime.sleep(DELAY).await;
-            if let Some(machine) = network.reach(from.node, to.node) {
-                machine.shard.receive(from, message);
-            }
-        });
-    }
+    link: Link,
+    fleet: Rc<Fleet>,
 }
 
 impl Port {
+    fn connected(&self, at: ShardAddr) -> Option<Rc<Machine>> {
+        let machine = self.fleet.machines.borrow().get(&at.node.0).cloned();
+        machine.filter(|_| self.link.network.connects(self.link.from, place(at.node.0)))
+    }
+
     /// Connects to another node after a short delay, or times out if it is down.
     async fn reach(&self, at: ShardAddr) -> Result<Rc<Machine>, CallError> {
-        self.network.runtime.sleep(DELAY).await;
-        match self.network.reach(self.own.node, at.node) {
+        self.link.runtime.sleep(DELAY).await;
+        match self.connected(at) {
             Some(machine) => Ok(machine),
             None => {
-                self.network.runtime.sleep(2 * SECOND).await;
+                self.link.runtime.sleep(2 * SECOND).await;
                 Err(CallError::Unreachable { place: at, reason: "it is down".to_owned() })
             }
         }
@@ -132,7 +112,7 @@ impl Port {
     }
 }
 
-fn refusal(place: ShardAddr, error: &CreateError) -> CallError {
+pub fn refusal(place: ShardAddr, error: &dyn Display) -> CallError {
     CallError::Refused { place, message: error.to_string() }
 }
 
@@ -140,15 +120,15 @@ impl Members for Port {
     fn create_member<'a>(&'a self, at: ShardAddr, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
         Box::pin(async move {
             let machine = self.reach(at).await?;
-            self.network.ordered.borrow_mut().push((order.partition, order.member));
-            if self.network.rejecting.borrow().contains(&at.node.0) {
+            self.fleet.ordered.borrow_mut().push((order.partition, order.member));
+            if self.fleet.rejecting.borrow().contains(&at.node.0) {
                 return Err(refusal(
                     at,
                     &CreateError::Forgotten { partition: order.partition, member: order.member },
                 ));
             }
-            if self.network.slow.get() == Some(at.node.0) {
-                self.network.runtime.sleep(SLOW_CREATE).await;
+            if self.fleet.slow.get() == Some(at.node.0) {
+                self.link.runtime.sleep(SLOW_CREATE).await;
             }
             let member = Member { id: order.member, kind: order.kind };
             let made = commands::create_member(&machine.shard, order.partition, order.row, member).await;
@@ -181,16 +161,16 @@ impl Members for Port {
     fn split_partition<'a>(&'a self, at: ShardAddr, order: &'a SplitPartition) -> Reply<'a, SplitResponse> {
         Box::pin(async move {
             let machine = self.reach(at).await?;
-            let parted = commands::split_partition(&machine.shard, order, SECOND).await;
-            if self.network.are_split_responses_lost.get() {
+            let split = commands::split_partition(&machine.shard, order, SECOND).await;
+            if self.fleet.are_split_responses_lost.get() {
                 return Err(CallError::Unknown { place: at });
             }
-            parted.map_err(|unfinished| unfinished.at(at))
+            split.map_err(|unfinished| unfinished.at(at))
         })
     }
 
     fn take_back<'a>(&'a self, at: ShardAddr, asked: &'a TakeBack) -> Reply<'a, ()> {
-        if self.network.are_leaders_busy.get() {
+        if self.fleet.are_leaders_busy.get() {
             let message = "it is busy".to_owned();
             return Box::pin(ready(Err(CallError::Refused { place: at, message })));
         }
@@ -201,7 +181,7 @@ impl Members for Port {
         Box::pin(async move {
             let machine = self.reach(at).await?;
             let renewed = commands::renew_settings(&machine.shard, order, SECOND).await;
-            renewed.map_err(|error| CallError::Refused { place: at, message: error.to_string() })
+            renewed.map_err(|error| refusal(at, &error))
         })
     }
 
@@ -209,7 +189,7 @@ impl Members for Port {
         Box::pin(async move {
             let machine = self.reach(at).await?;
             let renewed = commands::renew_features(&machine.shard, order, SECOND).await;
-            renewed.map_err(|error| CallError::Refused { place: at, message: error.to_string() })
+            renewed.map_err(|error| refusal(at, &error))
         })
     }
 
@@ -217,7 +197,7 @@ impl Members for Port {
         Box::pin(async move {
             let machine = self.reach(at).await?;
             let state = commands::feed_state(&machine.shard, asked);
-            state.map_err(|error| CallError::Refused { place: at, message: error.to_string() })
+            state.map_err(|error| refusal(at, &error))
         })
     }
 
@@ -234,31 +214,30 @@ impl Members for Port {
 
     fn partition_row(&self, id: PartitionId) -> Reply<'_, Option<Vec<u8>>> {
         Box::pin(async move {
-            let machines: Vec<Rc<Machine>> = self.network.machines.borrow().values().cloned().collect();
+            let machines: Vec<Rc<Machine>> = self.fleet.machines.borrow().values().cloned().collect();
             let mut holders = machines.iter().filter_map(|machine| machine.serving(PartitionId::CATALOGUE));
             let leader = holders.find(|holder| holder.serves());
-            let leader = leader.ok_or(CallError::Unknown { place: self.own })?;
-            let refused = |message: String| CallError::Refused { place: self.own, message };
+            let leader = leader.ok_or(CallError::Unknown { place: self.link.from })?;
+            let refused = |message: String| CallError::Refused { place: self.link.from, message };
             let found = leader.get(&partition_key(id)).await.map_err(|error| refused(error.to_string()))?;
             Ok(found.map(|stored| stored.to_vec()))
         })
     }
 
     fn archive_up_to<'a>(&'a self, at: ShardAddr, order: &'a ArchiveUpTo) -> Reply<'a, ()> {
-        Box::pin(async move { self.network.archive.take(at, &self.reach(at).await?.shard, order) })
+        Box::pin(async move { self.fleet.archive.take(at, &self.reach(at).await?.shard, order) })
     }
 
     fn begin_with_content<'a>(&'a self, at: ShardAddr, order: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
-        Box::pin(async move { self.network.archive.restore(at, &self.reach(at).await?.shard, order).await })
+        Box::pin(async move { self.fleet.archive.restore(at, &self.reach(at).await?.shard, order).await })
     }
 
     fn query_archive(&self, at: ShardAddr) -> Reply<'_, ArchiveState> {
-        Box::pin(async move { self.reach(at).await.and_then(|_| self.network.archive.state(at)) })
+        Box::pin(async move { self.reach(at).await.and_then(|_| self.fleet.archive.state(at)) })
     }
 }
 
 impl Machine {
-    /// The health that it reports.
     pub fn health(&self) -> ShardHealth {
         self.monitor.borrow_mut().sample(&self.shard, self.runtime.now_ns()).health.clone()
     }
@@ -266,6 +245,32 @@ impl Machine {
     /// The member of a partition here, whatever its generation.
     pub fn serving(&self, id: PartitionId) -> Option<Rc<TestPartition>> {
         self.shard.partitions().into_iter().find(|partition| partition.row().id == id)
+    }
+
+    fn spawn_tasks(self: &Rc<Self>, own: ShardAddr) {
+        let reconfigurator = self.reconfigurator.clone();
+        self.runtime.spawn(async move { replace_failed_members(&reconfigurator).await });
+        let reconfigurator = self.reconfigurator.clone();
+        self.runtime.spawn(async move { clean_up_orphans(&reconfigurator).await });
+        let this = self.clone();
+        self.runtime.spawn(async move {
+            let ask = |at: ShardAddr, report: Rc<ShardReport>| {
+                let machine = this.port.connected(at);
+                let control = machine.and_then(|machine| machine.control.borrow().clone());
+                let (message, monitor) =
+                    (HealthReport { report: (*report).clone(), health: this.health() }, &this.monitor);
+                async move {
+                    let Some(control) = control else { return HeartbeatOutcome::Elsewhere(None) };
+                    control
+                        .handle_health_report(&message)
+                        .await
+                        .map(|answer| monitor.borrow_mut().on_ack(answer))
+                        .into()
+                }
+            };
+            let (reporter, is_heard) = (Reporter::new(own, 1), Cell::new(false));
+            report(&this.runtime, &this.shard, &this.nodes, reporter, || 1 << 30, ask, &is_heard).await;
+        });
     }
 
     /// Starts the control plane if the catalogue is here.
@@ -286,7 +291,7 @@ impl Machine {
             cluster: ClusterId(1),
             replace_after: Box::new(|| REPLACE_AFTER),
         };
-        let grace = self.port.network.remove_after.clone();
+        let grace = self.port.fleet.remove_after.clone();
         let control = Rc::new(Control::new(parts, partition).with_retirement(Box::new(move || grace.get())));
         self.runtime.spawn(control.clone().run());
         self.control.replace(Some(control));
@@ -294,20 +299,40 @@ impl Machine {
 }
 
 /// Nodes numbered from 1, assigned round-robin to three zones. The first three host the catalogue.
-pub struct Cluster {
-    pub runtime: TestRuntime,
-    pub network: Rc<Network>,
-    zones: u32,
-    disks: BTreeMap<u32, MemoryDisk>,
-    /// A dummy disk for waiting; the nodes' disks complete by themselves.
-    disk: MemoryDisk,
-}
+pub type Cluster = harness::Cluster<Rc<Fleet>>;
 
-impl Drop for Cluster {
-    /// Breaks the reference cycle between tasks and nodes.
-    fn drop(&mut self) {
-        self.network.machines.borrow_mut().clear();
-        self.runtime.stop();
+impl Topic for Rc<Fleet> {
+    type Id = u32;
+    const DELIVERY: Delivery = Delivery::IfConnected(DELAY);
+    const IN_FLIGHT_WRITES: InFlight = InFlight::Kept;
+
+    fn place(node: u32) -> ShardAddr {
+        place(node)
+    }
+
+    fn configure(&self, config: &mut CoreConfig) -> EngineConfig {
+        small_engine(config.place, 8 << 20)
+    }
+
+    fn start(&mut self, node: u32, boot: Boot) -> Rc<TestShard> {
+        let port = Rc::new(Port { link: boot.link.clone(), fleet: self.clone() });
+        let (own, runtime, shard) = (place(node), boot.process.clone(), boot.open_shard());
+        self.known.borrow_mut().insert(node);
+        let known = self.known.borrow().iter().map(|&node| address(node, self.zones)).collect();
+        let nodes = Rc::new(Nodes::new(known, (1..=3).map(place).collect()));
+        let reconfigurator =
+            Reconfigurator::new(runtime.clone(), shard.clone(), port.clone(), nodes.clone(), own);
+        let (reconfigurator, control) = (Rc::new(reconfigurator), RefCell::default());
+        let monitor = RefCell::new(Monitor::new(own, &shard, runtime.now_ns()));
+        let machine = Rc::new(Machine { shard, reconfigurator, control, monitor, nodes, port, runtime });
+        self.machines.borrow_mut().insert(node, machine.clone());
+        machine.start_control(own);
+        machine.spawn_tasks(own);
+        machine.shard.clone()
+    }
+
+    fn stop(&mut self, node: u32) {
+        self.machines.borrow_mut().remove(&node);
     }
 }
 
@@ -326,35 +351,16 @@ fn address(node: u32, zones: u32) -> NodeAddress {
 }
 
 impl Cluster {
-    /// A cluster of `nodes` nodes whose catalogue has `founders` initial members.
+    /// A cluster of `nodes` nodes whose catalogue starts on the first `initial_members`.
     pub fn new(nodes: u32, initial_members: u32) -> Cluster {
         Cluster::with_zones(nodes, initial_members, 3)
     }
 
     /// The same with any number of zones, to which [`zone`] does not apply.
     pub fn with_zones(nodes: u32, initial_members: u32, zones: u32) -> Cluster {
-        let runtime = TestRuntime::new(1);
-        let network = Rc::new(Network {
-            runtime: runtime.clone(),
-            machines: RefCell::default(),
-            cut_off: Cell::new(None),
-            uninformed: Cell::new(None),
-            slow: Cell::new(None),
-            are_leaders_busy: Cell::new(false),
-            rejecting: RefCell::default(),
-            are_split_responses_lost: Cell::new(false),
-            ordered: RefCell::default(),
-            remove_after: Rc::default(),
-            archive: Archive::default(),
-        });
-        let (disks, disk) = (BTreeMap::new(), MemoryDisk::automatic());
-        let mut cluster = Cluster { runtime, network, zones, disks, disk };
-        let descriptor = |node| ReplicaDescriptor {
-            member: MemberId(node),
-            kind: MemberKind::Storage,
-            place: place(node),
-        };
-        let descriptors: Vec<ReplicaDescriptor> = (1..=initial_members).map(descriptor).collect();
+        let schedule = Ordered { poll_interval: SECOND / 20, timeout: 10 * SECOND, drains_first_disk: false };
+        let mut cluster = Cluster::empty(1, schedule, |_| Rc::new(Fleet { zones, ..Fleet::default() }));
+        let descriptors: Vec<_> = (0..initial_members as usize).map(harness::descriptor).collect();
         let row = PartitionRow::catalogue(descriptors.clone());
         let stored = encode_item(&row.to_attributes());
         for node in 1..=nodes {
@@ -371,94 +377,16 @@ impl Cluster {
     }
 
     pub fn machine(&self, node: u32) -> Rc<Machine> {
-        self.network.machine(NodeId(node)).unwrap()
+        self.topic.machines.borrow()[&node].clone()
     }
 
-    pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
-        self.runtime.block_on(&self.disk, future)
-    }
-
-    pub fn pass(&self, duration: Duration) {
-        self.runtime.pass(&self.disk, duration);
-    }
-
-    /// Runs until a condition holds or the timeout expires. Returns the elapsed time.
-    pub fn until(&self, max_wait: Duration, holds: impl Fn(&Cluster) -> bool) -> Option<Duration> {
-        let step = Duration::from_millis(50);
-        let steps = max_wait.as_millis() / step.as_millis();
-        (0..=steps as u32).map(|count| step * count).find(|_| {
-            let is_so = holds(self);
-            if !is_so {
-                self.pass(step);
-            }
-            is_so
-        })
-    }
-
-    /// Starts a node on what its disk holds.
-    pub fn start(&mut self, node: u32) {
-        let (own, disk) = (place(node), self.disks.entry(node).or_insert_with(MemoryDisk::automatic).clone());
-        let runtime = self.runtime.begin_incarnation();
-        let (engine, recovery) = open_engine(&runtime, &disk, small_engine(own, 8 << 20));
-        let port = Rc::new(Port { network: self.network.clone(), own });
-        let core = CoreConfig::new(own, port.clone());
-        let shard = Rc::new(Shard::open(engine, runtime.clone(), core, &recovery).unwrap());
-        let known = self.disks.keys().map(|&node| address(node, self.zones)).collect();
-        let nodes = Rc::new(Nodes::new(known, (1..=3).map(place).collect()));
-        let reconfigurator =
-            Reconfigurator::new(runtime.clone(), shard.clone(), port.clone(), nodes.clone(), own);
-        let (reconfigurator, control) = (Rc::new(reconfigurator), RefCell::default());
-        let monitor = RefCell::new(Monitor::new(own, &shard, runtime.now_ns()));
-        let machine = Rc::new(Machine { shard, reconfigurator, control, monitor, nodes, port, runtime });
-        self.network.machines.borrow_mut().insert(node, machine.clone());
-        machine.start_control(own);
-        self.spawn_tasks(&machine, own);
-    }
-
-    /// Starts a node's background tasks.
-    fn spawn_tasks(&self, machine: &Rc<Machine>, own: ShardAddr) {
-        let reconfigurator = machine.reconfigurator.clone();
-        machine.runtime.spawn(async move { replace_failed_members(&reconfigurator).await });
-        let reconfigurator = machine.reconfigurator.clone();
-        machine.runtime.spawn(async move { clean_up_orphans(&reconfigurator).await });
-        let (this, network) = (machine.clone(), self.network.clone());
-        machine.runtime.spawn(async move {
-            let ask = |at: ShardAddr, report: Rc<ShardReport>| {
-                let machine = network.reach(own.node, at.node);
-                let control = machine.and_then(|machine| machine.control.borrow().clone());
-                let (message, monitor) =
-                    (HealthReport { report: (*report).clone(), health: this.health() }, &this.monitor);
-                async move {
-                    let Some(control) = control else { return HeartbeatOutcome::Elsewhere(None) };
-                    control
-                        .handle_health_report(&message)
-                        .await
-                        .map(|answer| monitor.borrow_mut().on_ack(answer))
-                        .into()
-                }
-            };
-            let (reporter, is_heard) = (Reporter::new(own, 1), Cell::new(false));
-            report(&this.runtime, &this.shard, &this.nodes, reporter, || 1 << 30, ask, &is_heard).await;
-        });
-    }
-
-    /// From now on no file of a node can grow.
-    pub fn fill_disk(&self, node: u32) {
-        self.disks[&node].set_full(true);
-    }
-
-    /// Kills a node.
+    /// Crashes a node, and lets its tasks notice that before it is dropped.
     pub fn kill(&mut self, node: u32) {
-        let machine = self.network.machines.borrow_mut().remove(&node).unwrap();
-        machine.runtime.end_incarnation();
-        let disk = self.disks.get_mut(&node).unwrap();
-        *disk = disk.cut_power(|_, _, _| true);
-        disk.set_automatic(true);
-        // Let its tasks notice the shutdown and release it.
+        let _machine = self.machine(node);
+        self.crash(node);
         self.pass(DELAY);
     }
 
-    /// The catalogue leader's control plane.
     pub fn control(&self) -> Rc<Control> {
         let leads = |cluster: &Cluster| cluster.leading().is_some();
         assert!(self.until(10 * SECOND, leads).is_some(), "the catalogue has no leader");
@@ -466,22 +394,20 @@ impl Cluster {
     }
 
     fn leading(&self) -> Option<Rc<Control>> {
-        let machines = self.network.machines.borrow();
+        let machines = self.topic.machines.borrow();
         let leader = machines.values().find(|machine| {
             machine.serving(PartitionId::CATALOGUE).is_some_and(|partition| partition.serves())
         });
         leader?.control.borrow().clone()
     }
 
-    /// Registers a node.
     pub fn join(&self, node: u32) {
         self.join_for(node, None);
     }
 
-    /// Registers a node, optionally as another's replacement.
     pub fn join_for(&self, node: u32, replaces: Option<NodeId>) {
-        let message = RegisterNode { node: address(node, self.zones), store: node.into(), replaces };
-        let frame = frame::open(encode(&message, 0, 0)).unwrap();
+        let message = RegisterNode { node: address(node, self.topic.zones), store: node.into(), replaces };
+        let frame = received(&message);
         let message = decode::<RegisterNode>(&frame).unwrap();
         self.run(self.control().register_node(message)).unwrap();
     }
@@ -494,14 +420,14 @@ impl Cluster {
     /// The same, with a timeout for creating its groups.
     pub fn create_table_within(&self, max_wait: Duration, name: &str) {
         let table = on_demand_table(name);
-        let frame = frame::open(encode(&table, 0, 0)).unwrap();
+        let frame = received(&table);
         let table = &table_command(&frame);
         self.run(self.control().run_table_command(table, max_wait)).unwrap();
     }
 
     /// The partitions whose groups have a leader, with their members as it knows them.
     pub fn groups(&self) -> BTreeMap<PartitionId, Vec<ReplicaDescriptor>> {
-        let machines = self.network.machines.borrow();
+        let machines = self.topic.machines.borrow();
         let led = machines.values().flat_map(|machine| machine.shard.led());
         let sure = led.filter(|partition| partition.serves());
         sure.map(|partition| (partition.row().id, partition.redirect().members.descriptors().collect()))
@@ -523,20 +449,19 @@ impl Cluster {
 
     /// The ids of a partition's children on any node.
     pub fn children(&self, whole: PartitionId) -> BTreeSet<PartitionId> {
-        let machines = self.network.machines.borrow();
+        let machines = self.topic.machines.borrow();
         let partitions = machines.values().flat_map(|machine| machine.shard.partitions());
         let children = partitions.filter(|partition| partition.row().parent == Some(whole));
         children.map(|partition| partition.row().id).collect()
     }
 
-    /// The node that leads a group.
     pub fn leader(&self, id: PartitionId) -> u32 {
         self.led_by(id).unwrap()
     }
 
     /// The node of a group's confirmed leader, if any.
     pub fn led_by(&self, id: PartitionId) -> Option<u32> {
-        let machines = self.network.machines.borrow();
+        let machines = self.topic.machines.borrow();
         machines.iter().find_map(|(&node, machine)| machine.serving(id)?.serves().then_some(node))
     }
 
@@ -558,12 +483,12 @@ impl Cluster {
 
     /// Whether no leader is changing the members of its group.
     pub fn is_idle(&self) -> bool {
-        self.network.machines.borrow().values().all(|machine| machine.reconfigurator.is_idle())
+        self.topic.machines.borrow().values().all(|machine| machine.reconfigurator.is_idle())
     }
 
     /// How many groups may still need members that were replaced.
     pub fn unsettled(&self) -> usize {
-        self.network.machines.borrow().values().map(|machine| machine.shard.unsettled().len()).sum()
+        self.topic.machines.borrow().values().map(|machine| machine.shard.unsettled().len()).sum()
     }
 
     /// The replicas on a node, including orphans.

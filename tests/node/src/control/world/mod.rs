@@ -1,27 +1,29 @@
 //! The shards of one node in memory, and a control plane that reaches them without a socket.
 
+use crate::control::cluster::refusal;
 pub use crate::harness::TestShard;
-use crate::harness::{TestPartition, open_alone, small_engine};
+use crate::harness::{Cluster, Ordered, TestPartition, Topic, descriptor, received, small_engine};
 use evenkeel_control::{
     CallError, Control, ControlParts, MemberState, Members, Nodes, Reconfigurator, Reply, commands,
 };
 use evenkeel_host::Runtime;
-use evenkeel_host::memory::{MemoryDisk, TestRuntime};
+use evenkeel_host::memory::TestRuntime;
 use evenkeel_model::catalogue::{PartitionRow, TableRow, table_key};
 use evenkeel_model::{
-    Attributes, ClusterId, Generation, ItemView, MemberId, MemberKind, NodeId, PartitionId,
-    ReplicaDescriptor, ShardAddr, ShardId, Slot, encode_item,
+    Attributes, ClusterId, Generation, ItemView, NodeId, PartitionId, ShardAddr, ShardId, Slot, encode_item,
 };
-use evenkeel_partition::CreateError;
+use evenkeel_partition::CoreConfig;
 use evenkeel_paxos::Member;
+use evenkeel_storage::EngineConfig;
+use evenkeel_wire::decode;
 use evenkeel_wire::message::{
     AskFeed, CreatePartition, DropPartition, FeedState, GrowGroup, IndexCursorState, NodeAddress,
     PartitionState, PassLead, RegisterNode, RenewDuties, RenewSettings, ReplaceMember, SplitPartition,
     SplitResponse, TakeBack,
 };
-use evenkeel_wire::{decode, encode, frame};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -43,7 +45,7 @@ pub struct Node {
 #[derive(Default)]
 pub struct Groups {
     /// The row of its table that each of them knows.
-    pub told: RefCell<BTreeMap<PartitionId, TableRow>>,
+    pub known: RefCell<BTreeMap<PartitionId, TableRow>>,
     /// They accept no updates.
     pub drop_updates: Cell<bool>,
     /// Only those in `filled` have finished their backfill.
@@ -62,11 +64,11 @@ impl Node {
 
     /// Runs a command on a shard, to completion even if the caller is lost.
     async fn execute<T: 'static>(&self, order: impl Future<Output = T> + 'static) -> T {
-        let (tell, told) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         self.runtime.spawn(async move {
-            let _ = tell.send(order.await);
+            let _ = sender.send(order.await);
         });
-        told.await.unwrap()
+        response.await.unwrap()
     }
 
     /// A partition's serving replica on a shard, if any.
@@ -79,10 +81,6 @@ impl Node {
         let partition = self.shard(at)?.serving(id, generation).filter(|partition| !partition.is_split());
         partition.ok_or(CallError::Refused { place: at, message: "it is not here".to_owned() })
     }
-}
-
-fn refusal(place: ShardAddr, error: &CreateError) -> CallError {
-    CallError::Refused { place, message: error.to_string() }
 }
 
 /// The response to membership commands: groups here have one member.
@@ -124,8 +122,8 @@ impl Members for Node {
 
     fn split_partition<'a>(&'a self, at: ShardAddr, order: &'a SplitPartition) -> Reply<'a, SplitResponse> {
         Box::pin(async move {
-            let parted = commands::split_partition(self.shard(at)?, order, TIMEOUT).await;
-            parted.map_err(|unfinished| unfinished.at(at))
+            let split = commands::split_partition(self.shard(at)?, order, TIMEOUT).await;
+            split.map_err(|unfinished| unfinished.at(at))
         })
     }
 
@@ -140,7 +138,7 @@ impl Members for Node {
     fn renew_settings<'a>(&'a self, at: ShardAddr, order: &'a RenewSettings) -> Reply<'a, ()> {
         Box::pin(async move {
             let renewed = commands::renew_settings(self.shard(at)?, order, TIMEOUT).await;
-            renewed.map_err(|error| CallError::Refused { place: at, message: error.to_string() })
+            renewed.map_err(|error| refusal(at, &error))
         })
     }
 
@@ -152,7 +150,7 @@ impl Members for Node {
             }
             let row = ItemView::check(order.row).unwrap().to_attributes();
             let row = TableRow::from_attributes(&row).unwrap();
-            self.groups.told.borrow_mut().insert(partition.row().id, row);
+            self.groups.known.borrow_mut().insert(partition.row().id, row);
             Ok(())
         })
     }
@@ -163,9 +161,9 @@ impl Members for Node {
             let (groups, row) = (&self.groups, partition.row());
             let is_filled = !groups.are_slow.get() || groups.filled.borrow().contains(&row.id);
             // Children inherit the parent's state.
-            let told = groups.told.borrow();
-            let told = told.get(&row.id).or_else(|| told.get(&row.parent?));
-            let indexes = told.into_iter().flat_map(|table| table.duties.followed());
+            let known = groups.known.borrow();
+            let known = known.get(&row.id).or_else(|| known.get(&row.parent?));
+            let indexes = known.into_iter().flat_map(|table| table.duties.followed());
             let sent = indexes.map(|index| IndexCursorState { index: index.table, upto: Slot(1), is_filled });
             Ok(FeedState { sent: sent.collect(), ..FeedState::default() })
         })
@@ -186,14 +184,23 @@ pub fn place(shard: u16) -> ShardAddr {
     ShardAddr { node: NodeId(1), shard: ShardId(shard) }
 }
 
-fn open(runtime: &TestRuntime, disk: &MemoryDisk, place: ShardAddr) -> Rc<TestShard> {
-    Rc::new(open_alone(runtime, disk, small_engine(place, 1 << 20)))
+pub struct OneNode;
+
+impl Topic for OneNode {
+    type Id = u16;
+
+    fn place(shard: u16) -> ShardAddr {
+        place(shard)
+    }
+
+    fn configure(&self, config: &mut CoreConfig) -> EngineConfig {
+        small_engine(config.place, 1 << 20)
+    }
 }
 
 /// A control plane beside the only member of the catalogue, on a node that has registered.
 pub struct World {
-    pub runtime: TestRuntime,
-    pub disk: MemoryDisk,
+    cluster: Cluster<OneNode>,
     pub node: Rc<Node>,
     pub nodes: Rc<Nodes>,
     pub catalogue: Rc<TestPartition>,
@@ -204,10 +211,11 @@ pub struct World {
     own: ShardAddr,
 }
 
-impl Drop for World {
-    /// Breaks the reference cycle between tasks and shards.
-    fn drop(&mut self) {
-        self.runtime.stop();
+impl Deref for World {
+    type Target = Cluster<OneNode>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.cluster
     }
 }
 
@@ -223,15 +231,17 @@ impl World {
     }
 
     fn beside(own: ShardAddr) -> World {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
-        let shards = [open(&runtime, &disk, place(0)), open(&runtime, &MemoryDisk::automatic(), place(1))];
-        let founder = ReplicaDescriptor { member: MemberId(1), kind: MemberKind::Storage, place: place(0) };
+        let schedule = Ordered { poll_interval: TIMEOUT / 20, timeout: TIMEOUT, drains_first_disk: true };
+        let mut cluster = Cluster::empty(1, schedule, |_| OneNode);
+        (0..2).for_each(|shard| cluster.start(shard));
+        let (runtime, shards) = (&cluster.runtime, [cluster.shard(0), cluster.shard(1)]);
+        let founder = descriptor(0);
         let row = PartitionRow::catalogue(vec![founder]);
         let stored = encode_item(&row.to_attributes());
         let founded = shards[0].create_member(row.id, &stored, &row.founders, founder.into());
-        runtime.block_on(&disk, founded).unwrap();
+        cluster.run(founded).unwrap();
         let catalogue = shards[0].serving(row.id, row.generation).unwrap();
-        assert!(runtime.block_on(&disk, catalogue.until_leading(true)));
+        assert!(cluster.run(catalogue.until_leading(true)));
 
         let (zone, host) = ("a".to_owned(), "127.0.0.1".to_owned());
         let address = NodeAddress { id: NodeId(1), zone, host, port_base: 7000, shards: 2 };
@@ -242,36 +252,32 @@ impl World {
         let process = runtime.begin_incarnation();
         let control = start(&process, &node, &nodes, own, &catalogue);
         let register = RegisterNode { node: address, store: 7, replaces: None };
-        let register = frame::open(encode(&register, 0, 0)).unwrap();
+        let register = received(&register);
         let registered = control.register_node(decode::<RegisterNode>(&register).unwrap());
-        runtime.block_on(&disk, registered).unwrap();
+        cluster.run(registered).unwrap();
         // By then the control plane has read the catalogue and accepts heartbeats.
-        runtime.pass(&disk, Duration::from_millis(200));
-        World { runtime, disk, node, nodes, catalogue, control, process, own }
+        cluster.pass(Duration::from_millis(200));
+        World { cluster, node, nodes, catalogue, control, process, own }
     }
 
     /// Lets as much time pass as the control plane needs for anything here.
-    pub fn pass(&self) {
-        self.runtime.pass(&self.disk, TIMEOUT);
-    }
-
-    pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
-        self.runtime.block_on(&self.disk, future)
+    pub fn settle(&self) {
+        self.pass(TIMEOUT);
     }
 
     /// Runs just until the catalogue has applied `entries` more entries. Returns whether it did.
     pub fn apply(&self, entries: u64) -> bool {
         let end = self.catalogue.applied().0 + entries;
         let is_there = || self.catalogue.applied().0 >= end;
-        self.disk.set_automatic(false);
+        self.disk(0).set_automatic(false);
         for _ in 0..MOVES_MAX {
             self.runtime.run_ready();
             if is_there() {
                 break;
             }
-            self.runtime.step(&self.disk);
+            self.runtime.step(self.disk(0));
         }
-        self.disk.set_automatic(true);
+        self.disk(0).set_automatic(true);
         is_there()
     }
 
@@ -283,10 +289,9 @@ impl World {
         self.run(self.catalogue.until_changed(Slot(end.0 - 1)));
         self.process = self.runtime.begin_incarnation();
         self.control = start(&self.process, &self.node, &self.nodes, self.own, &self.catalogue);
-        self.pass();
+        self.settle();
     }
 
-    /// What the catalogue has under a key.
     pub fn row(&self, key: &[u8]) -> Option<Attributes> {
         let stored = self.run(self.catalogue.get(key)).unwrap()?;
         Some(ItemView::check(&stored).unwrap().to_attributes())
@@ -301,7 +306,6 @@ impl World {
     }
 }
 
-/// Starts a control plane.
 fn start(
     process: &TestRuntime,
     node: &Rc<Node>,

@@ -129,7 +129,7 @@ fn a_remote_row_waits_for_a_transaction() {
         let early = merge(partition, 1, future, None).await;
         let step = async |commits: bool| {
             if commits {
-                commit(partition, 1).await
+                commit(partition, 1).await;
             } else {
                 assert!(merge(partition, 1, future, None).await.is_ok());
             }

@@ -1,30 +1,22 @@
-//! One group with a replica per core, on in-memory disks, a simulated network and virtual time.
-//!
-//! The network delays, drops and duplicates messages, and can be partitioned. Disk writes complete in any order when
-//! nothing else is ready. A crashed core loses its tasks and in-flight writes.
+//! One group with a replica per core, under random message delays, disk completions and torn writes.
 
 mod requests;
 mod tables;
 
-use crate::harness::small_engine;
-pub use crate::harness::{GENERATION, TestPartition, TestShard, descriptor, item, place};
-use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime};
-use evenkeel_host::{BLOCK_BYTES, FileId, Runtime};
+use crate::harness::{Cluster, Delivery, InFlight, Shuffled, Topic, small_engine};
+pub use crate::harness::{GENERATION, Network, TestPartition, TestShard, descriptor, item, place};
+use evenkeel_host::{BLOCK_BYTES, FileId};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::compact::Item;
 use evenkeel_model::{
     AttributeValue, PartitionId, ReplicaDescriptor, ShardAddr, TableId, Timestamp, encode_item,
 };
-use evenkeel_partition::{
-    Body, CoreConfig, CoreMessage, GroupMessage, Outbox, RangeRequest, Shard, Verifier,
-};
-use evenkeel_paxos::{Member, MemberId, Message, ReplicaRole};
+use evenkeel_partition::{CoreConfig, RangeRequest, Verifier};
+use evenkeel_paxos::{Member, MemberId, ReplicaRole};
+use evenkeel_storage::EngineConfig;
 use evenkeel_storage::tree::page::PAGE_MAGIC;
 use evenkeel_storage::wal::frame::{self, FrameHeader};
-use evenkeel_storage::{Engine, EngineConfig, OpenError};
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -35,182 +27,52 @@ pub use tables::*;
 pub const ID: PartitionId = PartitionId(7);
 /// Interval between consistency points of a group that receives writes.
 pub const MARK_INTERVAL: Duration = Duration::from_secs(4);
+const MEMTABLE_BYTES: u64 = 64 << 20;
 
 /// Keys and stored items.
 pub type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Given sender, receiver and message, returns an extra delay, or `None` to lose the message.
-pub type Shaper = Box<dyn Fn(usize, usize, &GroupMessage) -> Option<Duration>>;
 /// Changes the configuration of a core.
 pub type Tuning = fn(&mut EngineConfig, &mut CoreConfig);
-
-/// Network faults and message counters.
-pub struct Network {
-    runtime: TestRuntime,
-    random: RefCell<Random>,
-    shards: RefCell<Vec<Option<Rc<TestShard>>>>,
-    /// One message in this many is lost, and one is repeated; none if 0.
-    pub faults: Cell<u64>,
-    /// How long a core takes for each message; it handles them one after another.
-    pub work: Cell<Duration>,
-    /// Until when each core is busy with what has been sent to it.
-    busy_until_ns: RefCell<[u64; 4]>,
-    /// Links that carry nothing, by sender and receiver.
-    cut: RefCell<BTreeSet<(usize, usize)>>,
-    /// Messages that carried a piece of a snapshot, and the slots of these snapshots.
-    pub snapshots: Cell<u64>,
-    pub bases: RefCell<BTreeSet<u64>>,
-    /// Messages that carried entries to be accepted, and those that acknowledged entries.
-    pub accepts: Cell<u64>,
-    pub acknowledgements: Cell<u64>,
-    /// Links that their sender has used and not released since, by sender and receiver.
-    pub links: RefCell<BTreeSet<(usize, usize)>>,
-    /// Commit notices.
-    pub notices: Cell<u64>,
-    /// A core running a release without split support.
-    pub old: Cell<Option<usize>>,
-    /// A core that has not adopted WAL version 5.
-    pub before_version_5: Cell<Option<usize>>,
-    /// Whether each core takes the others for a release without packed rows.
-    pub lacks_packed_rows: Cell<bool>,
-    /// For each core, whether the others take it for a release without compact items. A leader that has chosen them
-    /// keeps them for its term, so set this before the first write.
-    pub lacks_compact_items: Cell<[bool; 4]>,
-    pub shaper: RefCell<Option<Shaper>>,
-}
 
 impl Network {
     /// The member on a core, if that is up.
     pub fn serving(&self, core: usize) -> Option<Rc<TestPartition>> {
-        let shard = self.shards.borrow()[core].clone()?;
-        shard.serving(ID, GENERATION)
-    }
-
-    /// How long it takes from now until a core has dealt with a message that arrives after `delay`.
-    fn handled_after(&self, to: usize, delay: Duration) -> Duration {
-        let (now_ns, busy) = (self.runtime.now_ns(), &mut self.busy_until_ns.borrow_mut()[to]);
-        let arrives_ns = now_ns + delay.as_nanos() as u64;
-        if self.work.get().is_zero() {
-            return delay;
-        }
-        *busy = arrives_ns.max(*busy) + self.work.get().as_nanos() as u64;
-        Duration::from_nanos(*busy - now_ns)
-    }
-}
-
-/// One core's outbox.
-struct Link {
-    network: Rc<Network>,
-    from: usize,
-}
-
-impl Outbox for Link {
-    fn release(&self, to: ShardAddr) {
-        self.network.links.borrow_mut().remove(&(self.from, to.node.0 as usize - 1));
-    }
-
-    fn reads_splits(&self, to: ShardAddr) -> bool {
-        self.network.old.get().is_none_or(|old| place(old) != to)
-    }
-
-    fn reads_deltas(&self, to: ShardAddr) -> bool {
-        self.reads_splits(to) && self.network.before_version_5.get().is_none_or(|old| place(old) != to)
-    }
-
-    fn reads_room(&self, to: ShardAddr) -> bool {
-        self.reads_splits(to)
-    }
-
-    fn lacks_packed_rows(&self, _: ShardAddr) -> bool {
-        self.network.lacks_packed_rows.get()
-    }
-
-    fn reads_compact_items(&self, to: ShardAddr) -> bool {
-        !self.lacks_compact_items(to)
-    }
-
-    fn lacks_compact_items(&self, to: ShardAddr) -> bool {
-        self.network.lacks_compact_items.get()[to.node.0 as usize - 1]
-    }
-
-    fn reads_features(&self, to: ShardAddr) -> bool {
-        self.reads_splits(to)
-    }
-
-    fn send(&self, to: ShardAddr, message: CoreMessage) {
-        let (network, from, to) = (self.network.clone(), self.from, to.node.0 as usize - 1);
-        network.links.borrow_mut().insert((from, to));
-        let faults = network.faults.get();
-        let mut random = network.random.borrow_mut();
-        match &message {
-            CoreMessage::Group(GroupMessage { body: Body::Piece(piece), .. }) if !piece.items.is_empty() => {
-                network.bases.borrow_mut().insert(piece.base.slot.0);
-                network.snapshots.set(network.snapshots.get() + 1);
-            }
-            CoreMessage::Group(GroupMessage {
-                body: Body::Consensus { message: Message::Accepted { .. }, .. },
-                ..
-            }) => network.acknowledgements.set(network.acknowledgements.get() + 1),
-            CoreMessage::Group(GroupMessage {
-                body: Body::Consensus { message: Message::Commit { .. }, .. },
-                ..
-            }) => network.notices.set(network.notices.get() + 1),
-            CoreMessage::Group(GroupMessage {
-                body: Body::Consensus { message: Message::Accept { .. }, entries, .. },
-                ..
-            }) if !entries.is_empty() => network.accepts.set(network.accepts.get() + 1),
-            _ => {}
-        }
-        if network.cut.borrow().contains(&(from, to)) || faults > 0 && random.once_in(faults) {
-            return;
-        }
-        let extra = match (&message, &*network.shaper.borrow()) {
-            (CoreMessage::Group(message), Some(shaper)) => shaper(from, to, message),
-            _ => Some(Duration::ZERO),
-        };
-        let Some(extra) = extra else { return };
-        let copies = if faults > 0 && random.once_in(faults) { 2 } else { 1 };
-        for message in std::iter::repeat_n(message, copies) {
-            let delay = Duration::from_micros(20 + random.below(if faults > 0 { 3000 } else { 100 }));
-            let delay = network.handled_after(to, delay + extra);
-            let network = network.clone();
-            self.network.runtime.spawn(async move {
-                network.runtime.sleep(delay).await;
-                let shard = network.shards.borrow().get(to).cloned().flatten();
-                if let Some(shard) = shard.filter(|_| !network.cut.borrow().contains(&(from, to))) {
-                    shard.receive(place(from), message);
-                }
-            });
-        }
+        self.shard(place(core))?.serving(ID, GENERATION)
     }
 }
 
 /// How the engines of all cores are set up.
 pub fn engine_config(core: usize) -> EngineConfig {
-    small_engine(place(core), 64 << 20)
+    small_engine(place(core), MEMTABLE_BYTES)
 }
 
-pub struct World {
-    pub runtime: TestRuntime,
-    pub random: Random,
-    pub network: Rc<Network>,
-    pub disks: Vec<MemoryDisk>,
-    pub engines: Vec<Option<Engine<MemoryDisk, TestRuntime>>>,
-    /// The runtimes of the running cores.
-    runtimes: Vec<Option<TestRuntime>>,
+pub type World = Cluster<Replication, Shuffled>;
+
+pub struct Replication {
     tail_bytes_max: u64,
-    /// No time passes while a disk has anything to do.
-    pub instant_disks: bool,
     verifier: Option<Rc<dyn Verifier>>,
     tuning: Tuning,
 }
 
-impl Drop for World {
-    /// Breaks the reference cycle between tasks and cores, which also holds the disks.
-    fn drop(&mut self) {
-        self.network.shards.borrow_mut().iter_mut().for_each(|shard| *shard = None);
-        self.engines.clear();
-        self.runtime.stop();
+impl Topic for Replication {
+    type Id = usize;
+    const DELIVERY: Delivery = Delivery::Jittered;
+    const IN_FLIGHT_WRITES: InFlight = InFlight::Torn;
+    const SALVAGES: bool = true;
+
+    fn place(core: usize) -> ShardAddr {
+        place(core)
+    }
+
+    fn configure(&self, config: &mut CoreConfig) -> EngineConfig {
+        (config.tail_bytes_max, config.piece_bytes) = (self.tail_bytes_max, 64 << 10);
+        config.read_back_bytes = 0;
+        config.check_interval_ns = MARK_INTERVAL.as_nanos() as u64;
+        config.verifier = self.verifier.clone();
+        let mut engine = small_engine(config.place, MEMTABLE_BYTES);
+        (self.tuning)(&mut engine, config);
+        engine
     }
 }
 
@@ -220,52 +82,18 @@ impl World {
         World::with_verifier(seed, tail_bytes_max, None)
     }
 
-    /// The same, with a verifier.
     pub fn with_verifier(seed: u64, tail_bytes_max: u64, verifier: Option<Rc<dyn Verifier>>) -> World {
         World::tuned(seed, tail_bytes_max, verifier, |_, _| ())
     }
 
-    /// The same, with other limits.
     pub fn tuned(
         seed: u64,
         tail_bytes_max: u64,
         verifier: Option<Rc<dyn Verifier>>,
         tuning: Tuning,
     ) -> World {
-        println!("seed={seed}");
-        let runtime = TestRuntime::new(seed);
-        let network = Rc::new(Network {
-            runtime: runtime.clone(),
-            random: RefCell::new(Random(seed ^ 1)),
-            shards: RefCell::new(vec![None; 4]),
-            faults: Cell::new(0),
-            work: Cell::default(),
-            busy_until_ns: RefCell::default(),
-            cut: RefCell::default(),
-            snapshots: Cell::new(0),
-            bases: RefCell::default(),
-            accepts: Cell::new(0),
-            acknowledgements: Cell::new(0),
-            links: RefCell::default(),
-            notices: Cell::new(0),
-            old: Cell::default(),
-            before_version_5: Cell::default(),
-            lacks_packed_rows: Cell::default(),
-            lacks_compact_items: Cell::default(),
-            shaper: RefCell::default(),
-        });
-        let mut world = World {
-            runtime,
-            random: Random(seed),
-            network,
-            disks: (0..4).map(|_| MemoryDisk::held()).collect(),
-            engines: vec![None; 4],
-            runtimes: vec![None; 4],
-            tail_bytes_max,
-            instant_disks: false,
-            verifier,
-            tuning,
-        };
+        let topic = Replication { tail_bytes_max, verifier, tuning };
+        let mut world = World::empty(seed, Shuffled { instant_disks: false }, |_| topic);
         for core in 0..3 {
             world.start(core);
             world.create(core, descriptor(core).into());
@@ -281,7 +109,6 @@ impl World {
         (world, leader)
     }
 
-    /// Creates a member on a core.
     pub fn create(&mut self, core: usize, member: Member) {
         self.create_of(ID, core, member);
     }
@@ -291,11 +118,10 @@ impl World {
         let (shard, initial_members) = (self.shard(core), [descriptor(0), descriptor(1), descriptor(2)]);
         let row = encode_item(&PartitionRow { id, ..row() }.to_attributes());
         self.runtime
-            .block_on(&self.disks[core], shard.create_member(id, &row, &initial_members, member))
+            .block_on(self.disk(core), shard.create_member(id, &row, &initial_members, member))
             .unwrap();
     }
 
-    /// Reserves a member id on a leader.
     pub fn reserve_number(&mut self, leader: usize) -> MemberId {
         let partition = self.partition(leader);
         self.run(Duration::from_secs(5), async move { partition.membership().reserve_number().await })
@@ -313,52 +139,10 @@ impl World {
         assert!(self.until(max_wait, joined), "{}", self.describe(leader));
     }
 
-    /// Starts a core on what its disk holds.
-    pub fn start(&mut self, core: usize) {
-        let runtime = self.runtime.begin_incarnation();
-        self.runtimes[core] = Some(runtime.clone());
-        let outbox = Rc::new(Link { network: self.network.clone(), from: core });
-        let mut core_config = CoreConfig::new(place(core), outbox);
-        (core_config.tail_bytes_max, core_config.piece_bytes) = (self.tail_bytes_max, 64 << 10);
-        core_config.read_back_bytes = 0;
-        core_config.check_interval_ns = MARK_INTERVAL.as_nanos() as u64;
-        core_config.verifier = self.verifier.clone();
-        let mut config = engine_config(core);
-        (self.tuning)(&mut config, &mut core_config);
-        let disk = self.disks[core].clone();
-        let opening = Engine::open(disk.clone(), runtime.clone(), config.clone());
-        let opened = match self.runtime.block_on(&disk, opening) {
-            Err(OpenError::Corrupt { .. }) => {
-                let salvaging = Engine::salvage(disk.clone(), runtime.clone(), config);
-                self.runtime.block_on(&disk, salvaging)
-            }
-            opened => opened,
-        };
-        let (engine, recovery) = opened.unwrap();
-        self.engines[core] = Some(engine.clone());
-        let shard = Shard::open(engine, runtime, core_config, &recovery).unwrap();
-        self.network.shards.borrow_mut()[core] = Some(Rc::new(shard));
-    }
-
-    /// Crashes a core. Only some sectors of its in-flight writes persist.
-    pub fn crash(&mut self, core: usize) {
-        self.runtimes[core].take().into_iter().for_each(|process| process.end_incarnation());
-        self.network.shards.borrow_mut()[core] = None;
-        self.engines[core] = None;
-        let keeps = self.random.below(3);
-        let mut random = self.random.clone();
-        self.random.bits();
-        self.disks[core] = self.disks[core].cut_power(|_, _, _| match keeps {
-            0 => false,
-            1 => true,
-            _ => random.once_in(2),
-        });
-    }
-
     /// Lets the followers accept what `propose` proposes, and crashes the leader before it learns of that. Returns the next
     /// leader at the moment of its election.
     pub fn fail_over_during(&mut self, leader: usize, propose: impl Future<Output = ()> + 'static) -> usize {
-        self.instant_disks = true;
+        self.schedule.instant_disks = true;
         self.settle(&[0, 1, 2]);
         let others = [(leader + 1) % 3, (leader + 2) % 3];
         others.iter().for_each(|&core| self.cut(core, leader, true));
@@ -369,37 +153,21 @@ impl World {
         next(self).unwrap()
     }
 
-    /// Makes all further appends and syncs of a core fail.
-    pub fn break_disk(&self, core: usize) {
-        self.disks[core].fail_writes();
-    }
-
-    /// The disk of a core as it is now, without what is being written.
-    pub fn copy_disk(&self, core: usize) -> MemoryDisk {
-        self.disks[core].cut_power(|_, _, _| false)
-    }
-
-    /// Restores a stopped core's disk from an image.
-    pub fn restore_disk(&mut self, core: usize, copy: MemoryDisk) {
-        assert!(!self.is_up(core));
-        self.disks[core] = copy;
-    }
-
     /// Changes a bit in every leaf on the disk of a core. The core must be down, so that it has no leaf in memory.
     pub fn corrupt_leaves(&mut self, core: usize) {
         assert!(!self.is_up(core));
-        let content = self.disks[core].content(FileId::Pages);
+        let content = self.disk(core).content(FileId::Pages);
         let is_leaf = |block: &[u8]| block[..4] == PAGE_MAGIC.to_le_bytes() && block[6] == 1;
         let leaves = content.chunks(BLOCK_BYTES).enumerate().filter(|(_, block)| is_leaf(block));
         let leaves: Vec<usize> = leaves.map(|(at, _)| at).collect();
         assert!(!leaves.is_empty(), "there is no tree yet");
-        leaves.iter().for_each(|at| self.disks[core].rot(FileId::Pages, (at * BLOCK_BYTES) as u64 + 77, 3));
+        leaves.iter().for_each(|at| self.disk(core).rot(FileId::Pages, (at * BLOCK_BYTES) as u64 + 77, 3));
     }
 
     /// In the log of a core that is down, changes a bit of the last frame that has records and a later frame to cover
     /// it.
     pub fn corrupt_log(&mut self, core: usize) {
-        let disk = &self.disks[core];
+        let disk = self.disk(core);
         let content = disk.content(FileId::Segment(0));
         let (mut at, mut frames) = (0, Vec::new());
         while let Some(claim) = content.get(at..).and_then(|rest| frame::claim(rest, rest.len())) {
@@ -418,7 +186,7 @@ impl World {
     pub fn tamper(&mut self, core: usize, key: &[u8], image: &[u8]) {
         let (_, mut items) = self.content(core);
         items.iter_mut().find(|item| item.0 == key).expect("there is such a key").1 = image.to_vec();
-        let engine = self.engines[core].clone().unwrap();
+        let engine = self.engine(core).clone();
         let base = engine.position(ID, self.partition(core).applied()).unwrap();
         let falsified = async move {
             let mut items = items.into_iter().map(|(key, image)| (Rc::from(key), Rc::from(image)));
@@ -429,10 +197,6 @@ impl World {
         self.run(Duration::from_secs(5), falsified).unwrap();
     }
 
-    pub fn is_up(&self, core: usize) -> bool {
-        self.network.shards.borrow()[core].is_some()
-    }
-
     /// Cuts a core off from all others, or joins it again.
     pub fn cut_off(&self, core: usize, cut: bool) {
         for other in (0..4).filter(|&other| other != core) {
@@ -441,71 +205,8 @@ impl World {
         }
     }
 
-    /// Cuts one direction of a link, or joins it again.
-    pub fn cut(&self, from: usize, to: usize, cut: bool) {
-        let mut links = self.network.cut.borrow_mut();
-        if cut {
-            links.insert((from, to));
-        } else {
-            links.remove(&(from, to));
-        }
-    }
-
-    pub fn heal(&self) {
-        self.network.cut.borrow_mut().clear();
-        self.network.faults.set(0);
-    }
-
-    pub fn shard(&self, core: usize) -> Rc<TestShard> {
-        self.network.shards.borrow()[core].clone().unwrap()
-    }
-
     pub fn partition(&self, core: usize) -> Rc<TestPartition> {
         self.shard(core).serving(ID, GENERATION).unwrap()
-    }
-
-    /// Runs the ready tasks, then completes a write or advances time.
-    pub fn turn(&mut self) {
-        self.runtime.run_ready();
-        let busy: Vec<usize> =
-            (0..4).filter(|&core| self.is_up(core) && !self.disks[core].in_flight().is_empty()).collect();
-        if !busy.is_empty() && (self.instant_disks || !self.random.once_in(4)) {
-            let disk = &self.disks[busy[self.random.below(busy.len() as u64) as usize]];
-            let flying = disk.in_flight();
-            disk.complete(flying[self.random.below(flying.len() as u64) as usize]);
-        } else {
-            assert!(self.runtime.next_timer(), "support is sent for ever");
-        }
-    }
-
-    /// Runs until `over` holds or the timeout expires. Returns whether it held.
-    pub fn until(&mut self, max_wait: Duration, mut over: impl FnMut(&World) -> bool) -> bool {
-        let end_ns = self.runtime.now_ns() + max_wait.as_nanos() as u64;
-        while self.runtime.now_ns() < end_ns {
-            self.runtime.run_ready();
-            if over(self) {
-                return true;
-            }
-            self.turn();
-        }
-        false
-    }
-
-    pub fn pass(&mut self, duration: Duration) {
-        self.until(duration, |_| false);
-    }
-
-    /// Runs a future along with all other tasks, with a timeout.
-    pub fn run<T: 'static>(
-        &mut self,
-        max_wait: Duration,
-        future: impl Future<Output = T> + 'static,
-    ) -> Option<T> {
-        let result: Rc<RefCell<Option<T>>> = Rc::default();
-        let slot = result.clone();
-        self.runtime.spawn(async move { *slot.borrow_mut() = Some(future.await) });
-        self.until(max_wait, |_| result.borrow().is_some());
-        result.take()
     }
 
     /// The core whose member leads and answers reads, once there is one.
@@ -538,7 +239,6 @@ impl World {
         self.run(Duration::from_secs(5), reading).expect("an eventual read does not wait")
     }
 
-    /// A description of a member's state.
     pub fn describe(&self, core: usize) -> String {
         let partition = self.partition(core);
         let redirect = partition.redirect();

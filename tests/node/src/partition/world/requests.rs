@@ -24,9 +24,9 @@ pub fn get(world: &mut World, core: usize, key: u8) -> Option<Option<String>> {
 
 /// Increments `count` and returns its new value.
 pub async fn count_up(partition: &TestPartition, key: &[u8], token: RequestToken) -> Result<u64, WriteError> {
-    let terms =
+    let options =
         WriteOptions { return_new: ReturnContent::Item, token: Some(token), ..WriteOptions::default() };
-    let written = add_one(partition, key, terms).await?;
+    let written = add_one(partition, key, options).await?;
     Ok(count_of(&written.new.unwrap()))
 }
 
@@ -34,14 +34,14 @@ pub async fn count_up(partition: &TestPartition, key: &[u8], token: RequestToken
 pub async fn add_one(
     partition: &TestPartition,
     key: &[u8],
-    terms: WriteOptions<'_>,
+    options: WriteOptions<'_>,
 ) -> Result<Written, WriteError> {
     let mut update = Update::default();
     update.actions.push(Action::Add(Path::attribute("count"), AttributeValue::N(1.into())));
     let program = update.encode();
     let key_item = encode_item(&Attributes::from_iter([("pk", AttributeValue::N(11.into()))]));
     let change = Change::Update { program: UpdateView::check(&program).unwrap(), key_item: &key_item };
-    match partition.write(key, change, terms).await? {
+    match partition.write(key, change, options).await? {
         Outcome::Written(written) => Ok(written),
         Outcome::ConditionFailed { .. } => panic!("there is no condition"),
     }
@@ -70,7 +70,6 @@ pub fn try_begin_comparison(world: &mut World, leader: usize) -> Option<u64> {
     world.partition(leader).scrub().compare()
 }
 
-/// The `count` of a stored item.
 pub fn count_of(image: &[u8]) -> u64 {
     match Item::check(image).unwrap().to_attributes().get("count") {
         Some(AttributeValue::N(count)) => count.to_string().parse().unwrap(),

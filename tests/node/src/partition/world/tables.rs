@@ -51,10 +51,10 @@ pub fn expiry() -> TableFeatures {
 }
 
 /// The stored row of the partition's table as of a version.
-pub fn table(version: u64, duties: TableFeatures) -> Vec<u8> {
+pub fn table(version: u64, features: TableFeatures) -> Vec<u8> {
     let schema =
         KeySchema { partition: attribute("id", KeyType::S), sort: Some(attribute("number", KeyType::N)) };
-    let duties = TableFeatures { version, ..duties };
+    let duties = TableFeatures { version, ..features };
     let table = TableRow { version, duties, ..TableRow::new(row().table, "orders", schema) };
     encode_item(&table.to_attributes())
 }
@@ -78,7 +78,6 @@ pub fn partition_key(name: &str) -> KeyValue {
     all.find(|key| (11..19).contains(&encode_key(key, None)[0])).expect("one in 32 does")
 }
 
-/// A compact item with these attributes.
 pub fn item_of(pairs: &[(&str, AttributeValue)]) -> Vec<u8> {
     compact::encode(&pairs.iter().cloned().collect::<Attributes>())
 }
@@ -94,7 +93,7 @@ pub fn number(value: u64) -> AttributeValue {
 
 /// Everything that a core has applied, whether it is an item or not.
 pub fn rows(world: &mut World, core: usize) -> Items {
-    let engine = world.engines[core].clone().expect("it is up");
+    let engine = world.engine(core).clone();
     let query = RangeQuery {
         lower: Vec::new(),
         upper: None,
