@@ -13,7 +13,6 @@ const TEMPORARY_PREFIX: &str = "ASEV";
 /// The owner that session tokens are bound to.
 const TOKEN_OWNER: &str = "session";
 
-/// An access key with its secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct AccessKey {
     /// The access key ID: 20 letters and digits.
@@ -29,7 +28,6 @@ impl std::fmt::Debug for AccessKey {
 }
 
 impl AccessKey {
-    /// A new access key.
     pub fn generate() -> AccessKey {
         AccessKey::of_kind(PERMANENT_PREFIX)
     }
@@ -65,12 +63,10 @@ pub fn open_secret(
     Ok(Zeroizing::new(text.to_owned()))
 }
 
-/// A temporary access key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
     /// The user name. For a role it is `role/NAME` and a line of details, which an earlier release takes for an unknown user.
     pub user: String,
-    /// Its access key.
     pub key: AccessKey,
     /// Expiry time, in Unix seconds.
     pub ends_s: i64,
@@ -79,12 +75,10 @@ pub struct Session {
 }
 
 impl Session {
-    /// A new session.
     pub fn begin(user: &str, ends_s: i64) -> Session {
         Session { user: user.to_owned(), key: AccessKey::of_kind(TEMPORARY_PREFIX), ends_s, generation: None }
     }
 
-    /// Returns the session token.
     pub fn token(&self, key: &SealingKey) -> String {
         let generation = self.generation.map(|generation| format!(" {generation}")).unwrap_or_default();
         let text =

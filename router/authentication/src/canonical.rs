@@ -13,12 +13,10 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 /// Text to be hashed. That of a typical request stays on the stack.
 pub(crate) type Text = SmallVec<[u8; 1024]>;
 
-/// Writes bytes as lower-case hexadecimal digits.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     HEXLOWER.encode(bytes)
 }
 
-/// Appends a SHA-256 hash in hexadecimal.
 pub(crate) fn push_hash(out: &mut Text, hash: &Digest) {
     let mut digits = [0; 64];
     HEXLOWER.encode_mut(hash.as_ref(), &mut digits);
@@ -132,7 +130,6 @@ fn query(query: &str, without: &str) -> String {
     joined.join("&")
 }
 
-/// The raw query parameters.
 pub(crate) fn parameters(query: &str) -> impl Iterator<Item = (&str, &str)> {
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
     pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
@@ -149,7 +146,6 @@ pub(crate) const SIGNATURE_PARAMETER: &str = "X-Amz-Signature";
 pub struct BodyHash(pub(crate) Digest);
 
 impl BodyHash {
-    /// Hashes a body.
     pub fn of(body: &[u8]) -> BodyHash {
         BodyHash(digest(&SHA256, body))
     }

@@ -1,9 +1,7 @@
 //! Authentication errors, with the types and messages of AWS.
 
-/// Why authentication failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthenticationError {
-    /// There is no signature.
     #[error("Request is missing Authentication Token")]
     Missing,
     /// A part of the signature is missing or cannot be read.
@@ -12,10 +10,8 @@ pub enum AuthenticationError {
     /// The signature does not match the request, time or service.
     #[error("{0}")]
     Invalid(String),
-    /// The access key is unknown.
     #[error("The security token included in the request is invalid.")]
     Unrecognized,
-    /// The session has expired.
     #[error("The security token included in the request is expired")]
     Expired,
 }

@@ -3,12 +3,9 @@
 use http::request::Parts;
 use http::{HeaderValue, Uri};
 
-/// A request without its body.
 pub trait RequestHead {
-    /// The method, such as `POST`.
     fn method(&self) -> &str;
 
-    /// The request target.
     fn uri(&self) -> &Uri;
 
     /// The values of a header in the order received. Names are case-insensitive.

@@ -4,7 +4,6 @@ use ring::hmac;
 use std::collections::HashMap;
 use zeroize::Zeroizing;
 
-/// The service that requests are signed for.
 pub const SERVICE: &str = "dynamodb";
 /// The last part of a credential's scope.
 pub const TERMINATOR: &str = "aws4_request";
@@ -34,7 +33,6 @@ impl SigningKey {
         hmac::verify(&self.0, text, signature).is_ok()
     }
 
-    /// The signature of `text`.
     pub fn sign(&self, text: &[u8]) -> [u8; 32] {
         let mut signature = [0; 32];
         signature.copy_from_slice(hmac::sign(&self.0, text).as_ref());
@@ -53,7 +51,6 @@ pub struct SigningKeys {
 }
 
 impl SigningKeys {
-    /// Maximum number of cached keys.
     pub const MAX: usize = 4096;
 
     /// Returns the signing key for an access key. On a miss, derives it from the result of `secret`. `version` must change

@@ -15,14 +15,11 @@ use ring::digest::Digest;
 use std::borrow::Cow;
 
 pub(crate) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-/// Maximum client clock skew.
 const SKEW_S: i64 = 15 * 60;
-/// Maximum validity of a presigned request.
 const EXPIRES_S_MAX: i64 = 7 * 24 * 3600;
 const MISMATCH: &str = "The request signature we calculated does not match the signature you provided. \
      Check your AWS Secret Access Key and signing method. Consult the service documentation for details.";
 
-/// A request with the parts of its signature.
 pub struct SignedRequest<'r, H> {
     head: &'r H,
     claim: Claim<'r>,
@@ -100,7 +97,6 @@ impl<'r, H: RequestHead> SignedRequest<'r, H> {
         Ok(SignedRequest { head, claim, at })
     }
 
-    /// The claimed access key ID.
     pub fn access_key_id(&self) -> &str {
         self.claim.credential.part(0)
     }
@@ -110,7 +106,6 @@ impl<'r, H: RequestHead> SignedRequest<'r, H> {
         self.claim.credential.part(1)
     }
 
-    /// The region that it is signed for.
     pub fn region(&self) -> &str {
         self.claim.credential.part(2)
     }
@@ -167,10 +162,9 @@ impl<'r, H: RequestHead> SignedRequest<'r, H> {
             ));
         }
         if faults.is_empty() {
-            Ok(())
-        } else {
-            Err(AuthenticationError::Invalid(faults.concat().trim_end().to_owned()))
+            return Ok(());
         }
+        Err(AuthenticationError::Invalid(faults.concat().trim_end().to_owned()))
     }
 
     fn check_time(&self, now_s: i64) -> Result<(), AuthenticationError> {
@@ -220,7 +214,6 @@ impl<'r, H: RequestHead> SignedRequest<'r, H> {
     }
 }
 
-/// Appends the text that is signed.
 pub(crate) fn push_string_to_sign(out: &mut Text, date: &str, scope: &str, canonical: &Digest) {
     push_lines(out, &[ALGORITHM, date, scope]);
     push_hash(out, canonical);

@@ -60,40 +60,26 @@ impl fmt::Debug for SealingKey {
     }
 }
 
-/// An error reading or creating a key file.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
-    /// An I/O error.
     #[error("key file {}: {source}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The underlying error.
-        source: std::io::Error,
-    },
+    File { path: PathBuf, source: std::io::Error },
     /// The file is readable or writable by other users.
     #[error("key file {} can be read or changed by others (mode {mode:03o}); chmod 600 it", path.display())]
     Open {
-        /// The file.
         path: PathBuf,
         /// Its permissions.
         mode: u32,
     },
-    /// The file is not a key file.
     #[error("key file {} does not hold 64 lower-case hexadecimal digits", path.display())]
-    Malformed {
-        /// The file.
-        path: PathBuf,
-    },
+    Malformed { path: PathBuf },
 }
 
-/// Why decryption failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
     /// The input is too short or has an unknown version.
     #[error("the stored secret is malformed, or was encrypted by a newer version of Evenkeel")]
     Malformed,
-    /// The input was encrypted with another key.
     #[error("the secret was encrypted with another key file")]
     WrongKey,
     /// The input was modified, or is bound to another owner.

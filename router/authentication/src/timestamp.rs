@@ -8,7 +8,6 @@ use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
 pub(crate) struct Timestamp(pub(crate) i64);
 
 impl Timestamp {
-    /// Parses a timestamp.
     pub(crate) fn parse(text: &str) -> Option<Timestamp> {
         let bytes = text.as_bytes();
         if bytes.len() != 16 || bytes[8] != b'T' || bytes[15] != b'Z' {

@@ -19,14 +19,12 @@ const REPORT_LAG_S: u64 = 60;
 /// The latency percentiles shown, in thousandths.
 const PERMILLES: [u64; 3] = [500, 990, 999];
 
-/// Read and write outcomes.
 type ReadWriteTally = [Tally; 2];
 
 /// A cache of days. A day is immutable once fully reported.
 #[derive(Default)]
 pub struct Days(Mutex<BTreeMap<u64, (u64, Arc<Day>)>>);
 
-/// The reports of one day.
 #[derive(Default)]
 pub struct Day {
     /// Each reported window, as JSON for the page.
@@ -35,7 +33,6 @@ pub struct Day {
     last: LastWindow,
 }
 
-/// The latest fully reported window.
 #[derive(Clone, Default)]
 pub struct LastWindow {
     /// When it began, in seconds since 1970; 0 if there is none.
@@ -51,7 +48,6 @@ struct WindowCounts {
     latency: [[u64; BUCKETS]; 2],
 }
 
-/// Aggregates the rows of a day.
 struct DayReader {
     now_s: u64,
     /// Applications, and canaries.

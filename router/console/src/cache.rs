@@ -8,7 +8,6 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
-/// Maximum cached arguments per query.
 const ARGUMENTS_MAX: usize = 32;
 /// Maximum lifetime of a cached error. Errors are cached because a failing query can take seconds.
 const ERROR_TTL: Duration = Duration::from_secs(2);
@@ -16,14 +15,12 @@ const ERROR_TTL: Duration = Duration::from_secs(2);
 /// JSON or an error message.
 pub type Answer = Result<Bytes, String>;
 
-/// The cached result of one query.
 pub struct Cached {
     ttl: Duration,
     last: Mutex<Option<(Instant, Answer)>>,
 }
 
 impl Cached {
-    /// Creates a cache with this lifetime.
     pub fn new(ttl: Duration) -> Cached {
         Cached { ttl, last: Mutex::new(None) }
     }
@@ -53,12 +50,10 @@ pub struct CachedByKey {
 }
 
 impl CachedByKey {
-    /// Creates a cache with this lifetime per entry.
     pub fn new(ttl: Duration) -> CachedByKey {
         CachedByKey { ttl, entries: std::sync::Mutex::default() }
     }
 
-    /// The entry for this argument.
     pub fn entry(&self, argument: &str) -> Arc<Cached> {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let known = entries.iter().position(|(known, _)| known == argument);
@@ -79,7 +74,6 @@ mod tests {
     use super::*;
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    /// Returns its call count after a short delay.
     async fn count(calls: &AtomicU64) -> Result<Value, String> {
         tokio::task::yield_now().await;
         Ok(Value::from(calls.fetch_add(1, Ordering::Relaxed) + 1))

@@ -31,7 +31,6 @@ use std::time::Duration;
 
 /// How long a browser may take to send a whole request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// The allowed time range: up to a week.
 const HOURS: RangeInclusive<u64> = 1..=168;
 /// Longest argument: the name of a table.
 const ARGUMENT_BYTES_MAX: usize = 255;
@@ -73,7 +72,6 @@ pub struct Console {
     table_browser: TableBrowser,
 }
 
-/// Why there is no data.
 #[derive(Debug, thiserror::Error)]
 enum DataError {
     #[error("not found")]

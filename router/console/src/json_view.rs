@@ -99,7 +99,6 @@ pub fn slow_request(request: &evenkeel_client::SlowRequest) -> Value {
     shown
 }
 
-/// One process's part of a trace.
 pub fn part(part: &TracePart) -> Value {
     let step = |step: &TraceStep| json!({ "after_ns": step.after_ns, "what": step.what });
     json!({
@@ -110,7 +109,6 @@ pub fn part(part: &TracePart) -> Value {
     })
 }
 
-/// How a hot partition is being handled.
 pub fn remedy(remedy: Remedy) -> &'static str {
     match remedy {
         Remedy::NotNeeded => "not_needed",

@@ -40,7 +40,6 @@ impl Task {
     }
 }
 
-/// The live view of one cluster.
 pub struct Live {
     config: ClientConfig,
     reader: OnceCell<Arc<SampleReader>>,
@@ -68,7 +67,6 @@ fn elapsed_ms(since: Instant) -> i64 {
 }
 
 impl Live {
-    /// Contacts nothing until the first request.
     pub fn new(config: ClientConfig) -> Live {
         let (reader, tasks, collected, catalogue) = Default::default();
         Live { config, reader, tasks, collected, catalogue, started: Instant::now() }
@@ -129,7 +127,6 @@ impl Live {
     }
 }
 
-/// Reads a node's new samples.
 async fn read(
     reader: Arc<SampleReader>,
     node: NodeAddress,

@@ -5,7 +5,6 @@ use evenkeel_model::NodeId;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// The names of the nodes that have one.
 #[derive(Debug, Default)]
 pub struct NodeNames(BTreeMap<NodeId, String>);
 

@@ -8,21 +8,16 @@ pub const RECOVER: &str = "if the unreachable nodes are lost for good, stop the 
                            DIR`. Never do that while they may still serve behind a network fault; see \
                            docs/disaster-recovery.md";
 
-/// The diagnosis of an outage.
 #[derive(Clone, Debug)]
 pub struct Outage {
-    /// All known nodes.
     pub nodes: Vec<ProbedNode>,
     /// Whether a majority of the catalogue's replicas respond.
     pub has_quorum: bool,
-    /// What is wrong.
     pub summary: String,
-    /// What to do, in order.
     pub steps: [&'static str; 2],
 }
 
 impl Outage {
-    /// Interprets a [probe](evenkeel_client::health::probe).
     pub fn new(nodes: Vec<ProbedNode>) -> Outage {
         let replicas = nodes.iter().filter(|node| node.holds_catalogue);
         let (total, up) = (replicas.clone().count(), replicas.filter(|node| node.error.is_none()).count());
@@ -54,7 +49,6 @@ impl Outage {
         Outage { nodes, has_quorum: up >= needed, summary, steps }
     }
 
-    /// The same as JSON.
     pub fn as_json(&self) -> Value {
         let node = |node: &ProbedNode| {
             json!({

@@ -6,7 +6,6 @@ use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, HeaderValue, IF_NONE_MATC
 use hyper::{HeaderMap, Response, StatusCode};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// A static asset.
 pub struct Page {
     path: &'static str,
     kind: &'static str,
@@ -47,7 +46,6 @@ const PAGES: &[Page] = pages! {
     "/items.js" is SCRIPT, "items.js";
 };
 
-/// The file at a path.
 pub fn find(path: &str) -> Option<&'static Page> {
     PAGES.iter().find(|page| page.path == path)
 }

@@ -13,7 +13,6 @@ pub(crate) const PATH: &str = "path";
 /// A transaction that is prepared for this long is stuck: an abandoned one is finished after about five seconds.
 const STUCK_AFTER_MS: u64 = 15_000;
 
-/// The oldest prepared transaction, if it is stuck.
 pub fn stuck_transaction(problems: &Problems) -> Option<PreparedTransaction> {
     problems.oldest_prepared.filter(|oldest| oldest.age_ms >= STUCK_AFTER_MS)
 }
@@ -72,7 +71,6 @@ pub fn lines(problems: &Problems) -> Vec<String> {
     lines
 }
 
-/// The same for programs.
 pub fn as_json(problems: &Problems) -> Value {
     let replica = |replica: &ReplicaProblem| {
         json!({

@@ -14,7 +14,6 @@ pub fn links(table: &GlobalTableRow) -> impl Iterator<Item = (&Member, &Link)> {
     table.peers().filter_map(|peer| Some((peer, table.link(peer.id)?)))
 }
 
-/// One word for what a link is doing.
 pub fn link_state(link: &Link) -> &'static str {
     match link.fault.as_ref().map(|fault| fault.kind) {
         Some(FaultKind::Unreachable) => "unreachable",
@@ -32,7 +31,6 @@ pub fn differences(link: &Link) -> u64 {
     link.verification.as_ref().map_or(0, |verification| verification.differences)
 }
 
-/// One line per problem.
 pub fn problems(tables: &[GlobalTableRow]) -> Vec<String> {
     let mut lines = Vec::new();
     for table in tables {
@@ -90,7 +88,6 @@ pub fn unix_ms(time: Option<Timestamp>) -> Option<u64> {
     time.map(|time| time.0 / 1_000_000).filter(|ms| *ms > 0)
 }
 
-/// The tables and their replicas.
 pub fn as_json(tables: &[GlobalTableRow]) -> Value {
     let table = |table: &GlobalTableRow| {
         json!({

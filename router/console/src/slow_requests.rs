@@ -4,13 +4,11 @@ use crate::json_view;
 use evenkeel_client::{Client, Error, SlowRecord, Stage, TracePart};
 use serde_json::{Value, json};
 
-/// How many requests are shown.
 const REQUESTS: u32 = 20;
 
 /// A latency breakdown in nanoseconds. The parts sum to the sender's total.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct TimeBreakdown {
-    /// In the router.
     router: u64,
     /// On the network, or in nodes that recorded no trace.
     network: u64,
@@ -63,9 +61,9 @@ fn breakdown(parts: &[TracePart]) -> TimeBreakdown {
     for step in &origin.steps {
         let took_ns = step.after_ns.saturating_sub(since_ns);
         if awaited > 0 {
-            breakdown.network += took_ns
+            breakdown.network += took_ns;
         } else {
-            breakdown.router += took_ns
+            breakdown.router += took_ns;
         }
         since_ns = step.after_ns;
         match step.what.as_str() {

@@ -34,14 +34,12 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 const IN_FLIGHT_MAX: usize = 8;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The relay to one router.
 pub struct TableBrowser {
     router: Option<Endpoint>,
     in_flight: Semaphore,
     timeout: Duration,
 }
 
-/// Why there is no response from the router.
 #[derive(Debug, thiserror::Error)]
 enum RelayError {
     #[error("the table browser is off; enable it with `evenkeel console --table-browser ROUTER_URL`")]

@@ -9,14 +9,11 @@ use evenkeel_client::{ClusterState, MetadataReport, NodeState};
 use evenkeel_model::NodeStatus;
 use serde::Serialize;
 
-/// Maximum nodes listed.
 const NODES_NAMED_MAX: usize = 5;
 
-/// How urgently an operator must act.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Urgency {
-    /// Not at all.
     Never,
     /// On the next working day, as for alarms that are warnings.
     Soon,
@@ -24,14 +21,11 @@ pub enum Urgency {
     Now,
 }
 
-/// A cluster health summary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Verdict {
-    /// How urgently an operator must act.
     pub urgency: Urgency,
     /// The most severe finding.
     pub says: String,
-    /// Remedies, in order.
     pub todo: Vec<String>,
 }
 
@@ -62,7 +56,6 @@ impl Verdict {
         Verdict { urgency, says: says.to_owned(), ..self }
     }
 
-    /// The same for the problems of global tables.
     pub fn with_regions(mut self, tables: &[GlobalTableRow]) -> Verdict {
         let problems = regions::problems(tables);
         let differs = tables.iter().flat_map(|table| &table.links).any(|link| regions::differences(link) > 0);
@@ -131,7 +124,6 @@ fn partitions(count: u64) -> String {
     if count == 1 { "1 partition".to_owned() } else { format!("{count} partitions") }
 }
 
-/// Describes the unreachable nodes, if any.
 fn unreachable_nodes(state: &ClusterState, away: &[&NodeState]) -> Option<String> {
     let named: Vec<String> =
         away.iter().take(NODES_NAMED_MAX).map(|node| node.address.id.to_string()).collect();

@@ -1,6 +1,6 @@
 //! Attribute values in DynamoDB's JSON, decoded straight into the model.
 
-use crate::decode::{BATCH_TAG, Flag, TOO_DEEP, VALIDATION_TAG};
+use crate::decode::{BATCH_TAG, Flag, TOO_DEEP, VALIDATION_TAG, VERBATIM_TAG};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use evenkeel_model::limits::{ATTRIBUTE_NAME_BYTES_MAX, NESTING_LEVELS_MAX, NESTING_LEVELS_READ_MAX};
@@ -16,6 +16,11 @@ const INVALID_VALUES: &str = "One or more parameter values were invalid: ";
 
 fn invalid<E: Error>(text: impl fmt::Display) -> E {
     E::custom(format_args!("{VALIDATION_TAG}{text}"))
+}
+
+/// DynamoDB reports a value without exactly one type, or an empty set, in the same form for every operation.
+fn malformed<E: Error>(text: impl fmt::Display) -> E {
+    invalid(format_args!("{VERBATIM_TAG}{text}"))
 }
 
 fn invalid_values<E: Error>(text: impl fmt::Display) -> E {
@@ -80,7 +85,7 @@ impl<'de> Visitor<'de> for ValueSeed {
     }
 
     fn visit_unit<E: Error>(self) -> Result<AttributeValue, E> {
-        Err(invalid(EMPTY))
+        Err(malformed(EMPTY))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<AttributeValue, A::Error> {
@@ -115,11 +120,11 @@ impl<'de> Visitor<'de> for ValueSeed {
                 }
             };
             if found.is_some() && value.is_some() {
-                return Err(invalid(SEVERAL));
+                return Err(malformed(SEVERAL));
             }
             value = found.or(value);
         }
-        value.ok_or_else(|| invalid(EMPTY))
+        value.ok_or_else(|| malformed(EMPTY))
     }
 }
 
@@ -213,7 +218,7 @@ fn null<E: Error>(value: bool) -> Result<AttributeValue, E> {
 
 fn string_set<E: Error>(texts: Vec<String>) -> Result<AttributeValue, E> {
     if texts.is_empty() {
-        return Err(invalid_values("An string set  may not be empty"));
+        return Err(malformed(format_args!("{INVALID_VALUES}An string set  may not be empty")));
     }
     let fault = |texts: &[String]| {
         let usual: Vec<String> = error_order(texts).into_iter().map(|text| quoted(text)).collect();
@@ -226,7 +231,7 @@ fn string_set<E: Error>(texts: Vec<String>) -> Result<AttributeValue, E> {
 
 fn number_set<E: Error>(texts: &[String]) -> Result<AttributeValue, E> {
     if texts.is_empty() {
-        return Err(invalid_values("An number set  may not be empty"));
+        return Err(malformed(format_args!("{INVALID_VALUES}An number set  may not be empty")));
     }
     let numbers = texts.iter().map(|text| number(text)).collect::<Result<Vec<Number>, E>>()?;
     let fault = |_: &[Number]| {
@@ -238,7 +243,7 @@ fn number_set<E: Error>(texts: &[String]) -> Result<AttributeValue, E> {
 
 fn binary_set<E: Error>(texts: &[String]) -> Result<AttributeValue, E> {
     if texts.is_empty() {
-        return Err(invalid_values("Binary sets should not be empty"));
+        return Err(malformed(format_args!("{INVALID_VALUES}Binary sets should not be empty")));
     }
     let blobs = texts.iter().map(|text| binary(text)).collect::<Result<Vec<Vec<u8>>, E>>()?;
     let fault = |blobs: &[Vec<u8>]| {
@@ -266,7 +271,6 @@ fn error_order<T: Ord>(sent: &[T]) -> Vec<&T> {
     read.into_iter().chain(&sent[count..]).collect()
 }
 
-/// Quotes a string as JSON.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

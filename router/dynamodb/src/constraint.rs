@@ -1,11 +1,10 @@
 //! The multi-constraint form of validation errors: "N validation errors detected: …".
 
-use crate::error::ApiError;
+use crate::error::{ApiError, ValidationKind};
 use crate::table_name::{TableName, arn_format, is_arn, is_name};
 use evenkeel_model::limits::{TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN};
 use std::ops::RangeInclusive;
 
-/// Collects a request's constraint violations.
 #[derive(Default)]
 pub struct Constraints {
     violation: Vec<String>,
@@ -42,7 +41,6 @@ impl Constraints {
         self.violation.push(format!("Failed to satisfy constraint: {constraint}"));
     }
 
-    /// Checks a required member.
     pub fn required<T>(&mut self, member: &str, value: Option<T>) -> Option<T> {
         if value.is_none() {
             self.violation("null", member, "Member must not be null");
@@ -50,7 +48,6 @@ impl Constraints {
         value
     }
 
-    /// Checks a numeric range.
     pub fn within(&mut self, member: &str, value: Option<i64>, least: i64, most: i64) {
         let Some(value) = value else { return };
         let printed = format!("'{value}'");
@@ -66,7 +63,6 @@ impl Constraints {
         }
     }
 
-    /// Checks an enum member.
     pub fn one_of(&mut self, member: &str, value: Option<&str>, words: &[&str]) {
         if let Some(value) = value.filter(|value| !words.contains(value)) {
             let set = words.join(", ");
@@ -78,7 +74,6 @@ impl Constraints {
         }
     }
 
-    /// Checks a required, user-chosen resource name.
     pub fn resource_name(&mut self, member: &str, value: Option<&str>) {
         let Some(name) = self.required(member, value) else { return };
         self.length(member, name, TABLE_NAME_BYTES_MIN..=TABLE_NAME_BYTES_MAX);
@@ -191,10 +186,11 @@ impl Constraints {
         let count = self.violation.len();
         match count {
             0 => Ok(()),
-            1 => Err(ApiError::validation(format!("1 validation error detected: {}", self.violation[0]))),
+            1 => Err(ApiError::violation(&self.violation[0])),
             _ => {
                 let all = self.violation.join("; ");
-                Err(ApiError::validation(format!("{count} validation errors detected: {all}")))
+                let text = format!("{count} validation errors detected: {all}");
+                Err(ApiError::validation(text).classified(ValidationKind::Constraint))
             }
         }
     }

@@ -1,15 +1,17 @@
 //! Decodes a body in one pass, and translates decoder errors to DynamoDB's.
 //!
 //! A validation failure inside a value travels as a custom decoder error prefixed with [`VALIDATION_TAG`]. Every other
-//! decoder error is a SerializationException.
+//! decoder error is a SerializationException. Tags stand in for types because a serde error carries nothing but text.
 
-use crate::error::{ApiError, ErrorKind};
+use crate::error::{ApiError, ErrorKind, ValidationKind};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Deserializer, Error, Unexpected, Visitor};
 use std::fmt;
 
 /// The prefix of a decoder error that is a ValidationException.
 pub(crate) const VALIDATION_TAG: char = '\u{E000}';
+/// Follows [`VALIDATION_TAG`] if the error is [`ValidationKind::Verbatim`].
+pub(crate) const VERBATIM_TAG: char = '\u{E002}';
 /// Precedes BatchWriteItem's variant of the message.
 pub(crate) const BATCH_TAG: char = '\u{E001}';
 
@@ -37,6 +39,9 @@ fn decode_with<T: DeserializeOwned>(
         let text = text.rsplit_once(" at line ").map_or(text.as_str(), |(text, _)| text);
         if let Some(at) = text.find(VALIDATION_TAG) {
             let text = &text[at + VALIDATION_TAG.len_utf8()..];
+            if let Some(text) = text.strip_prefix(VERBATIM_TAG) {
+                return ApiError::validation(text).classified(ValidationKind::Verbatim);
+            }
             let (usual, batch) = text.split_once(BATCH_TAG).unwrap_or((text, text));
             return ApiError::validation(choose(usual, batch));
         }

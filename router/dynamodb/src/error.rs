@@ -3,22 +3,16 @@
 use crate::reply::{ACCOUNT, write_string};
 use evenkeel_policy::Resource;
 
-/// The type of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// The request is invalid.
     Validation,
-    /// The table does not exist.
     ResourceNotFound,
     /// The table does not exist, for backup operations.
     TableNotFound,
     /// There is no such global table of version 2017.11.29.
     GlobalTableNotFound,
-    /// The table has no policy.
     PolicyNotFound,
-    /// There is no such backup.
     BackupNotFound,
-    /// The backup is being used.
     BackupInUse,
     /// No archive is configured.
     ContinuousBackupsUnavailable,
@@ -26,49 +20,35 @@ pub enum ErrorKind {
     TableAlreadyExists,
     /// The table is being created or deleted, for restore operations.
     TableInUse,
-    /// Point-in-time recovery is not enabled.
     PointInTimeRecoveryUnavailable,
-    /// The table cannot be restored to this time.
     InvalidRestoreTime,
     /// The table cannot be exported as of this time.
     InvalidExportTime,
     /// Another export has the request's token.
     ExportConflict,
-    /// There is no such export.
     ExportNotFound,
     /// Another import has the request's token.
     ImportConflict,
-    /// There is no such import.
     ImportNotFound,
     /// The table is being created or deleted, or exists already.
     ResourceInUse,
-    /// The body is not the JSON expected.
     Serialization,
-    /// The body exceeds the size limit.
     TooLarge,
-    /// The operation is not known.
     UnknownOperation,
-    /// The condition of a write does not hold.
     ConditionalCheckFailed,
     /// A transaction was cancelled, with one reason per action.
     TransactionCanceled,
-    /// A transaction is in progress on the item.
     TransactionConflict,
-    /// The same transaction is in progress.
     TransactionInProgress,
     /// Another transaction had the same token.
     IdempotentParameterMismatch,
-    /// The item collection would be too large.
     ItemCollectionSizeLimitExceeded,
     /// A limit is exceeded, such as the number of indexes.
     LimitExceeded,
     /// An INSERT found an existing item.
     DuplicateItem,
-    /// The shard iterator has expired.
     ExpiredIterator,
-    /// The requested records have been trimmed.
     TrimmedDataAccess,
-    /// The caller may not do this.
     AccessDenied,
     /// The caller could not be identified; holds the type's name without its namespace.
     Authentication(&'static str),
@@ -154,7 +134,6 @@ impl ErrorKind {
         }
     }
 
-    /// The HTTP status.
     pub fn status(self) -> u16 {
         match self {
             ErrorKind::TooLarge => 413,
@@ -165,63 +144,86 @@ impl ErrorKind {
     }
 }
 
-/// A machine-readable throttling reason.
+/// DynamoDB presents the same ValidationException differently by operation. This says which rule applies to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ValidationKind {
+    /// Single-item writes add [an envelope](ApiError::enveloped). Errors of other types have this kind too.
+    General,
+    /// Keeps its form in single-item writes.
+    Verbatim,
+    /// Names request members, to which a transaction adds the path of their action.
+    Constraint,
+    /// A key attribute has the wrong type. A transaction reports no other cancellation reason beside it.
+    KeyType,
+    /// An empty key or name, or an oversized item. A transaction is rejected instead of cancelled.
+    ItemLimit,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ThrottlingReason {
-    /// DynamoDB's name of the reason.
     pub reason: String,
     /// The ARN of the table.
     pub resource: String,
 }
 
-/// An error response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind:?}: {message}")]
 pub struct ApiError {
-    /// Its type.
     pub kind: ErrorKind,
+    pub validation: ValidationKind,
     /// Its message; may be empty.
     pub message: String,
     /// The current item as JSON, for a failed condition.
     pub item: Option<String>,
     /// A transaction's cancellation reasons, as a JSON list.
     pub reasons: Option<Box<str>>,
-    /// Why it was throttled, if it was.
     pub throttling: Option<Box<ThrottlingReason>>,
-    /// Details hidden from callers, such as an unreachable node's address.
-    pub cause: Option<String>,
+    pub cause: Option<Box<ErrorCause>>,
+}
+
+/// Details hidden from callers, such as an unreachable node's address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ErrorCause {
+    pub text: Box<str>,
+    /// Whether the cluster denied the request to this process's own certificate.
+    pub is_denial: bool,
 }
 
 impl ApiError {
-    /// An error of this type.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> ApiError {
-        ApiError { kind, message: message.into(), item: None, reasons: None, throttling: None, cause: None }
+        ApiError {
+            kind,
+            validation: ValidationKind::General,
+            message: message.into(),
+            item: None,
+            reasons: None,
+            throttling: None,
+            cause: None,
+        }
     }
 
-    /// A ValidationException.
     pub fn validation(message: impl Into<String>) -> ApiError {
         ApiError::new(ErrorKind::Validation, message)
     }
 
-    /// Wraps a validation error in the form used by single-item writes. Errors for malformed attribute values keep
-    /// their own form.
+    pub(crate) fn classified(self, validation: ValidationKind) -> ApiError {
+        ApiError { validation, ..self }
+    }
+
+    /// The error for one violated constraint; `text` has the form "Value … at 'member' failed …".
+    pub(crate) fn violation(text: impl std::fmt::Display) -> ApiError {
+        ApiError::validation(text.to_string()).enveloped().classified(ValidationKind::Constraint)
+    }
+
+    /// Wraps a validation error, at most once, in the form used by single-item writes.
     pub fn enveloped(mut self) -> ApiError {
-        let bare = [
-            "Supplied AttributeValue ",
-            "may not be empty",
-            "should not be empty",
-            " detected: ",
-            "contains invalid key",
-            "Only DELETE action is allowed",
-            "is not supported for the type",
-        ];
-        if self.kind == ErrorKind::Validation && !bare.iter().any(|text| self.message.contains(text)) {
+        if self.kind == ErrorKind::Validation && self.validation == ValidationKind::General {
             self.message.insert_str(0, "1 validation error detected: ");
+            self.validation = ValidationKind::Verbatim;
         }
         self
     }
 
-    /// A ValidationException about the values of parameters.
     pub fn invalid_values(message: impl std::fmt::Display) -> ApiError {
         ApiError::validation(format!("One or more parameter values were invalid: {message}"))
     }
@@ -242,17 +244,14 @@ impl ApiError {
         ApiError::validation(format!("The parameter {parameter} is not supported yet"))
     }
 
-    /// The error for an unsupported operation.
     pub fn unimplemented(operation: &str) -> ApiError {
         ApiError::new(ErrorKind::UnknownOperation, format!("The operation {operation} is not supported yet"))
     }
 
-    /// The error for a body over this limit.
     pub fn too_large(bytes_max: usize) -> ApiError {
         ApiError::new(ErrorKind::TooLarge, format!("The request body exceeds the limit of {bytes_max} bytes"))
     }
 
-    /// The error for a missing table.
     pub fn table_not_found() -> ApiError {
         ApiError::new(ErrorKind::ResourceNotFound, "Requested resource not found")
     }
@@ -286,15 +285,16 @@ impl ApiError {
 
     /// Adds a cause that appears only in the router's log.
     pub fn with_cause(self, cause: impl Into<String>) -> ApiError {
-        ApiError { cause: Some(cause.into()), ..self }
+        ApiError {
+            cause: Some(Box::new(ErrorCause { text: cause.into().into_boxed_str(), is_denial: false })),
+            ..self
+        }
     }
 
-    /// The HTTP status.
     pub fn status(&self) -> u16 {
         self.kind.status()
     }
 
-    /// Writes the response body.
     pub fn write_json(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"{\"__type\":\"");
         let (namespace, name) = self.kind.full_name();

@@ -17,13 +17,11 @@ use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::{AttributeValue, Attributes};
 use evenkeel_policy::{Context, Resource};
 
-/// A request that policies can authorize.
 pub trait IamRequest: TableAccess {
     /// Its actions, all of which must be allowed.
     fn actions(&self, operation: Operation) -> Vec<IamAction<'_>>;
 }
 
-/// One action on one resource.
 #[derive(Debug)]
 pub struct IamAction<'a> {
     /// Its name in policies, without `dynamodb:`.
@@ -56,13 +54,11 @@ pub(crate) enum Keys<'a> {
 }
 
 impl<'a> IamAction<'a> {
-    /// The action named after an operation.
     pub fn new(operation: Operation, table: &'a str) -> IamAction<'a> {
         let (name, rule, context) = (operation.name(), operation.rule(), Context::default());
         IamAction { name, rule, context, table, part: Part::Table, keys: Vec::new() }
     }
 
-    /// Its resource.
     pub fn resource(&self) -> Resource<'_> {
         match &self.part {
             Part::Table => Resource::Table(self.table),
@@ -147,7 +143,6 @@ impl<'a> IamAction<'a> {
         self
     }
 
-    /// Adds an item or its key.
     pub(crate) fn item(mut self, item: &'a Attributes) -> Self {
         self.keys.push(Keys::Item(item));
         self.names(item.iter().map(|attribute| attribute.name.as_str()))
@@ -223,8 +218,8 @@ impl Keys<'_> {
                 }
             }
             // Keys come from the plan, so that they are exactly those that the statement accesses.
-            Keys::Statement(RequestedStatement { statement, terms }) if statement.is_select() => {
-                for read in statement.selection(table, *terms)?.reads {
+            Keys::Statement(RequestedStatement { statement, options }) if statement.is_select() => {
+                for read in statement.selection(table, *options)?.reads {
                     match read {
                         Read::Get(get) => visit(Some(&get.key)),
                         Read::Query(query) => Keys::Conditions(&query.conditions).visit(table, visit)?,
@@ -232,8 +227,8 @@ impl Keys<'_> {
                     }
                 }
             }
-            Keys::Statement(RequestedStatement { statement, terms }) => {
-                visit(Some(statement.write(table, *terms)?.attributes()));
+            Keys::Statement(RequestedStatement { statement, options }) => {
+                visit(Some(statement.write(table, *options)?.attributes()));
             }
         }
         Ok(())

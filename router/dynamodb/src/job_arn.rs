@@ -6,36 +6,26 @@ use crate::table_name::{is_arn, is_name, parts};
 use evenkeel_model::JobId;
 use evenkeel_model::limits::{TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN};
 
-/// Minimum length of an ID in an ARN.
 const ID_BYTES_MIN: usize = 3;
 
-/// The resource type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArnKind {
-    /// A backup.
     Backup,
-    /// An export.
     Export,
-    /// An import.
     Import,
 }
 
 /// A backup, an export or an import, as a request names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobArn {
-    /// The whole ARN.
     pub full: String,
     /// The name of its table, which may be gone.
     pub table: String,
-    /// Its ID.
     pub id: JobId,
 }
 
-/// Why an ARN is invalid.
 enum Fault {
-    /// Its structure is wrong.
     Shape,
-    /// One of its components is invalid.
     Part,
 }
 
@@ -57,7 +47,6 @@ impl ArnKind {
         })
     }
 
-    /// The ARN of the one with this id.
     pub fn arn(self, region: &str, table: &str, id: JobId) -> String {
         format!("{}/{}/{id}", table_arn(region, table), self.name())
     }

@@ -4,7 +4,7 @@ mod indexed;
 mod range;
 mod source;
 
-use crate::error::ApiError;
+use crate::error::{ApiError, ValidationKind};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::key::encode_key;
 use evenkeel_model::limits::{
@@ -47,10 +47,10 @@ fn checked_item_key(
 ) -> Result<Vec<u8>, ApiError> {
     let key = schema.key_of(item).map_err(misfit)?;
     if item.iter().any(|attribute| attribute.name.is_empty()) {
-        return Err(ApiError::validation("1 validation error detected: Empty attribute name"));
+        return Err(item_limit("1 validation error detected: Empty attribute name"));
     }
     if item.size_bytes() > ITEM_BYTES_MAX {
-        return Err(ApiError::validation("Item size has exceeded the maximum allowed size"));
+        return Err(item_limit("Item size has exceeded the maximum allowed size"));
     }
     debug_assert!(
         item.iter().all(|a| a.value.nesting_is_allowed()),
@@ -90,6 +90,10 @@ pub(crate) fn check_length(attribute: &KeyAttribute, key: &KeyValue, is_sort: bo
     attribute.check_length(key, bytes_max).map_err(rejected)
 }
 
+fn item_limit(text: impl Into<String>) -> ApiError {
+    ApiError::validation(text).classified(ValidationKind::ItemLimit)
+}
+
 fn rejected(fault: KeyFault<'_>) -> ApiError {
     match fault {
         KeyFault::Missing(KeyAttribute { name, .. }) => {
@@ -98,10 +102,11 @@ fn rejected(fault: KeyFault<'_>) -> ApiError {
         KeyFault::Type(KeyAttribute { name, key_type }, actual) => ApiError::invalid_values(format_args!(
             "Type mismatch for key {name} expected: {} actual: {actual}",
             key_type.name()
-        )),
+        ))
+        .classified(ValidationKind::KeyType),
         KeyFault::Empty(KeyAttribute { name, key_type }) => {
             let kind = if *key_type == KeyType::B { "binary" } else { "string" };
-            ApiError::validation(format!(
+            item_limit(format!(
                 "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty {kind} value. Key: {name}"
             ))
         }

@@ -6,7 +6,7 @@
 use crate::attribute::{JsonValue, check_name};
 use crate::constraint::Constraints;
 use crate::decode::flag;
-use crate::error::ApiError;
+use crate::error::{ApiError, ValidationKind};
 use crate::expression::{KeyComparison, KeyCondition, Projection};
 use evenkeel_expression::{Action, Comparator, Condition, Logic, Operand, Path, SetOperand, Test, Update};
 use evenkeel_model::AttributeValue;
@@ -14,7 +14,6 @@ use serde::Deserialize;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A condition on one attribute.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ConditionJson {
@@ -25,10 +24,8 @@ pub struct ConditionJson {
     attribute_value_list: Option<Vec<JsonValue>>,
 }
 
-/// Conditions by attribute.
 pub type ConditionsJson = BTreeMap<String, ConditionJson>;
 
-/// The update of one attribute.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct UpdateJson {
@@ -75,7 +72,8 @@ fn joined_by_or(operator: Option<&str>, conditions: usize) -> Result<bool, ApiEr
         (Some("AND"), _) => return Ok(false),
         (Some("OR"), _) => return Ok(true),
         _ => {
-            "1 validation error detected: Failed to satisfy constraint: Member must satisfy enum value set: [ALL, OR]"
+            let text = "Failed to satisfy constraint: Member must satisfy enum value set: [ALL, OR]";
+            return Err(ApiError::validation(text).enveloped());
         }
     };
     Err(ApiError::validation(text))
@@ -293,18 +291,16 @@ pub fn update(updates: BTreeMap<String, UpdateJson>) -> Result<Update, ApiError>
             ("ADD" | "DELETE", Some(value)) => {
                 let kind = value.type_name();
                 let action = if action == "DELETE" { "DELETE action with value" } else { "ADD action" };
-                return Err(ApiError::invalid_values(format_args!(
-                    "{action} is not supported for the type {kind}"
-                )));
+                let text = format!("{action} is not supported for the type {kind}");
+                return Err(ApiError::invalid_values(text).classified(ValidationKind::Verbatim));
             }
             ("PUT" | "ADD", None) => {
-                return Err(ApiError::invalid_values(
-                    "Only DELETE action is allowed when no attribute value is specified",
-                ));
+                let text = "Only DELETE action is allowed when no attribute value is specified";
+                return Err(ApiError::invalid_values(text).classified(ValidationKind::Verbatim));
             }
             (other, _) => {
-                return Err(ApiError::validation(format!(
-                    "1 validation error detected: Value '{other}' at 'attributeUpdates.{name}.member.action' failed to satisfy constraint: Member must satisfy enum value set: [ADD, PUT, DELETE]"
+                return Err(ApiError::violation(format!(
+                    "Value '{other}' at 'attributeUpdates.{name}.member.action' failed to satisfy constraint: Member must satisfy enum value set: [ADD, PUT, DELETE]"
                 )));
             }
         };
@@ -324,8 +320,8 @@ fn is_set(value: &AttributeValue) -> bool {
 pub fn key_conditions(conditions: ConditionsJson) -> Result<Vec<KeyCondition>, ApiError> {
     let one = |(name, json): (String, ConditionJson)| {
         let Some(operator) = json.comparison_operator else {
-            return Err(ApiError::validation(format!(
-                "1 validation error detected: Value null at 'keyConditions.{name}.member.comparisonOperator' failed to satisfy constraint: Member must not be null"
+            return Err(ApiError::violation(format!(
+                "Value null at 'keyConditions.{name}.member.comparisonOperator' failed to satisfy constraint: Member must not be null"
             )));
         };
         let list = json.attribute_value_list.unwrap_or_default();
@@ -360,8 +356,8 @@ pub fn key_conditions(conditions: ConditionsJson) -> Result<Vec<KeyCondition>, A
 pub fn projection(names: Option<&[String]>) -> Result<Option<Projection>, ApiError> {
     let Some(names) = names else { return Ok(None) };
     if names.is_empty() {
-        return Err(ApiError::validation(
-            "1 validation error detected: Value '[]' at 'attributesToGet' failed to satisfy constraint: Member must have length greater than or equal to 1",
+        return Err(ApiError::violation(
+            "Value '[]' at 'attributesToGet' failed to satisfy constraint: Member must have length greater than or equal to 1",
         ));
     }
     let mut seen = BTreeSet::new();

@@ -27,7 +27,7 @@ mod table_name;
 mod throttle;
 
 pub use decode::decode;
-pub use error::{ApiError, ErrorKind, ThrottlingReason};
+pub use error::{ApiError, ErrorCause, ErrorKind, ThrottlingReason, ValidationKind};
 pub use evenkeel_expression::Condition;
 pub use job_arn::{ArnKind, JobArn};
 pub use operation::{Operation, Rule};

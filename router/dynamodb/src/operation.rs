@@ -24,17 +24,14 @@ const UNSUPPORTED: &[&str] = &[
 
 macro_rules! operations {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
-        /// An operation of the DynamoDB API.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum Operation {
             $($(#[$doc])* $name),*
         }
 
         impl Operation {
-            /// All operations.
             pub const ALL: &[Operation] = &[$(Operation::$name),*];
 
-            /// The operation's name.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Operation::$name => stringify!($name)),*
@@ -45,97 +42,54 @@ macro_rules! operations {
 }
 
 operations!(
-    /// Creates a table.
     CreateTable,
-    /// Describes a table.
     DescribeTable,
-    /// Lists tables.
     ListTables,
-    /// Changes a table.
     UpdateTable,
-    /// Deletes a table.
     DeleteTable,
-    /// Replaces an item.
     PutItem,
-    /// Reads an item.
     GetItem,
-    /// Updates or creates an item.
     UpdateItem,
-    /// Deletes an item.
     DeleteItem,
-    /// Reads up to 100 items.
     BatchGetItem,
-    /// Replaces and deletes up to 25 items.
     BatchWriteItem,
-    /// Writes up to 100 items atomically.
     TransactWriteItems,
     /// Reads a consistent snapshot of up to 100 items.
     TransactGetItems,
-    /// Executes a PartiQL statement.
     ExecuteStatement,
-    /// Executes up to 25 independent statements.
     BatchExecuteStatement,
-    /// Executes up to 100 statements atomically.
     ExecuteTransaction,
-    /// Reads consecutive items of one partition key.
     Query,
-    /// Reads all items.
     Scan,
-    /// Sets tags of a table.
     TagResource,
-    /// Removes tags of a table.
     UntagResource,
-    /// Lists tags of a table.
     ListTagsOfResource,
-    /// Sets a table's policy: who may use it.
     PutResourcePolicy,
-    /// Returns a table's policy.
     GetResourcePolicy,
-    /// Removes a table's policy.
     DeleteResourcePolicy,
-    /// Returns the provisioned throughput limits.
     DescribeLimits,
-    /// Returns the endpoint address.
     DescribeEndpoints,
-    /// Enables or disables TTL.
     UpdateTimeToLive,
-    /// Returns the TTL status.
     DescribeTimeToLive,
-    /// Returns the point-in-time recovery status.
     DescribeContinuousBackups,
-    /// Lists the streams of tables.
     ListStreams,
-    /// Describes a stream and its shards.
     DescribeStream,
-    /// Returns a position in a stream shard.
     GetShardIterator,
-    /// Reads records of a shard.
     GetRecords,
-    /// Enables or disables point-in-time recovery.
     UpdateContinuousBackups,
     /// Restores a table to a point in time, as a new table.
     RestoreTableToPointInTime,
-    /// Creates a backup.
     CreateBackup,
-    /// Describes a backup.
     DescribeBackup,
-    /// Lists backups.
     ListBackups,
-    /// Deletes a backup.
     DeleteBackup,
-    /// Creates a table from a backup.
     RestoreTableFromBackup,
     /// Exports a table as of a point in time.
     ExportTableToPointInTime,
-    /// Describes an export.
     DescribeExport,
-    /// Lists exports.
     ListExports,
-    /// Creates a table from files.
     ImportTable,
-    /// Describes an import.
     DescribeImport,
-    /// Lists imports.
     ListImports,
     /// Reports that Contributor Insights are disabled.
     DescribeContributorInsights,
@@ -155,7 +109,6 @@ operations!(
     DescribeGlobalTableSettings,
     /// Lists no such tables.
     ListGlobalTables,
-    /// Finds the nearest items in a vector index.
     SearchVectors,
 );
 
@@ -164,7 +117,6 @@ operations!(
 pub enum Rule {
     /// This permission on each of its tables. A restore also needs read permission on its source.
     Requires(Permission),
-    /// Any permission on its table.
     AnyPermission,
     /// Each PartiQL statement needs that of the equivalent operation.
     PerStatement,
@@ -175,7 +127,6 @@ pub enum Rule {
 }
 
 impl Operation {
-    /// Its authorization rule.
     pub fn rule(self) -> Rule {
         match self {
             Operation::GetItem

@@ -34,18 +34,16 @@ pub use transactions::*;
 pub use transfers::*;
 pub use vectors::write_search;
 
-/// The account in every ARN.
 pub(crate) const ACCOUNT: &str = "000000000000";
 
 /// Bytes of a string scanned per block.
 const BLOCK_BYTES: usize = 32;
 
-/// Writes a JSON string.
 pub fn write_string(out: &mut Vec<u8>, text: &str) {
     write_utf8(out, text.as_bytes());
 }
 
-/// The same for a string of an item, which was validated when it was written.
+/// Writes a string of an item, which was validated when it was written.
 fn write_utf8(out: &mut Vec<u8>, mut rest: &[u8]) {
     out.push(b'"');
     loop {
@@ -80,7 +78,6 @@ fn push(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
     out.write_fmt(text).expect("writing to memory does not fail");
 }
 
-/// Writes a comma-separated list between two brackets.
 fn write_list<T>(
     out: &mut Vec<u8>,
     [open, close]: [u8; 2],
@@ -97,7 +94,6 @@ fn write_list<T>(
     out.push(close);
 }
 
-/// Writes attributes as a JSON object.
 pub fn write_attributes(out: &mut Vec<u8>, attributes: Map<'_>) {
     write_list(out, *b"{}", attributes.iter(), |out, (name, value)| {
         write_utf8(out, name);
@@ -168,7 +164,6 @@ fn member(out: &mut Vec<u8>, name: &str) {
     out.extend_from_slice(b"\":");
 }
 
-/// Writes the projected parts of an item.
 fn write_item(out: &mut Vec<u8>, item: &Item<'_>, projection: Option<&Projection>) {
     match projection {
         None => write_attributes(out, item.attributes()),
@@ -220,7 +215,6 @@ fn write_found(
     Ok(())
 }
 
-/// The result of a write.
 pub struct WriteResult<'a> {
     /// The old item, if requested and present.
     pub old: Option<&'a [u8]>,
@@ -228,7 +222,6 @@ pub struct WriteResult<'a> {
     pub new: Option<&'a [u8]>,
     /// The paths that an update names.
     pub named: Option<&'a Projection>,
-    /// The consumed capacity.
     pub used: &'a CapacityParts,
     /// The size of its collection, if that was asked for and the table has local indexes.
     pub collection: Option<&'a CollectionSize>,
@@ -281,9 +274,7 @@ pub fn condition_failed(stored: Option<&[u8]>) -> Result<ApiError, ItemError> {
     Ok(error)
 }
 
-/// The result of a Query or Scan page.
 pub struct PageReply<'a> {
-    /// The request.
     pub request: &'a ReadPage,
     /// How many items passed the filter.
     pub count: usize,
@@ -291,7 +282,6 @@ pub struct PageReply<'a> {
     pub scanned: u64,
     /// The last evaluated key, if more items may follow.
     pub next: Option<&'a Attributes>,
-    /// The consumed capacity.
     pub used: &'a CapacityParts,
 }
 
@@ -349,9 +339,7 @@ pub fn write_batch(
     out.push(b'}');
 }
 
-/// What BatchGetItem has read from one table.
 pub struct BatchGetResult<I> {
-    /// The items found.
     pub items: Vec<I>,
     /// Consumed capacity, in half units.
     pub half_units: u64,
@@ -425,7 +413,6 @@ fn echo_projection(out: &mut Vec<u8>, input: &RequestedProjection) {
     }
 }
 
-/// Writes decoded attributes.
 fn write_model(out: &mut Vec<u8>, attributes: &Attributes) {
     let stored = compact::encode(attributes);
     let view = Item::read(&stored).expect("encoded on the line above");

@@ -46,15 +46,11 @@ pub use ttl::*;
 pub use update_table::UpdateTable;
 pub use writes::{DeleteItem, PutItem, ReturnValues, UpdateItem, WriteRequest};
 
-/// A request, or why it is invalid.
 type Outcome<T> = Result<T, ApiError>;
 
-/// Whether and how consumed capacity is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Capacity {
-    /// Not at all.
     None,
-    /// In total.
     Total,
     /// In total, and for the table and each index by itself.
     Indexes,

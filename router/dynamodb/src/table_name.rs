@@ -24,7 +24,6 @@ impl TableName {
         &self.given
     }
 
-    /// A name that is not an ARN.
     pub(crate) fn plain(name: String) -> TableName {
         TableName { given: name, begin: 0 }
     }
@@ -133,7 +132,6 @@ pub(crate) fn table_or_stream(arn: Option<&str>) -> Result<(String, Option<u64>)
     Ok((table_of_resource(table.or(arn))?, made_ms))
 }
 
-/// The error for a missing resource.
 pub fn resource_not_found(arn: &str) -> ApiError {
     let text = format!("Requested resource not found: ResourceArn: {arn} not found");
     ApiError::new(ErrorKind::ResourceNotFound, text)

@@ -6,19 +6,15 @@ use crate::operation::Operation;
 use crate::reply::table_arn;
 use evenkeel_model::catalogue::{Rates, TableRow, is_hidden};
 
-/// The exhausted limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExceededLimit {
-    /// The table's throughput.
     Table,
-    /// A key range's throughput.
     KeyRange,
     /// A global index's capacity: a lagging index applies backpressure to writes.
     Index,
 }
 
 impl ApiError {
-    /// The error for a throttled item operation.
     pub fn throttled(
         exceeded: ExceededLimit,
         operation: Operation,
@@ -94,8 +90,8 @@ mod tests {
     fn table(throughput: Option<Throughput>) -> TableRow {
         let on_demand_max = Rates { read_units: Some(7), write_units: None };
         let settings = TableSettings { on_demand_max, ..TableSettings::default() };
-        let duties = TableFeatures::default();
-        TableRow { name: "orders".into(), throughput, settings, duties, ..indexed_table() }
+        let features = TableFeatures::default();
+        TableRow { name: "orders".into(), throughput, settings, duties: features, ..indexed_table() }
     }
 
     #[test]

@@ -21,27 +21,17 @@ impl Default for Limits {
     }
 }
 
-/// The result of a check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// Each key has an order that explains every response.
-    Linearizable {
-        /// How many keys were checked.
-        keys: usize,
-        /// How many operations took part.
-        operations: usize,
-    },
+    Linearizable { keys: usize, operations: usize },
     /// A key has no such order; this is the first one.
     Violation(Box<Explanation>),
     /// The step budget ran out on these keys; no other key has a violation.
-    Undecided {
-        /// The keys.
-        keys: Vec<Rc<str>>,
-    },
+    Undecided { keys: Vec<Rc<str>> },
 }
 
 impl Verdict {
-    /// Whether every key is known to be linearizable.
     pub fn is_linearizable(&self) -> bool {
         matches!(self, Verdict::Linearizable { .. })
     }

@@ -8,17 +8,14 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What is stored under a key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Image {
     /// No value; the initial state of every key.
     Absent,
-    /// A number.
     Value(i64),
 }
 
-/// A read's consistency guarantee.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Consistency {
@@ -30,34 +27,14 @@ pub enum Consistency {
     Eventual,
 }
 
-/// An operation on one key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Request {
-    /// Reads.
-    Get {
-        /// The consistency level.
-        consistency: Consistency,
-    },
-    /// Writes unconditionally.
-    Put {
-        /// What to write.
-        value: i64,
-    },
-    /// Deletes unconditionally.
+    Get { consistency: Consistency },
+    Put { value: i64 },
     Delete,
-    /// Writes if the key has the expected content.
-    PutIf {
-        /// The expected content.
-        expected: Image,
-        /// What to write.
-        value: i64,
-    },
-    /// Adds to the number.
-    Increment {
-        /// How much.
-        by: i64,
-    },
+    PutIf { expected: Image, value: i64 },
+    Increment { by: i64 },
 }
 
 /// An operation's outcome as its client saw it. A missing outcome is equivalent to [`Unknown`](Outcome::Unknown).
@@ -84,34 +61,24 @@ pub enum Outcome {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Event {
-    /// A client sends a request.
     Invoke {
         /// The time. Simultaneous events are unordered.
         time: u64,
-        /// The client ID.
         client: u64,
-        /// The operation ID.
         id: u64,
-        /// The key.
         key: String,
-        /// The request.
         request: Request,
     },
-    /// The client received a response or timed out.
     Respond {
         /// When; not before the invocation.
         time: u64,
-        /// The invoking client.
         client: u64,
-        /// The operation.
         id: u64,
-        /// How it ended.
         outcome: Outcome,
     },
 }
 
 impl Request {
-    /// Whether it can change what is stored.
     pub fn writes(&self) -> bool {
         !matches!(self, Request::Get { .. })
     }

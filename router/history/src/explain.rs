@@ -17,10 +17,8 @@ use std::fmt;
 /// Maximum operations shown from the end of an order.
 const ORDER_SHOWN_MAX: usize = 12;
 
-/// An operation in an order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OrderedOperation {
-    /// The operation.
     pub operation: Operation,
     /// The key's content after it.
     pub after: Image,
@@ -29,9 +27,7 @@ pub struct OrderedOperation {
 /// A proof that the operations on one key have no order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Explanation {
-    /// The key.
     pub key: String,
-    /// How many operations on it took part.
     pub operations: usize,
     /// An order of the longest prefix that has one; empty if none was found within the limits.
     pub prefix: Vec<OrderedOperation>,

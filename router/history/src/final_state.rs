@@ -20,7 +20,6 @@ pub const FINAL_CLIENT: u64 = u64::MAX;
 pub struct LostWrite {
     /// One of the last acknowledged writes of the key.
     pub write: Operation,
-    /// The key's content.
     pub found: Image,
 }
 

@@ -7,18 +7,12 @@ use crate::event::{Event, Outcome, Request};
 use std::collections::HashMap;
 use std::rc::Rc;
 
-/// One operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation {
-    /// The operation ID.
     pub id: u64,
-    /// The invoking client.
     pub client: u64,
-    /// The key.
     pub key: Rc<str>,
-    /// The request.
     pub request: Request,
-    /// The invocation time.
     pub invoked: u64,
     /// When it ended and how, if that was recorded.
     pub response: Option<(u64, Outcome)>,
@@ -63,63 +57,26 @@ pub struct History {
 /// Why an event does not fit into a history.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EventFault {
-    /// The id is taken.
     #[error("operation {id} was invoked twice")]
-    DuplicateId {
-        /// The operation.
-        id: u64,
-    },
-    /// Nothing with this id has begun.
+    DuplicateId { id: u64 },
     #[error("operation {id} completed without an invocation")]
-    NotInvoked {
-        /// The operation.
-        id: u64,
-    },
-    /// It has ended before.
+    NotInvoked { id: u64 },
     #[error("operation {id} completed twice")]
-    AlreadyEnded {
-        /// The operation.
-        id: u64,
-    },
-    /// The response went to another client.
+    AlreadyEnded { id: u64 },
     #[error("operation {id} of client {invoker} is answered to client {receiver}")]
-    OtherClient {
-        /// The operation.
-        id: u64,
-        /// The invoking client.
-        invoker: u64,
-        /// The client that received the response.
-        receiver: u64,
-    },
-    /// The response precedes the invocation.
+    OtherClient { id: u64, invoker: u64, receiver: u64 },
     #[error("operation {id} began at {invoked} and ended earlier, at {responded}")]
-    TimeReversed {
-        /// The operation.
-        id: u64,
-        /// When it began.
-        invoked: u64,
-        /// When it ended.
-        responded: u64,
-    },
+    TimeReversed { id: u64, invoked: u64, responded: u64 },
     /// The outcome is invalid for this kind of request.
     #[error("operation {id}, {request}, cannot end as: {outcome}")]
-    WrongOutcome {
-        /// The operation.
-        id: u64,
-        /// The request.
-        request: Request,
-        /// The recorded outcome.
-        outcome: Outcome,
-    },
+    WrongOutcome { id: u64, request: Request, outcome: Outcome },
 }
 
 impl History {
-    /// A history without operations.
     pub fn new() -> History {
         History::default()
     }
 
-    /// Records an invocation and returns the operation ID.
     pub fn invoke(&mut self, time: u64, client: u64, key: &str, request: Request) -> u64 {
         let mut id = self.operations.len() as u64;
         while self.by_id.contains_key(&id) {
@@ -207,7 +164,6 @@ impl History {
         events.into_iter().map(|(_, _, event)| event).collect()
     }
 
-    /// The latest time in the history.
     pub fn end(&self) -> u64 {
         let last = |operation: &Operation| operation.response.map_or(operation.invoked, |(time, _)| time);
         self.operations.iter().map(last).max().unwrap_or(0)

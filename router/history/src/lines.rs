@@ -14,29 +14,23 @@ use crate::event::Event;
 use crate::history::{EventFault, History};
 use std::io::{self, BufRead, Write};
 
-/// Longest line read.
 pub const LINE_BYTES_MAX: usize = 64 * 1024;
 
-/// A line that cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("line {line}: {fault}")]
 pub struct LineError {
     /// Which, from 1.
     pub line: u64,
-    /// What is wrong with it.
     pub fault: LineFault,
 }
 
-/// What is wrong with a line.
 #[derive(Debug, thiserror::Error)]
 pub enum LineFault {
     /// The source of the lines failed, or they are not text.
     #[error("it cannot be read: {0}")]
     Unreadable(#[from] io::Error),
-    /// It is longer than [`LINE_BYTES_MAX`].
     #[error("it is longer than {LINE_BYTES_MAX} bytes")]
     TooLong,
-    /// It is not an event.
     #[error("it is not an event: {0}")]
     NoEvent(#[from] serde_json::Error),
     /// It is an event that cannot have happened after those before it.

@@ -3,7 +3,6 @@
 use crate::event::{Image, Outcome, Request};
 use crate::history::Operation;
 
-/// A key before anything was written to it.
 pub(crate) const INITIAL: Image = Image::Absent;
 
 /// An operation's request and observed response. An unknown outcome claims no response.
@@ -33,12 +32,10 @@ impl Claim {
         Some(Claim { request: operation.request, answer })
     }
 
-    /// The same operation with an unknown outcome.
     pub fn as_unknown(self) -> Claim {
         Claim { request: self.request, answer: Answer::None }
     }
 
-    /// Whether it cannot have changed anything.
     pub fn is_read_only(&self) -> bool {
         !self.request.writes() || matches!(self.answer, Answer::ConditionFailed(_))
     }

@@ -11,18 +11,14 @@ use std::fmt;
 /// A read of a value that was never written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UnwrittenRead {
-    /// The read.
     pub read: Operation,
-    /// What it saw.
     pub seen: i64,
 }
 
 /// A read of a session that saw an older state than one before it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NonMonotonicRead {
-    /// The read before.
     pub earlier: Operation,
-    /// The read that is older.
     pub later: Operation,
 }
 

@@ -38,7 +38,6 @@ pub(crate) enum SearchResult {
     Order(Vec<usize>),
     /// There is no such order.
     Nothing,
-    /// The step budget ran out.
     OutOfSteps,
 }
 
@@ -63,10 +62,12 @@ pub(crate) fn search(spans: &[Span], budget: &mut Budget) -> SearchResult {
         }
         budget.steps -= 1;
         let only = matches!(cursor, Cursor::Only(_));
-        cursor = match search.take(candidate, only) {
-            true => search.first(),
-            false if only => Cursor::None,
-            false => search.after(candidate),
+        cursor = if search.take(candidate, only) {
+            search.first()
+        } else if only {
+            Cursor::None
+        } else {
+            search.after(candidate)
         };
     }
     let operation = |frame: &Frame| search.operation(frame.taken);
@@ -95,7 +96,6 @@ enum Cursor {
     None,
 }
 
-/// One operation of the order so far.
 #[derive(Clone, Copy, Debug)]
 struct Frame {
     taken: Choice,
@@ -349,7 +349,6 @@ fn words(image: Image) -> [u64; 2] {
     }
 }
 
-/// A set of small numbers.
 struct Bits {
     words: Vec<u64>,
 }

@@ -12,22 +12,18 @@ use std::fmt;
 /// The versions of a key, oldest first.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Chain {
-    /// The key.
     pub key: String,
     /// The versions; those that no operation wrote or read may be omitted.
     pub versions: Vec<Version>,
 }
 
-/// The writer and readers of one version.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Version {
     /// The writer; `None` if it is irrelevant.
     pub writer: Option<u64>,
-    /// The operations that have read it.
     pub readers: Vec<u64>,
 }
 
-/// The kind of dependency between two operations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dependency {
     /// Write-read: it wrote what the other read.
@@ -38,14 +34,10 @@ pub enum Dependency {
     ReadWrite,
 }
 
-/// A dependency edge.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Step {
-    /// The operation.
     pub operation: u64,
-    /// Why it precedes the next one.
     pub kind: Dependency,
-    /// The key involved.
     pub key: String,
 }
 
@@ -69,7 +61,6 @@ pub fn cycle(chains: &[Chain]) -> Option<Cycle> {
     circles.min_by_key(|cycle| cycle.steps.len())
 }
 
-/// Adds one key's dependency edges.
 fn add_edges<'a>(chain: &'a Chain, behind: &mut Successors<'a>) {
     let mut note = |one: u64, other: u64, kind: Dependency| {
         if one != other {

@@ -7,11 +7,8 @@ use std::mem::MaybeUninit;
 
 pub use httparse::Header;
 
-/// Maximum size of a request head.
 pub const HEAD_BYTES_MAX: usize = 16 * 1024;
-/// Maximum size of a fast-path body.
 pub const BODY_BYTES_MAX: usize = 512 * 1024;
-/// Maximum headers of a fast-path request.
 pub const HEADERS_MAX: usize = 32;
 
 /// The request is not eligible for the fast path.

@@ -3,27 +3,20 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// The address of a service.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Address {
-    /// The protocol.
     pub protocol: Protocol,
     /// `host:port`; `None` for the seeds of the client's configuration.
     pub authority: Option<String>,
 }
 
-/// A service's protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protocol {
     /// The native protocol of this store.
     Quic,
-    /// DynamoDB's API.
     Http,
-    /// DynamoDB's API over TLS.
     Https,
-    /// Redis'.
     Redis,
-    /// etcd's.
     Etcd,
 }
 
@@ -31,7 +24,6 @@ impl Protocol {
     const ALL: [Protocol; 5] =
         [Protocol::Quic, Protocol::Http, Protocol::Https, Protocol::Redis, Protocol::Etcd];
 
-    /// Its URL scheme.
     pub fn scheme(self) -> &'static str {
         match self {
             Protocol::Quic => "quic",
@@ -42,7 +34,6 @@ impl Protocol {
         }
     }
 
-    /// The default port.
     pub(crate) fn port(self) -> Option<u16> {
         match self {
             Protocol::Quic => None,

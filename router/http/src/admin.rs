@@ -19,13 +19,11 @@ use tokio_rustls::TlsConnector;
 /// How the response of a TLS port to plain HTTP begins.
 const TLS_REPLY_PREFIX: &[u8] = b"this port speaks TLS";
 
-/// How to reach admin endpoints.
 pub struct AdminClient {
     /// `name:password`.
     pub credentials: Option<String>,
     /// Files with the CAs to trust besides those of the system.
     pub authorities: Vec<PathBuf>,
-    /// Maximum size of a response body.
     pub bytes_max: usize,
 }
 

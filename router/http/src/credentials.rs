@@ -5,7 +5,6 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_authentication::percent_decode;
 use http::{HeaderValue, Uri};
 
-/// Replaces a secret in output.
 pub const REDACTED: &str = "REDACTED";
 
 /// The percent-decoded `name:password` of a URL. A missing password is empty.

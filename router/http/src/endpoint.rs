@@ -34,7 +34,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const MANAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum characters of a response quoted in errors.
 const SHOWN_CHARACTERS_MAX: usize = 300;
-/// DynamoDB's throttling errors.
 const THROTTLES: [&str; 3] =
     ["ProvisionedThroughputExceededException", "ThrottlingException", "RequestLimitExceeded"];
 /// Transient 4xx errors: the table is being created, or another request is changing the item.
@@ -44,10 +43,8 @@ const TRANSIENT: [&str; 3] =
 /// A TLS configuration, and the name that the server's certificate must have.
 pub type Tls = (TlsConnector, ServerName<'static>);
 
-/// Why an endpoint cannot be configured.
 #[derive(Debug, thiserror::Error)]
 pub enum EndpointError {
-    /// The host name is invalid.
     #[error("{0:?} is not a valid host name")]
     Host(String),
     /// The CA file is unreadable or has no usable certificate.
@@ -68,7 +65,6 @@ pub struct Endpoint {
     signer: Option<Signer>,
 }
 
-/// Signing credentials.
 #[derive(Clone, Debug)]
 struct Signer {
     key: AccessKey,
@@ -97,11 +93,8 @@ impl Signer {
 /// A response of any status.
 #[derive(Debug)]
 pub struct Answer {
-    /// The HTTP status.
     pub status: u16,
-    /// The headers.
     pub headers: HeaderMap,
-    /// The JSON.
     pub body: Bytes,
 }
 
@@ -331,7 +324,6 @@ impl Connections {
         crate::json::parse(&answer).map_err(|_| classify(200, &answer))
     }
 
-    /// Closes all idle connections.
     pub fn close(&self) {
         self.idle.borrow_mut().clear();
     }
@@ -364,7 +356,6 @@ pub fn is_throttled(error_type: &str) -> bool {
     THROTTLES.iter().any(|name| error_type.ends_with(name))
 }
 
-/// Classifies an error response.
 fn classify(status: u16, body: &[u8]) -> Fault {
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let code = match json["__type"].as_str() {

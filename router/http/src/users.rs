@@ -8,17 +8,11 @@ use evenkeel_model::catalogue::Permissions;
 /// Why a user has no access key that can be used.
 #[derive(Debug, thiserror::Error)]
 pub enum UserKeyError {
-    /// The cluster request failed.
     #[error(transparent)]
     Cluster(#[from] evenkeel_client::Error),
     /// The user was created with another key file.
     #[error("cannot decrypt the secret of user {user}: {source}; restore users.key, or delete the user")]
-    Secret {
-        /// The user.
-        user: String,
-        /// What is wrong.
-        source: SealError,
-    },
+    Secret { user: String, source: SealError },
 }
 
 /// A new access key, and its encrypted form for the cluster.

@@ -40,7 +40,6 @@ impl Verdict {
     pub const ALL: [Verdict; 5] =
         [Verdict::Verified, Verdict::Missing, Verdict::Wrong, Verdict::Unchecked, Verdict::Forbidden];
 
-    /// Its name in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Verdict::Verified => "verified",
@@ -52,7 +51,6 @@ impl Verdict {
     }
 }
 
-/// Checks the requests of one worker.
 pub struct Access {
     mode: AuthenticationMode,
     /// Determines whether invalid signatures are rejected, unless the mode is off.
@@ -79,7 +77,6 @@ struct CachedSession {
     setting: String,
 }
 
-/// Why a request is rejected.
 enum Rejection {
     Signature(AuthenticationError),
     /// The catalogue could not be read.
@@ -114,7 +111,6 @@ impl Access {
         self.key.as_deref()
     }
 
-    /// How often each verdict was reached.
     pub fn verdicts(&self) -> impl Iterator<Item = (Verdict, u64)> {
         Verdict::ALL.into_iter().zip(self.verdicts.iter().map(Cell::get))
     }

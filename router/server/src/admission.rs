@@ -29,7 +29,6 @@ impl AsRef<[u8]> for BufferedResponse {
 }
 
 impl Admission {
-    /// Creates the budget.
     pub fn new(answer_bytes_max: usize) -> Admission {
         // Operators disable the limit by setting a huge value.
         let answers = Arc::new(Semaphore::new(answer_bytes_max.min(Semaphore::MAX_PERMITS)));

@@ -19,7 +19,6 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-/// Maximum concurrent backups.
 const BACKUPS_MAX: usize = 50;
 /// Maximum concurrent exports and imports. Each uses a thread and some memory.
 const JOBS_MAX: usize = 4;
@@ -32,12 +31,9 @@ const MARKER_GRACE: Duration = Duration::from_secs(1);
 /// The longest pause between two listings of the keyring.
 const KEYS_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
-/// A worker's handle to the archive.
 pub struct Archive {
-    /// The cluster that owns it.
     pub cluster: ClusterId,
     pub store: EncryptedStore<Store>,
-    /// State shared by all workers.
     pub shared: Arc<Shared>,
 }
 
@@ -55,10 +51,8 @@ pub struct Shared {
     pub stop: watch::Receiver<bool>,
 }
 
-/// A listing query for backups, exports or imports.
 pub struct JobFilter<'a> {
     pub folder: &'a str,
-    /// The ID to start after.
     pub after: Option<JobId>,
     /// The inclusive start time, in Unix milliseconds.
     pub from_ms: Option<u64>,
@@ -71,7 +65,6 @@ fn open(section: &StoreSection) -> Result<Store, StoreError> {
     Store::open_retrying(section, |name| std::env::var(name).ok())
 }
 
-/// Whether any node archives its WAL.
 async fn nodes_archive(client: &Client) -> Result<bool, ApiError> {
     let cores = client.archive_states().await.map_err(api_error)?;
     Ok(cores.iter().any(|core| core.state.as_ref().is_ok_and(|state| state.is_on)))
@@ -222,7 +215,6 @@ impl Archive {
         label
     }
 
-    /// Describes this router's running exports, imports and backups.
     pub fn running_jobs(&self) -> Vec<String> {
         let backups = match BACKUPS_MAX - self.shared.backups.available_permits() {
             0 => None,
@@ -303,7 +295,6 @@ fn limit(text: String) -> ApiError {
     ApiError::new(ErrorKind::LimitExceeded, text)
 }
 
-/// The error when there is no archive.
 pub fn unavailable(reason: &str) -> ApiError {
     ApiError::new(ErrorKind::ContinuousBackupsUnavailable, format!("Backups are not available: {reason}"))
 }

@@ -26,7 +26,6 @@ const KEY_ID_BYTES_MAX: usize = 32;
 /// How long a response waits for its event to be stored.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A worker's audit state.
 #[derive(Default)]
 pub struct Audit {
     pub queue: Queue,
@@ -104,7 +103,6 @@ pub struct AuditedRequest<'a> {
     pub progress: Progress,
 }
 
-/// What is known about a request so far.
 #[derive(Default)]
 pub struct Progress {
     user: Option<Arc<str>>,
@@ -145,7 +143,6 @@ impl AuditedRequest<'_> {
         Some(client)
     }
 
-    /// Records the request's result.
     pub async fn end(&mut self, body: &[u8], error: Option<&ApiError>) {
         if let Some((event, _)) =
             self.progress.management.as_deref_mut().filter(|_| self.target.is_forwarded.get())

@@ -27,7 +27,6 @@ const UNKNOWN: &str = "(unknown)";
 /// What an item request has accessed so far.
 #[derive(Default)]
 pub struct RequestTarget {
-    /// The tables that were opened.
     pub tables: RefCell<SmallVec<[Arc<TableRow>; 1]>>,
     /// The tables that could not be opened because of a cluster failure.
     pub unopened: RefCell<Vec<String>>,
@@ -57,16 +56,13 @@ impl RequestTarget {
 pub enum RequestOutcome {
     /// Served, including failed conditions and duplicate items.
     Done,
-    /// The service failed.
     Failed,
-    /// The throughput of the table was used up.
     Throttled,
     /// The request was unauthorized or invalid.
     Refused,
 }
 
 impl RequestOutcome {
-    /// Classifies a response by status and error kind.
     pub fn of(status: u16, error: Option<ErrorKind>) -> RequestOutcome {
         match error {
             // A successful response may have been replaced for lack of memory.
@@ -80,7 +76,6 @@ impl RequestOutcome {
         }
     }
 
-    /// The tally of one such request.
     fn tally(self, attempts: Attempts) -> Tally {
         let is_failed = self == RequestOutcome::Failed;
         Tally {
@@ -109,13 +104,11 @@ impl TableAvailability {
         cell.set(tally);
     }
 
-    /// Takes what was counted, if there is any.
     pub fn take(&self) -> Option<[Tally; 2]> {
         let result = self.tallies.each_ref().map(Cell::take);
         result.iter().any(|tally| !tally.is_empty()).then_some(result)
     }
 
-    /// Adds this to the metrics of a table.
     fn publish(&self, table: &str, result: &[Tally; 2]) {
         for ((access, tally), handles) in ["read", "write"].into_iter().zip(result).zip(&self.handles) {
             if tally.done + tally.failed == 0 {
@@ -223,7 +216,6 @@ impl<'a> InFlight<'a> {
         now.saturating_duration_since(self.since) >= CANCEL_WINDOW
     }
 
-    /// Records the response.
     pub fn end(mut self, result: RequestOutcome, took: Latency) {
         self.is_done = true;
         let result = if self.subject.throttled.get() { RequestOutcome::Throttled } else { result };

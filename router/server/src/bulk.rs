@@ -31,7 +31,6 @@ const ABANDONED_AFTER_US: u64 = 500_000;
 /// hold up the table's other partitions.
 const HOLD_MAX: Duration = Duration::from_millis(250);
 
-/// The queues of one worker.
 pub struct BulkQueues {
     queues: Vec<Credit>,
     started: Instant,
@@ -96,7 +95,6 @@ impl BulkQueues {
         if is_granted && !is_abandoned { Ok(permit) } else { Err(overloaded()) }
     }
 
-    /// Runs a request that has been admitted.
     pub async fn run<T>(
         &self,
         permit: CreditPermit<'_>,

@@ -24,39 +24,29 @@ const WORKERS_MAX: usize = 1024;
 /// Above the 60 s that load balancers commonly use, so that they close idle connections first.
 const IDLE_TIMEOUT_SECONDS_DEFAULT: u32 = 75;
 
-/// The whole configuration of a router.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RouterConfig {
     /// The commit of the running binary, if known. Set by the host process, not by the file.
     #[serde(skip)]
     pub commit: Option<&'static str>,
-    /// How the log of the process is written.
     #[serde(default)]
     pub log: LogFormat,
-    /// The DynamoDB API.
     pub http: HttpSection,
-    /// Enforcement of table throughput limits.
     #[serde(default)]
     pub admission: AdmissionSection,
-    /// The admin endpoint.
     pub admin: AdminSection,
-    /// The cluster behind it.
     pub cluster: ClusterSection,
     /// The archive of the cluster, if it keeps one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveSection>,
-    /// The root key, if the archive is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<EncryptionSection>,
-    /// API authentication.
     #[serde(default)]
     pub authentication: AuthenticationSection,
-    /// Its identity towards the cluster.
     pub tls: TlsSection,
 }
 
-/// The DynamoDB API.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpSection {
@@ -66,10 +56,8 @@ pub struct HttpSection {
     /// Region in ARNs, where a request names none.
     #[serde(default = "region_default")]
     pub region: String,
-    /// Threads.
     #[serde(default = "workers_default", deserialize_with = "workers")]
     pub workers: usize,
-    /// Maximum open client connections.
     #[serde(default = "connections_default")]
     pub connections_max: usize,
     /// How long a connection may be idle. Generated files omit it, because earlier releases reject the key.
@@ -102,17 +90,14 @@ impl HttpSection {
         set.unwrap_or(evenkeel_client::SLOW_REQUEST_DEFAULT)
     }
 
-    /// How long a connection may be idle.
     pub fn idle_timeout(&self) -> Duration {
         Duration::from_secs(self.idle_timeout_seconds.unwrap_or(IDLE_TIMEOUT_SECONDS_DEFAULT).into())
     }
 }
 
-/// Enforcement of table throughput limits.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AdmissionSection {
-    /// Whether requests beyond it are throttled.
     #[serde(default = "throttle_default")]
     pub throttle: bool,
 }
@@ -123,7 +108,6 @@ impl Default for AdmissionSection {
     }
 }
 
-/// The cluster behind a router.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterSection {
@@ -145,29 +129,23 @@ pub struct ClusterSection {
     pub consistent_index_reads: Option<bool>,
 }
 
-/// API authentication.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuthenticationSection {
-    /// Whether signatures are verified.
     #[serde(default)]
     pub mode: AuthenticationMode,
     /// The key file that decrypts user secrets; none if the mode is off.
     pub key_file: Option<PathBuf>,
-    /// The OIDC issuers whose tokens can assume roles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub issuers: Vec<IssuerSection>,
 }
 
-/// Whether signatures are verified and enforced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AuthenticationMode {
-    /// Signatures are ignored.
     Off,
     /// Signatures are verified and counted, but every request is answered.
     Warn,
-    /// Requests without a valid signature are rejected.
     #[default]
     Enforce,
 }
@@ -228,7 +206,6 @@ impl RouterConfig {
         RouterConfig::load_with(path, &Overrides::default())
     }
 
-    /// Loads a file and applies overrides.
     pub fn load_with(path: &Path, overrides: &Overrides) -> Result<RouterConfig, ConfigError> {
         let (mut config, _): (RouterConfig, _) = evenkeel_process::config::read(path, KEYS, overrides)?;
         let base = path.parent().unwrap_or(Path::new(""));

@@ -43,7 +43,6 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an idle connection stays open after the listener closes, for a request that is already in transit.
 const CLOSE_GRACE: Duration = Duration::from_millis(250);
-/// Ping interval for idle HTTP/2 peers.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// The response to a connection over the limit.
 const OVER_LIMIT: &[u8] =
@@ -63,7 +62,6 @@ pub struct ConnectionSlots {
 pub struct ConnectionSlot(Arc<AtomicUsize>);
 
 impl ConnectionSlots {
-    /// Creates a limit of `max` connections.
     pub fn new(max: usize, idle_timeout: Duration) -> ConnectionSlots {
         let max = Arc::new(max.into());
         ConnectionSlots {
@@ -80,7 +78,6 @@ impl ConnectionSlots {
         self.max.store(max, Ordering::Relaxed);
     }
 
-    /// Acquires a permit, if available.
     fn take(&self) -> Option<ConnectionSlot> {
         let slot = ConnectionSlot(self.taken.clone());
         (self.taken.fetch_add(1, Ordering::Relaxed) < self.max.load(Ordering::Relaxed)).then_some(slot)
@@ -93,11 +90,8 @@ impl Drop for ConnectionSlot {
     }
 }
 
-/// The body of a request.
 pub enum Content {
-    /// Fully received.
     Complete(Bytes),
-    /// Possibly still arriving.
     Streaming(Incoming),
 }
 
@@ -111,7 +105,6 @@ pub trait Handler: 'static {
         scratch: &mut Scratch,
     ) -> impl Future<Output = Response>;
 
-    /// The counters of how connections end.
     fn counts(&self) -> &Counts;
 }
 
@@ -222,7 +215,6 @@ pub async fn closing(stop: &watch::Receiver<bool>) {
     sleep(CLOSE_GRACE).await;
 }
 
-/// The state of a connection that hyper serves.
 struct Activity {
     peer: Rc<Peer>,
     /// `None` before the first request.
@@ -530,9 +522,9 @@ mod tests {
                         let mut stream = connector(pem).connect(name, stream).await.unwrap();
                         stream.write_all(request.as_bytes()).await.unwrap();
                         if sends_close_notify {
-                            stream.shutdown().await.unwrap()
+                            stream.shutdown().await.unwrap();
                         } else {
-                            stream.get_mut().0.shutdown().await.unwrap()
+                            stream.get_mut().0.shutdown().await.unwrap();
                         }
                         let read = stream.read_to_end(&mut answer).await;
                         assert!(read.is_ok() || !sends_close_notify, "{read:?}");

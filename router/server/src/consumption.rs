@@ -31,7 +31,6 @@ impl LabelledTables {
     }
 }
 
-/// The counters of all tables.
 pub struct Consumption {
     labelled: LabelledTables,
     tables: RefCell<FxHashMap<TableId, Rc<TableCounts>>>,
@@ -48,7 +47,6 @@ pub struct TableCounts {
     pub name: String,
     /// Whether it is an internal table, invisible to applications.
     pub is_own: bool,
-    /// Its request outcomes.
     pub observed: TableAvailability,
     consumed: [Cell<Units>; 2],
     throttled: [Cell<u64>; 2],
@@ -57,7 +55,6 @@ pub struct TableCounts {
     handles: OnceCell<Handles>,
 }
 
-/// Handles of a table's metrics.
 struct Handles {
     consumed: [Counter; 2],
     provisioned: Option<[Gauge; 2]>,
@@ -108,7 +105,6 @@ impl Consumption {
         self.tables.borrow().values().for_each(|counts| counts.report());
     }
 
-    /// Takes the per-table request outcomes.
     pub fn take_observed(&self) -> Vec<(Rc<TableCounts>, [Tally; 2])> {
         let tables = self.tables.borrow();
         tables.values().filter_map(|counts| Some((counts.clone(), counts.observed.take()?))).collect()
@@ -126,7 +122,6 @@ impl TableCounts {
         consumed.set(consumed.get() + units);
     }
 
-    /// Counts a throttled item.
     pub fn throttle(&self, access: AccessKind) {
         let throttled = &self.throttled[access as usize];
         throttled.set(throttled.get() + 1);
@@ -241,7 +236,6 @@ mod tests {
         assert_eq!(there, [OTHERS, "first"], "all workers show the same ones");
     }
 
-    /// The series of a process, and their values.
     #[derive(Default)]
     struct Series(RefCell<BTreeMap<String, Arc<AtomicU64>>>);
 
@@ -250,7 +244,6 @@ mod tests {
             self.0.borrow_mut().entry(key.to_string()).or_default().clone()
         }
 
-        /// The values of those that are not 0.
         fn values(&self) -> Vec<u64> {
             let all = self.0.borrow();
             all.values().map(|value| value.load(Ordering::Relaxed)).filter(|value| *value > 0).collect()

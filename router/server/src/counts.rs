@@ -21,7 +21,6 @@ impl Default for ResponseCounts {
     }
 }
 
-/// One worker's counters.
 #[derive(Default)]
 pub struct Counts {
     answered: ResponseCounts,
@@ -73,7 +72,6 @@ impl Counts {
         ConnectionGuard(&self.open)
     }
 
-    /// The router has ended a connection.
     pub fn ended(&self, reason: CloseReason) {
         add(&self.ended[reason as usize], 1);
     }
@@ -87,7 +85,6 @@ fn class(status: u16) -> usize {
     }
 }
 
-/// Handles of one worker's metrics, taken once.
 pub struct MetricsReporter {
     answered: Vec<[Counter; CLASSES.len()]>,
     unknown: Counter,
@@ -105,7 +102,6 @@ pub struct MetricsReporter {
 }
 
 impl MetricsReporter {
-    /// Takes the handles for a worker.
     pub fn new(worker: usize) -> MetricsReporter {
         let own = vec![Label::new("worker", worker.to_string())];
         let with = |name: &'static str, value: String| {
@@ -141,7 +137,6 @@ impl MetricsReporter {
         }
     }
 
-    /// Copies the counters as they are now.
     pub fn report(&self, counts: &Counts, access: &Access, client: &ClientStatistics) {
         for (handles, cells) in self.answered.iter().zip(&counts.answered.0) {
             for (handle, cell) in handles.iter().zip(cells) {
@@ -172,13 +167,11 @@ impl MetricsReporter {
     }
 }
 
-/// Why a connection was ended by the router.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
     TooMany,
     /// No request came, or not all of its head.
     NoRequest,
-    /// The response was not read.
     Unread,
     /// Its peer spoke no TLS, or did not accept the certificate.
     NoTls,
@@ -189,7 +182,6 @@ impl CloseReason {
     pub const ALL: [CloseReason; 4] =
         [CloseReason::TooMany, CloseReason::NoRequest, CloseReason::Unread, CloseReason::NoTls];
 
-    /// The reason in metrics.
     pub fn name(self) -> &'static str {
         match self {
             CloseReason::TooMany => "too_many",

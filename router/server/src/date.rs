@@ -20,7 +20,6 @@ pub struct Date {
 }
 
 impl Date {
-    /// A date that has not been written yet.
     pub fn new() -> Date {
         Date { expires: Cell::new(None), second: Cell::new(u64::MAX), text: Cell::default() }
     }
@@ -31,7 +30,6 @@ impl Date {
         i64::try_from(self.second.get()).unwrap_or(i64::MAX)
     }
 
-    /// The header value.
     pub fn text(&self, now: Instant) -> DateText {
         self.refresh(now, SystemTime::now);
         self.text.get()

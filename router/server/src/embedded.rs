@@ -10,7 +10,7 @@ use crate::permissions::Caller;
 use crate::scratch::Scratch;
 use crate::throughput::Throughput;
 use bytes::Bytes;
-use evenkeel_client::{Client, Error, FailoverError};
+use evenkeel_client::{Client, FailoverError};
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
 use evenkeel_policy::Origin;
 use std::cell::Cell;
@@ -33,10 +33,8 @@ pub struct Request {
     consistent_index_reads: bool,
 }
 
-/// The error of a [`Request`].
 #[derive(Debug)]
 pub struct Failure {
-    /// The error as the application should see it.
     pub error: Box<ApiError>,
     is_read_only: bool,
 }
@@ -89,10 +87,10 @@ impl Request {
 /// concern the application.
 fn disclosed(mut error: ApiError) -> ApiError {
     if let Some(cause) = error.cause.take().filter(|_| error.status() >= 500) {
-        if cause.starts_with(&Error::Forbidden { message: String::new() }.to_string()) {
+        if cause.is_denial {
             error.kind = ErrorKind::AccessDenied;
         }
-        error.message = cause;
+        error.message = cause.text.into();
     }
     error
 }
@@ -115,6 +113,7 @@ impl FailoverError for Failure {
 mod tests {
     use super::*;
     use crate::response::api_error;
+    use evenkeel_client::Error;
 
     #[test]
     fn errors_show_their_cause_and_fail_over_like_those_of_the_client() {

@@ -25,18 +25,15 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// Read buffer size.
 const READ_BYTES: usize = 8 * 1024;
 /// How long to wait for the rest of a request before handing it to the library.
 const REST_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a response waits for those of later pipelined requests, to share their write.
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(2);
 
-/// Why a connection left the fast path.
 #[derive(Debug, PartialEq, Eq)]
 pub enum FastPathExit {
     Ended,
-    /// No request came for too long.
     Idle,
     /// Another kind of request has begun with these bytes.
     Other(Bytes),
@@ -182,7 +179,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     }
 }
 
-/// The sending side of a connection.
 struct Output<'a, S> {
     stream: &'a mut S,
     /// Unsent responses to pipelined requests.

@@ -53,27 +53,21 @@ pub struct Frontend {
     /// Settings that may change while the router runs.
     pub live: Arc<LiveSettings>,
     pub health: Arc<Health>,
-    /// Authentication.
     pub access: Access,
-    /// Overload protection.
     pub admission: Admission,
     pub bulk: BulkQueues,
-    /// Table throughput accounting.
     pub throughput: Throughput,
     pub counts: Counts,
     pub ids: RefCell<RequestIds>,
     pub tracer: TraceSampler,
     pub slow: SlowRequests,
-    /// The cached `Date` header.
     pub date: Date,
     pub archive: Option<Archive>,
     pub audit: Audit,
     pub issuers: Issuers,
-    /// Whether the API has TLS.
     pub is_secure: bool,
 }
 
-/// A request whose head has arrived.
 struct Request<'a> {
     head: &'a Head<'a>,
     id: RequestId,
@@ -184,7 +178,7 @@ impl Frontend {
         let answer = match result {
             Ok(answer) => answer,
             Err(error) => {
-                if let Some(cause) = &error.cause {
+                if let Some(cause) = error.cause.as_ref().map(|cause| &*cause.text) {
                     tracing::debug!(request = %String::from_utf8_lossy(id), cause, "a request failed");
                 }
                 error_response(error).await
@@ -355,7 +349,6 @@ async fn read_body(head: &Head<'_>, body: Incoming) -> Result<Bytes, ApiError> {
     }
 }
 
-/// The host that a request was sent to.
 fn host<'a>(head: &'a Head<'_>) -> &'a str {
     head.text("host").unwrap_or("evenkeel")
 }

@@ -33,7 +33,6 @@ impl RequestHead for Head<'_> {
     }
 }
 
-/// A POST with these headers.
 #[cfg(test)]
 pub fn post(headers: impl IntoIterator<Item = (&'static str, &'static str)>) -> Head<'static> {
     let headers =

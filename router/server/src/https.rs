@@ -22,7 +22,6 @@ pub(crate) mod tests {
     use tokio_rustls::rustls::pki_types::pem::PemObject;
     use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-    /// A fresh certificate for `localhost` and its key.
     pub(crate) fn pem() -> Pem {
         let result = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
         let (certificate, key) =
@@ -30,7 +29,6 @@ pub(crate) mod tests {
         Pem { ca: Vec::new(), certificate, key }
     }
 
-    /// An expired certificate and its key.
     fn expired() -> Pem {
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         params.not_after = date_time_ymd(2020, 1, 1);
@@ -48,7 +46,6 @@ pub(crate) mod tests {
         TlsConnector::from(Arc::new(config.with_no_client_auth()))
     }
 
-    /// Whether the handshake succeeds.
     async fn handshakes(https: &Https, connector: &TlsConnector) -> bool {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

@@ -16,7 +16,6 @@ const REQUEST: &str = "amz-sdk-request";
 /// The default attempt limit, as in the SDKs' standard retry mode.
 const ATTEMPTS_DEFAULT: u32 = 3;
 
-/// Which attempt of a request this is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attempts {
     number: u32,
@@ -37,7 +36,6 @@ impl Attempts {
         })
     }
 
-    /// Whether this is a retry.
     pub fn is_repeated(self) -> bool {
         self.number > 1
     }
@@ -48,7 +46,6 @@ impl Attempts {
     }
 }
 
-/// An SDK's retry metadata for a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Invocation<'a> {
     id: &'a [u8],
@@ -70,7 +67,6 @@ impl<'a> Invocation<'a> {
         (!id.is_empty()).then(|| Invocation { id, is_repeated: attempts.is_repeated() })
     }
 
-    /// The writes of the request with this body.
     pub fn writes(&self, operation: Operation, body: &[u8]) -> Writes {
         let mut hash = Xxh3::new();
         hash.update(self.id);
@@ -84,12 +80,10 @@ impl<'a> Invocation<'a> {
 }
 
 impl Writes {
-    /// Whether the writes have tokens.
     pub fn has_tokens(&self) -> bool {
         self.session.is_some()
     }
 
-    /// The token of the write with this index.
     pub fn attempt(&self, number: usize) -> Attempt {
         let Some(session) = self.session else { return Attempt::Unnamed };
         let attempt = Attempt::First(WriteToken { session, sequence: number as u64, lowest: 0 });

@@ -5,7 +5,6 @@ use evenkeel_process::keys::{
     tls,
 };
 
-/// All of them.
 pub const KEYS: &[Section] = &[
     Section { name: "", is_list: false, text: "", keys: &[LOG] },
     Section { name: "http", is_list: false, text: "The DynamoDB API, for applications.", keys: HTTP },

@@ -61,7 +61,6 @@ impl Latency {
     }
 }
 
-/// Request latencies by operation.
 pub struct Latencies([RefCell<HistogramSnapshot>; UNKNOWN + 1]);
 
 impl Default for Latencies {

@@ -160,7 +160,6 @@ pub const CLIENT: [Metric; 17] = [
     ),
 ];
 
-/// All metrics of a router.
 pub fn metrics() -> Vec<Metric> {
     let own = [
         REQUESTS,

@@ -46,21 +46,16 @@ use std::time::Instant;
 /// Initial buffer capacity, enough for most responses.
 const RESPONSE_BYTES: usize = 2048;
 
-/// Everything that an operation needs.
 pub struct Call<'a> {
     pub operation: Operation,
-    /// When the request arrived.
     pub began: Instant,
     pub client: &'a Client,
-    /// Table throughput accounting.
     pub throughput: &'a Throughput,
     pub caller: &'a Caller<'a>,
     /// The region that the request was signed for.
     pub region: &'a str,
-    /// The host that the request was sent to.
     pub host: &'a str,
     pub body: &'a Bytes,
-    /// The SDK's retry metadata.
     pub invocation: Option<Invocation<'a>>,
     /// Whether to accept data protection settings that have no effect.
     pub accept_without_effect: bool,
@@ -74,15 +69,12 @@ pub struct Call<'a> {
     pub archive: Option<&'a Archive>,
 }
 
-/// A table that is open to requests.
 struct OpenTable {
-    /// The client that has looked it up.
     client: Client,
     table: Arc<TableRow>,
 }
 
 impl Call<'_> {
-    /// Parses and authorizes the request.
     async fn read<T: IamRequest + Send + 'static>(
         &self,
         parse: fn(&[u8]) -> Result<T, ApiError>,
@@ -163,13 +155,11 @@ impl Call<'_> {
         ApiError::throttled(exceeded, operation, self.region, table).with_cause(error.to_string())
     }
 
-    /// The token source for the request's writes.
     fn writes(&self) -> Writes {
         self.invocation.map(|invocation| invocation.writes(self.operation, self.body)).unwrap_or_default()
     }
 }
 
-/// Executes an operation.
 pub async fn run(call: &Call<'_>, scratch: &mut Scratch) -> Result<ApiResponse, ApiError> {
     match dispatch(call, scratch).await {
         Err(error) if may_be_stale(&error) && Box::pin(call.is_outdated()).await => {
@@ -249,7 +239,6 @@ fn routed<'a>(call: &'a Call<'_>) -> Pin<Box<dyn Future<Output = Result<ApiRespo
     if FORWARDABLE.contains(&call.operation) { Box::pin(forwarding::route(call)) } else { local(call) }
 }
 
-/// Executes an operation in this region.
 fn local<'a>(call: &'a Call<'_>) -> Pin<Box<dyn Future<Output = Result<ApiResponse, ApiError>> + 'a>> {
     match call.operation {
         Operation::GetItem => Box::pin(items::get(call)),

@@ -7,32 +7,26 @@ use evenkeel_policy::{Origin, Policies, Principal, Resource};
 use std::cell::Cell;
 use std::sync::Arc;
 
-/// The user who signed a request.
 pub struct Signer {
     /// The session, if a role signed.
     pub session: Option<Arc<crate::sts::RoleSession>>,
     /// The user's name, or `role/NAME`.
     pub user: Arc<str>,
-    /// The user's permissions.
     pub rights: Arc<Permissions>,
-    /// The cluster's IAM policies, if it has any.
     pub policies: Option<Arc<Policies>>,
 }
 
 impl Signer {
-    /// What policies know of it.
     pub fn principal(&self) -> Principal<'_> {
         Principal { name: &self.user, identity: self.session.as_ref().map(|session| &session.identity) }
     }
 }
 
-/// The sender of a request.
 pub struct Caller<'a> {
     /// The signer; `None` if signatures are not enforced and everything is allowed.
     pub signer: Option<Signer>,
     /// Whether permissions are enforced, or violations only counted.
     pub is_enforced: bool,
-    /// Its connection.
     pub origin: Origin,
     /// Counts permission violations.
     pub forbidden: &'a Cell<u64>,

@@ -28,13 +28,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Why a router did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The configuration is wrong.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A certificate or key cannot be read.
     #[error(transparent)]
     Read(#[from] PemError),
     /// The files are not certificates and a key that belong together.
@@ -43,42 +40,30 @@ pub enum StartError {
     /// Certificate and key of the API cannot be used.
     #[error("http.tls.{0}")]
     Https(#[from] HttpsError),
-    /// The key file for user secrets is unusable.
     #[error("authentication.{0}")]
     KeyFile(#[from] KeyFileError),
-    /// The archive cannot be used.
     #[error("archive: {0}")]
     Archive(#[from] StoreError),
-    /// An address cannot be listened on.
     #[error("{key}: cannot listen on {address}: {source}; choose another port")]
     Listen {
         /// The configuration's key.
         key: &'static str,
-        /// The address.
         address: SocketAddr,
-        /// The I/O error.
         source: io::Error,
     },
-    /// A thread could not be spawned.
     #[error("thread: {0}")]
     Thread(io::Error),
-    /// The cluster cannot be reached.
     #[error("the cluster cannot be reached: {0}")]
     Cluster(String),
 }
 
-/// A running router.
 pub struct RouterHandle {
-    /// Where the DynamoDB API listens.
     pub http_address: SocketAddr,
-    /// Where the admin endpoint listens.
     pub admin_address: SocketAddr,
     is_https: bool,
-    /// The active configuration.
     config: RouterConfig,
     live: Arc<LiveSettings>,
     slots: ConnectionSlots,
-    /// The workers' clients.
     clients: Vec<Client>,
     health: Arc<Health>,
     status: Arc<Status>,
@@ -212,7 +197,6 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
     Ok(handle)
 }
 
-/// Opens the archive, if configured.
 fn archive(config: &RouterConfig, stop: watch::Receiver<bool>) -> Result<Option<Archive>, StartError> {
     let Some(section) = config.archive.clone() else { return Ok(None) };
     let archive = Archive::open(config.cluster_id()?, section, config.root_key(), stop)?;
@@ -220,7 +204,6 @@ fn archive(config: &RouterConfig, stop: watch::Receiver<bool>) -> Result<Option<
     Ok(Some(archive))
 }
 
-/// The router's identity in availability reports.
 fn reporter(config: &RouterConfig, http_address: SocketAddr) -> Reporter {
     Reporter {
         kind: ReporterKind::Router,
@@ -230,7 +213,6 @@ fn reporter(config: &RouterConfig, http_address: SocketAddr) -> Reporter {
     }
 }
 
-/// The router's `/status` content.
 fn status_of(config: &RouterConfig, http_address: SocketAddr) -> Status {
     let status = Status::new("router");
     status.set("commit", config.commit);
@@ -243,7 +225,6 @@ fn status_of(config: &RouterConfig, http_address: SocketAddr) -> Status {
 }
 
 impl RouterHandle {
-    /// The URL of the DynamoDB API.
     pub fn url(&self) -> String {
         format!("{}://{}", if self.is_https { "https" } else { "http" }, self.http_address)
     }
@@ -345,7 +326,6 @@ fn listen_error(key: &'static str, address: SocketAddr) -> impl FnOnce(io::Error
     move |source| StartError::Listen { key, address, source }
 }
 
-/// The key that decrypts user secrets, if needed.
 fn sealing_key(section: &AuthenticationSection) -> Result<Option<Arc<SealingKey>>, StartError> {
     match &section.key_file {
         Some(file) if section.mode != AuthenticationMode::Off => Ok(Some(Arc::new(SealingKey::read(file)?))),

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Pause between two probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A cluster that has not answered after this time counts as down. Longer than the election of a
 /// new leader.
@@ -22,7 +21,6 @@ const SHUTDOWN_DELAY: Duration = Duration::from_secs(5);
 /// The router's health, shared by all workers.
 #[derive(Default)]
 pub struct Health {
-    /// The state that the admin endpoint shows.
     pub readiness: Arc<Readiness>,
     is_draining: AtomicBool,
     /// The last health check on the API port. Its lock also keeps a probe from overwriting the draining state.
@@ -76,7 +74,6 @@ pub async fn probe(health: &Health, client: &Client, access: &Access, https: Opt
     }
 }
 
-/// Probes the cluster and the API's certificate once.
 pub async fn probe_once(health: &Health, client: &Client, access: &Access, https: Option<&Https>) {
     health.record(ping(client, access).await.and_then(|()| check(https)));
 }

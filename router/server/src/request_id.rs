@@ -9,18 +9,15 @@ pub struct RequestIds {
 }
 
 const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ012345";
-/// Characters of a request id.
 pub const LENGTH: usize = 52;
 
 pub type RequestId = [u8; LENGTH];
 
 impl RequestIds {
-    /// Creates a randomly seeded generator.
     pub fn new() -> RequestIds {
         RequestIds { random: Random(random()) }
     }
 
-    /// The next id.
     pub fn next(&mut self) -> RequestId {
         let mut id = [0; LENGTH];
         for group in id.chunks_mut(12) {

@@ -9,7 +9,7 @@ use crate::request_id::RequestId;
 use crate::scratch::SendBuffer;
 use bytes::Bytes;
 use evenkeel_client::Error;
-use evenkeel_dynamodb::{ApiError, ErrorKind};
+use evenkeel_dynamodb::{ApiError, ErrorCause, ErrorKind};
 use http_body_util::Full;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
@@ -17,19 +17,16 @@ use std::time::Instant;
 
 /// The usual content type. Requests may use this or [`JSON`], and responses echo it.
 pub const AMZ_JSON: &str = "application/x-amz-json-1.0";
-/// The alternative content type.
 pub const JSON: &str = "application/json";
 
 /// A response without headers.
 pub struct ApiResponse {
-    /// The HTTP status.
     pub status: u16,
     /// The body; empty if it is in the send buffer.
     pub body: Bytes,
 }
 
 impl ApiResponse {
-    /// A successful response.
     pub fn done(body: Vec<u8>) -> ApiResponse {
         ApiResponse { status: 200, body: body.into() }
     }
@@ -39,7 +36,6 @@ impl ApiResponse {
         ApiResponse { status: 200, body: Bytes::new() }
     }
 
-    /// The response, with every header that clients check.
     pub fn into_response(self, send: &SendBuffer, content_type: &'static str, id: &RequestId) -> Response {
         Response {
             status: StatusCode::from_u16(self.status).expect("statuses are constants of this program"),
@@ -51,7 +47,6 @@ impl ApiResponse {
     }
 }
 
-/// A response for either HTTP implementation.
 #[derive(Default)]
 pub struct Response {
     pub status: StatusCode,
@@ -114,7 +109,6 @@ impl Response {
     }
 }
 
-/// The decimal digits of a number.
 pub fn decimal(mut number: u64, buffer: &mut [u8; 20]) -> &[u8] {
     let digits = &mut buffer[..=number.checked_ilog10().unwrap_or(0) as usize];
     for digit in digits.iter_mut().rev() {
@@ -168,7 +162,13 @@ pub fn api_error(error: Error) -> ApiError {
         | Error::Seeds { .. }
         | Error::Internal { .. } => ErrorKind::InternalServerError,
     };
-    ApiError::new(kind, error_text(&error)).with_cause(error.to_string())
+    caused_by(ApiError::new(kind, error_text(&error)), &error)
+}
+
+/// Keeps the cluster's error for the log, and for an application that embeds the handlers.
+pub fn caused_by(error: ApiError, cause: &Error) -> ApiError {
+    let is_denial = matches!(cause, Error::Forbidden { .. });
+    ApiError { cause: Some(Box::new(ErrorCause { text: cause.to_string().into(), is_denial })), ..error }
 }
 
 /// Corrects the error of a step that follows a committed part of the request.
@@ -261,7 +261,7 @@ mod tests {
         for error in errors {
             let error = api_error(error);
             assert!(!error.message.contains("10.1."), "{}", error.message);
-            assert!(error.cause.is_some_and(|cause| cause.contains("10.1.2.3:7101")), "the log says it");
+            assert!(error.cause.is_some_and(|cause| cause.text.contains("10.1.2.3:7101")), "the log says it");
         }
         let busy = api_error(Error::Overloaded { message: "try again after 5 ms".to_owned() });
         assert!(busy.message.ends_with("try again after 5 ms"), "{}", busy.message);

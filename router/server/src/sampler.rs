@@ -50,7 +50,6 @@ impl WorkerActivity {
         count.set(count.get() + 1);
     }
 
-    /// Moves the counts to the router's total.
     pub fn flush(&self, total: &Mutex<Activity>) {
         let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
         total.rejected += self.rejected.take();

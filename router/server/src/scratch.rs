@@ -14,7 +14,6 @@ const JOINED_BYTES_MAX: usize = 16 * 1024;
 #[derive(Default)]
 pub struct Scratch {
     pub parser: SimpleParser,
-    /// The encoded key.
     pub key: Vec<u8>,
     pub send: SendBuffer,
 }
@@ -24,7 +23,6 @@ pub struct Scratch {
 pub struct SendBuffer(Vec<u8>);
 
 impl Scratch {
-    /// Prepares for the next request.
     pub fn reset(&mut self) {
         self.send.0.truncate(HEAD_BYTES);
         if self.parser.capacity_bytes().max(self.send.0.capacity()) > RETAINED_BYTES_MAX {

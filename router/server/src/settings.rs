@@ -3,7 +3,6 @@
 use crate::config::{AuthenticationMode, RouterConfig};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The present values.
 #[derive(Debug, Default)]
 pub struct LiveSettings {
     accept_without_effect: AtomicBool,
@@ -13,7 +12,6 @@ pub struct LiveSettings {
 }
 
 impl LiveSettings {
-    /// The values of a configuration.
     pub fn new(config: &RouterConfig) -> LiveSettings {
         LiveSettings {
             accept_without_effect: config.http.accept_without_effect.into(),
@@ -23,19 +21,16 @@ impl LiveSettings {
         }
     }
 
-    /// Values for tests of throttles.
     #[cfg(test)]
     pub fn with_throttle(throttles: bool) -> LiveSettings {
         LiveSettings { throttles: throttles.into(), ..LiveSettings::default() }
     }
 
-    /// Enables or disables throttling.
     #[cfg(test)]
     pub fn throttle(&self, throttles: bool) {
         self.throttles.store(throttles, Ordering::Relaxed);
     }
 
-    /// Takes the values of another configuration.
     pub fn set(&self, config: &RouterConfig) {
         self.accept_without_effect.store(config.http.accept_without_effect, Ordering::Relaxed);
         self.consistent_index_reads
@@ -50,7 +45,6 @@ impl LiveSettings {
         self.accept_without_effect.load(Ordering::Relaxed)
     }
 
-    /// Whether global index reads wait for earlier writes.
     pub fn consistent_index_reads(&self) -> bool {
         self.consistent_index_reads.load(Ordering::Relaxed)
     }
@@ -60,7 +54,6 @@ impl LiveSettings {
         self.throttles.load(Ordering::Relaxed)
     }
 
-    /// Whether requests without a valid signature are rejected.
     pub fn is_enforced(&self) -> bool {
         self.is_enforced.load(Ordering::Relaxed)
     }

@@ -8,15 +8,12 @@ use evenkeel_dynamodb::Operation;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One worker's settings.
 pub struct SlowRequests {
-    /// This router's name.
     pub name: Arc<str>,
     /// 0 retains none.
     pub threshold: Duration,
 }
 
-/// A request that has been answered.
 pub struct Answered<'a> {
     pub head: &'a Head<'a>,
     pub id: &'a RequestId,

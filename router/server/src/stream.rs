@@ -23,7 +23,6 @@ pub struct Peer {
     socket: RefCell<TcpStream>,
     /// Set whenever bytes are read from the socket.
     pub has_sent: Cell<bool>,
-    /// The client's address.
     pub address: Option<SocketAddr>,
 }
 

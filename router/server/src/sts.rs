@@ -30,7 +30,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use xml::{StsError, element, fields};
 
-/// The service for which requests are signed.
 pub const SERVICE: &str = "sts";
 /// Room for the longest token, even if it is all percent-encoded.
 pub const BODY_BYTES_MAX: usize = 64 * 1024;
@@ -60,7 +59,6 @@ impl RoleSession {
     }
 }
 
-/// Whether a request is meant for STS.
 pub fn is_request(head: &Head<'_>) -> bool {
     let is_form =
         head.text("content-type").is_some_and(|text| text.starts_with("application/x-www-form-urlencoded"));
@@ -69,7 +67,6 @@ pub fn is_request(head: &Head<'_>) -> bool {
     !head.has("x-amz-target") && (head.method == Method::POST && is_form || has_action)
 }
 
-/// One request.
 pub struct StsCall<'a> {
     pub front: &'a Frontend,
     pub head: &'a Head<'a>,

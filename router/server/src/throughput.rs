@@ -24,16 +24,13 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-/// The share renewal interval.
 const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a request may wait for tokens.
 const TIMEOUT: Duration = Duration::from_millis(10);
 /// The message for a locally throttled request.
 pub const SHARE_USED: &str = "this worker has used up its share";
-/// Maximum waiting requests.
 const WAITING_MAX: usize = 256;
 
-/// A worker's table throughput state.
 pub struct Throughput {
     live: Arc<LiveSettings>,
     consumption: Consumption,
@@ -70,7 +67,6 @@ impl Drop for WaitGuard<'_> {
 }
 
 impl Throughput {
-    /// Creates a worker's initial state.
     pub fn new(live: Arc<LiveSettings>, shown: LabelledTables) -> Throughput {
         let asker = random();
         Throughput {
@@ -143,7 +139,6 @@ impl Throughput {
         result
     }
 
-    /// Counts a throttled request.
     pub fn throttle_request(&self, table: &TableRow) {
         self.consumption.of(table).throttle_request();
     }
@@ -154,7 +149,6 @@ impl Throughput {
         self.consumption.observed.report(now_s, &self.consumption, windows);
     }
 
-    /// The counters of all tables.
     pub fn consumption(&self) -> &Consumption {
         &self.consumption
     }
@@ -254,7 +248,6 @@ pub(crate) mod tests {
     use evenkeel_model::{KeyAttribute, KeySchema, KeyType, TableId};
     use std::future::ready;
 
-    /// A table with provisioned throughput, or on demand.
     pub(crate) fn table(throughput: Option<catalogue::Throughput>) -> TableRow {
         let partition = KeyAttribute { name: "pk".into(), key_type: KeyType::S };
         TableRow { throughput, ..TableRow::new(TableId(1), "orders", KeySchema { partition, sort: None }) }

@@ -12,9 +12,7 @@ const TRACE_HEADER: &str = "x-evenkeel-trace";
 /// Maximum traced requests per worker per second. Each costs the cluster a few extra messages.
 const PER_SECOND_MAX: u32 = 100;
 
-/// A traced request.
 pub struct TracedRequest {
-    /// Its trace.
     pub trace: Arc<Trace>,
     is_allowed: Cell<bool>,
 }
@@ -27,15 +25,12 @@ impl TracedRequest {
         self.is_allowed.set(true);
     }
 
-    /// The trace to store, if any.
     fn kept(self) -> Option<Arc<Trace>> {
         self.is_allowed.get().then_some(self.trace)
     }
 }
 
-/// One worker's trace sampler.
 pub struct TraceSampler {
-    /// This router's name.
     name: Arc<str>,
     /// Trace one in this many requests; 0 traces only on request.
     every: u32,
@@ -49,7 +44,6 @@ impl TraceSampler {
         TraceSampler { name, every, passed: Cell::new(0), second: Cell::new((Instant::now(), 0)) }
     }
 
-    /// Starts a trace, if the request is selected.
     pub fn begin(
         &self,
         head: &Head<'_>,
@@ -64,7 +58,6 @@ impl TraceSampler {
         Some(TracedRequest { trace, is_allowed: Cell::new(false) })
     }
 
-    /// Whether this request is sampled.
     fn is_sampled(&self) -> bool {
         if self.every == 0 {
             return false;

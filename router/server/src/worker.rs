@@ -40,7 +40,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
 
-/// The listen backlog.
 const BACKLOG: i32 = 1024;
 /// How long a starting worker leaves connections in the backlog, which is enough for a restart.
 const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -50,7 +49,6 @@ const _: () = assert!(DRAIN.as_secs() > evenkeel_client::limits::TIMEOUT_DEFAULT
 /// Pause after a connection could not be accepted, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout of the final availability report at shutdown.
 const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A listening socket whose address other workers may share.
@@ -67,21 +65,15 @@ pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Everything that a worker is given.
 pub struct Worker {
-    /// Its number.
     pub index: usize,
-    /// Its listening socket.
     pub listener: std::net::TcpListener,
-    /// The API's TLS configuration, if any.
     pub https: Option<Https>,
-    /// How to reach the cluster.
     pub client: ClientConfig,
     /// Region in ARNs, where a request names none.
     pub region: String,
     /// Settings that may change while the router runs.
     pub live: Arc<LiveSettings>,
-    /// Whether signatures are verified.
     pub mode: AuthenticationMode,
     /// The key that decrypts user secrets.
     pub key: Option<Arc<SealingKey>>,
@@ -89,7 +81,6 @@ pub struct Worker {
     pub issuers: Issuers,
     /// Whether it waits for an unreachable cluster.
     pub waits: bool,
-    /// The router's name in traces.
     pub name: Arc<str>,
     /// Trace one in this many requests.
     pub trace_every: u32,
@@ -109,11 +100,9 @@ pub struct Worker {
     pub labelled: LabelledTables,
     /// The reporter identity; set only for the worker that reports availability.
     pub reporter: Option<Reporter>,
-    /// The worker's liveness signal.
     pub pulse: Arc<Liveness>,
     /// Receives the client, for user look-ups.
     pub users: UserSource,
-    /// Its archive handle, if configured.
     pub archive: Option<Archive>,
     /// Turns true when the router stops.
     pub stop: watch::Receiver<bool>,

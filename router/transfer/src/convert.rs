@@ -33,74 +33,40 @@ pub enum Format {
 /// Why a line is not a valid item for the table.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LineError {
-    /// Not JSON.
     #[error("malformed JSON: {reason} at column {column}")]
     Json {
-        /// What is wrong.
         reason: String,
         /// The line within the object, from 1.
         line: usize,
         /// The column, from 1.
         column: usize,
     },
-    /// Valid JSON, but not an object.
     #[error("the line is not a JSON object")]
     NotAnObject,
-    /// An error outside the attributes.
     #[error(transparent)]
     Value(#[from] ValueError),
-    /// Ion that is not an export record.
     #[error("the line has neither Item nor Record; one of them must wrap each Ion item")]
     NotExported,
-    /// A value that cannot be stored.
     #[error("attribute {name:?}: {reason}")]
     Attribute {
         /// The outermost attribute that holds it.
         name: String,
-        /// What is wrong with it.
         reason: ValueError,
     },
-    /// A key attribute is absent.
     #[error("key attribute {name:?} is missing")]
-    KeyMissing {
-        /// Its name.
-        name: String,
-    },
-    /// A key attribute has the wrong type.
+    KeyMissing { name: String },
     #[error("key attribute {name:?} has type {found}, but the table requires {wanted}")]
-    KeyType {
-        /// Its name.
-        name: String,
-        /// The type on the line.
-        found: &'static str,
-        /// The type of the table's schema.
-        wanted: &'static str,
-    },
-    /// A key attribute is outside the limits.
+    KeyType { name: String, found: &'static str, wanted: &'static str },
     #[error("key attribute {name:?} has {bytes} bytes; it must have 1 to {bytes_max}")]
-    KeySize {
-        /// Its name.
-        name: String,
-        /// Its size.
-        bytes: usize,
-        /// The limit.
-        bytes_max: usize,
-    },
+    KeySize { name: String, bytes: usize, bytes_max: usize },
     /// A cell that is not empty has no column.
     #[error("cell {cell} has no column name; name its column in the header, or remove it")]
     NoColumn {
         /// Its position in the row, from 1.
         cell: usize,
     },
-    /// A row that ends too early.
     #[error("the row has {cells} cells, the header has {columns}")]
-    ShortRow {
-        /// Cells of the row.
-        cells: usize,
-        /// Columns of the header.
-        columns: usize,
-    },
-    /// The item is over the limit.
+    ShortRow { cells: usize, columns: usize },
     #[error("the item has {bytes} bytes; the limit is {max}", max = limits::ITEM_BYTES_MAX)]
     ItemSize {
         /// Its size by DynamoDB's rules.
@@ -108,13 +74,10 @@ pub enum LineError {
     },
 }
 
-/// What is wrong with one value.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
-    /// Not a number that can be stored.
     #[error("{0}")]
     Number(#[from] NumberError),
-    /// A cell that is not a number.
     #[error("{0:?} is not a number; write it as in 1234.5, without a unit or thousands separator")]
     NotANumber(String),
     /// A cell with a decimal comma, where points are expected.
@@ -131,47 +94,33 @@ pub enum ValueError {
          or --decimal-mark comma"
     )]
     AmbiguousNumber(String),
-    /// Not base64.
     #[error("binary values must be base64: {0}")]
     Base64(String),
     /// Not text, for instance half of a surrogate pair.
     #[error("malformed string: {0}")]
     Text(String),
-    /// Not one of the ten types.
     #[error("expected an object with one member named S, N, B, BOOL, NULL, M, L, SS, NS or BS")]
     Untyped,
     /// The type's name is right, its value is not.
     #[error("the value of type {type_name} must be {wanted}")]
-    Shape {
-        /// The type.
-        type_name: &'static str,
-        /// What its value must be.
-        wanted: &'static str,
-    },
-    /// Not valid Ion.
+    Shape { type_name: &'static str, wanted: &'static str },
     #[error("malformed Ion: {0}")]
     Ion(String),
-    /// An Ion type that has no counterpart.
     #[error("DynamoDB has no type for an Ion {0}; write it as a string")]
     IonType(String),
     /// The item reaches its limit within this value.
     #[error("the item exceeds the size limit of {max} bytes", max = limits::ITEM_BYTES_MAX)]
     ItemSize,
-    /// A set without members.
     #[error("a set must have at least one member")]
     EmptySet,
-    /// A set with one member twice.
     #[error("a set must not contain duplicates")]
     RepeatedMember,
-    /// Too deep.
     #[error("lists and maps nest at most {max} levels deep", max = limits::NESTING_LEVELS_MAX)]
     Nesting,
-    /// A name that is empty or too long.
     #[error("an attribute name must have 1 to {max} bytes", max = limits::ATTRIBUTE_NAME_BYTES_MAX)]
     Name,
 }
 
-/// The put or delete that a record represents.
 #[derive(Debug, PartialEq)]
 pub struct Change {
     /// The encoded key.
@@ -457,7 +406,6 @@ fn set<T: Ord>(
     sorted_set(elements.into_iter().map(member).collect::<Result<Vec<T>, ValueError>>()?)
 }
 
-/// Sorts a set's members.
 fn sorted_set<T: Ord>(mut members: Vec<T>) -> Result<Vec<T>, ValueError> {
     members.sort();
     if members.is_empty() {

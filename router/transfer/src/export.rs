@@ -24,17 +24,14 @@ pub use manifest::{ExportInfo, ExportLocation};
 
 /// A data file is closed once it reaches this compressed size.
 pub const FILE_BYTES: usize = 64 * 1024 * 1024;
-/// Characters of the names of data files.
 const NAME_CHARACTERS: usize = 26;
 /// Their alphabet: five bits per character.
 const NAME_LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 
-/// A file to be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
     /// Its name, with folders.
     pub name: String,
-    /// Its content.
     pub content: Vec<u8>,
 }
 
@@ -92,7 +89,6 @@ impl<R: FnMut() -> u64> Export<R> {
         (self.data.get_ref().len() >= FILE_BYTES).then(|| self.next_file())
     }
 
-    /// Ends the data file and begins another one.
     fn next_file(&mut self) -> File {
         let data = std::mem::replace(&mut self.data, empty());
         let content = data.finish().expect("writing to memory does not fail");
@@ -107,7 +103,6 @@ impl<R: FnMut() -> u64> Export<R> {
         self.items
     }
 
-    /// The size of these items.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

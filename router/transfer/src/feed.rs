@@ -20,7 +20,6 @@ pub const READER_STACK_BYTES: usize = 16 * 1024 * 1024;
 /// Longest reason for a rejection, which may quote a value.
 const REASON_BYTES_MAX: usize = 1024;
 
-/// Receives what a [`Feed`] reads.
 pub trait Sink {
     /// Receives a record's change or error. Breaks to stop reading.
     fn record(&mut self, origin: Origin, change: Result<Change, String>) -> ControlFlow<()>;
@@ -29,9 +28,7 @@ pub trait Sink {
     fn warning(&mut self, name: &str, text: &str);
 }
 
-/// Import sources and parsing options.
 pub struct Feed {
-    /// The sources in their order.
     pub sources: Vec<Source>,
     /// The format; `None` detects it per source.
     pub notation: Option<Notation>,
@@ -41,11 +38,8 @@ pub struct Feed {
     pub columns: Vec<Column>,
     /// The decimal mark of CSV; `None` expects points, and rejects numbers that may mean something else.
     pub decimal_mark: Option<DecimalMark>,
-    /// The table that the records are for.
     pub table: String,
-    /// Its keys.
     pub schema: KeySchema,
-    /// The keys of its indexes.
     pub index_keys: Vec<KeyAttribute>,
 }
 
@@ -58,15 +52,12 @@ pub struct Origin {
     pub line: u64,
 }
 
-/// A source cannot be read further.
 #[derive(Debug, thiserror::Error)]
 #[error("{name}{}: {source}", line.map(|line| format!(":{line}")).unwrap_or_default())]
 pub struct ReadFault {
-    /// The source.
     pub name: String,
     /// The line being read, if reading had started.
     pub line: Option<u64>,
-    /// The I/O error.
     pub source: io::Error,
 }
 

@@ -19,12 +19,10 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// A file to import, or standard input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     /// `-` on the command line.
     StandardInput,
-    /// A file.
     File(PathBuf),
     /// A data file of an export, and its number of records if a manifest states that.
     Exported(PathBuf, Option<u64>),
@@ -49,7 +47,6 @@ impl Source {
         }
     }
 
-    /// How the source is named in messages.
     pub fn name(&self) -> String {
         match self {
             Source::StandardInput => "-".to_owned(),
@@ -68,7 +65,6 @@ impl Source {
         }
     }
 
-    /// The size in bytes, if known.
     pub fn bytes(&self) -> Option<u64> {
         match self {
             Source::StandardInput => None,
@@ -76,7 +72,6 @@ impl Source {
         }
     }
 
-    /// Opens the source's bytes.
     pub(crate) fn open(&self) -> io::Result<Box<dyn Read + Send>> {
         Ok(match self {
             Source::StandardInput => Box::new(io::stdin()),

@@ -22,29 +22,23 @@ use std::sync::Arc;
 /// How much of a text that does not begin as JSON is searched for a header.
 const SEARCHED_BYTES_MAX: usize = 64 * 1024;
 
-/// A source's record format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notation {
     /// JSON, in a known format or in that of its first object.
     Json(Option<Format>),
-    /// Amazon Ion, text or binary.
     Ion,
     /// CSV. The first row that names the keys is the header, and determines the delimiter.
     Csv,
-    /// CSV in a given dialect.
     CsvAs(CsvDialect),
 }
 
-/// An explicit CSV dialect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CsvDialect {
-    /// The cell delimiter.
     pub delimiter: u8,
     /// The column names; if `None`, the first row has them.
     pub header: Option<Arc<[String]>>,
 }
 
-/// Why a source cannot be split into records.
 #[derive(Debug, thiserror::Error)]
 enum NotationError {
     #[error(
@@ -69,28 +63,19 @@ enum NotationError {
     NoColumn(String),
 }
 
-/// The records of a source.
 pub enum Records {
-    /// Amazon Ion as text.
     Ion(TextStream),
-    /// Binary Amazon Ion.
     BinaryIon(BinaryStream),
-    /// JSON.
     Json {
-        /// Its values.
         values: Values,
         /// Their format, once it is known.
         format: Option<Format>,
     },
-    /// CSV.
     Csv {
-        /// Its rows.
         rows: Box<Rows>,
-        /// Their columns.
         columns: Vec<Column>,
         /// A skipped row label was more than a row number.
         has_lost_labels: bool,
-        /// Warnings about the header.
         warnings: Vec<String>,
         /// Why the header cannot be used, until a row has been rejected for it.
         header_error: Option<String>,
@@ -176,7 +161,6 @@ impl Records {
         if let Records::Csv { ambiguity, .. } = self { ambiguity.as_ref() } else { None }
     }
 
-    /// The delimiter of CSV.
     pub(crate) fn delimiter(&self) -> Option<u8> {
         if let Records::Csv { rows, .. } = self { Some(rows.delimiter) } else { None }
     }
@@ -222,7 +206,6 @@ impl Records {
         of_header.iter().map(String::as_str).chain(of_records).collect()
     }
 
-    /// The next record, `None` at the end.
     pub fn next_record(&mut self, schema: &KeySchema) -> io::Result<Option<Record>> {
         match self {
             Records::Ion(stream) => stream.next_record(schema),
@@ -282,7 +265,6 @@ fn invalid<T>(error: NotationError) -> io::Result<T> {
     Err(io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-/// The header of CSV in a given dialect.
 fn known_header(text: &mut Text, form: &CsvDialect, keys: &[&str]) -> io::Result<Header> {
     let is_last = read_first_lines(text)?;
     let found =

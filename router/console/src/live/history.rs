@@ -37,7 +37,6 @@ pub struct History {
 }
 
 impl History {
-    /// Adds a node's response.
     pub fn add(&mut self, summaries: &[StoredSample], details: &[StoredSample], now_ms: i64) {
         insert(&mut self.summaries, summaries, now_ms);
         insert(&mut self.details, details, now_ms);

@@ -5,7 +5,6 @@ use evenkeel_process::samples::{INTERVAL, NodeUsage, Rates, Source, Summary, buc
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The most points in a chart.
 const POINTS_MAX: i64 = 150;
 
 /// Equal steps of time; the last one contains the present.
@@ -16,7 +15,6 @@ struct Grid {
     now_ms: i64,
 }
 
-/// The cluster in one step.
 #[derive(Clone, Default)]
 struct Point {
     requests: Rates,

@@ -17,7 +17,6 @@ use tokio::task::JoinSet;
 const MEASURED_MAX: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The last known tables.
 #[derive(Default)]
 pub struct Catalogue {
     tables: BTreeMap<TableId, Table>,

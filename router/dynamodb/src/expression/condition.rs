@@ -30,7 +30,6 @@ pub fn parse_condition(
     parse(parameter, source, placeholders, parse_all)
 }
 
-/// Parses a complete condition.
 pub(super) fn parse_all(parser: &mut Parser<'_>) -> Result<Condition, Fault> {
     let mut condition = Condition::default();
     or(parser, &mut condition)?;

@@ -9,33 +9,22 @@ use crate::error::ApiError;
 use evenkeel_expression::{Comparator, Condition, Logic, Operand, Path, Test};
 use evenkeel_model::AttributeValue;
 
-/// How a key attribute is compared.
 #[derive(Clone, Debug, PartialEq)]
 pub enum KeyComparison {
-    /// Equal.
     Equal(AttributeValue),
-    /// Less.
     Less(AttributeValue),
-    /// Less or equal.
     LessOrEqual(AttributeValue),
-    /// Greater.
     Greater(AttributeValue),
-    /// Greater or equal.
     GreaterOrEqual(AttributeValue),
-    /// Between two values, both included.
     Between(AttributeValue, AttributeValue),
-    /// Begins with.
     BeginsWith(AttributeValue),
     /// From the start of the first range to the end of the second. Only PartiQL plans have it.
     Span(Box<[KeyComparison; 2]>),
 }
 
-/// One condition on a key attribute.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KeyCondition {
-    /// The attribute.
     pub name: String,
-    /// How it is compared.
     pub comparison: KeyComparison,
 }
 
@@ -70,7 +59,6 @@ fn unsupported(operator: &str) -> Fault {
     format!("Invalid operator used in KeyConditionExpression: {operator}")
 }
 
-/// Converts a test to a key condition.
 pub fn key_condition(test: Test) -> Result<KeyCondition, Fault> {
     let (operand, comparison) = match test {
         Test::Compare(comparator, Operand::Value(value), path @ Operand::Path(_)) => {

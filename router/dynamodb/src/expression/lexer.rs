@@ -1,6 +1,5 @@
 //! The expression lexer and its syntax errors.
 
-/// The token kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A name, keyword or function.
@@ -11,13 +10,10 @@ pub enum Kind {
     Value,
     /// The index in brackets.
     Number,
-    /// An operator or punctuation.
     Symbol,
-    /// Anything else.
     Unreadable,
 }
 
-/// A token and its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token<'a> {
     pub kind: Kind,
@@ -42,7 +38,6 @@ impl Token<'_> {
     }
 }
 
-/// A tokenized expression.
 #[derive(Debug)]
 pub struct Lexed<'a> {
     source: &'a str,

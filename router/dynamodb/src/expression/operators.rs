@@ -9,15 +9,12 @@ use std::cmp::Ordering;
 /// The functions that are conditions by themselves.
 pub const TESTS: [&str; 5] =
     ["attribute_exists", "attribute_not_exists", "attribute_type", "begins_with", "contains"];
-/// Maximum operands of IN.
 const IN_OPERANDS_MAX: usize = 100;
 
 /// Collects semantic errors, which are reported only if the syntax is valid.
 pub trait Faults {
-    /// Records an error in the current clause.
     fn defer_error(&mut self, kind: InClause, fault: Fault);
 
-    /// Records an operand type error.
     fn type_error(&mut self, operator: &str, operand: &AttributeValue) {
         let fault = format!(
             "Incorrect operand type for operator or function; operator or function: {operator}, operand type: {}",
@@ -27,12 +24,10 @@ pub trait Faults {
     }
 }
 
-/// How many operands one of [`TESTS`] takes.
 pub fn arity(test: &str) -> usize {
     if test.ends_with("exists") { 1 } else { 2 }
 }
 
-/// The error for a wrong operand count.
 pub fn operand_count(name: &str, count: usize) -> Fault {
     format!(
         "Incorrect number of operands for operator or function; operator or function: {name}, number of operands: {count}"
@@ -43,7 +38,6 @@ fn requires_path(name: &str) -> Fault {
     format!("Operator or function requires a document path; operator or function: {name}")
 }
 
-/// Parses a comparator symbol.
 pub fn comparator(symbol: &str) -> Option<Comparator> {
     Some(match symbol {
         "=" => Comparator::Equal,
@@ -153,7 +147,6 @@ pub fn size(faults: &mut impl Faults, of: Operand) -> Operand {
     Operand::Value(AttributeValue::N(size.unwrap_or(Number::ZERO)))
 }
 
-/// Compares two operands with the operator `symbol`.
 pub fn compare(
     faults: &mut impl Faults,
     (symbol, comparator): (&str, Comparator),
@@ -214,7 +207,6 @@ fn check_bounds(faults: &mut impl Faults, low: &AttributeValue, high: &Attribute
     }
 }
 
-/// The error for reversed BETWEEN bounds.
 pub fn bounds_out_of_order(low: &AttributeValue, high: &AttributeValue) -> String {
     format!(
         "The BETWEEN operator requires upper bound to be greater than or equal to lower bound; {}",
@@ -252,7 +244,6 @@ pub fn sum(faults: &mut impl Faults, update: &mut Update, symbol: &str, first: u
     update.operand(sum)
 }
 
-/// `list_append(first, second)` of an update.
 pub fn list_append(faults: &mut impl Faults, update: &mut Update, first: u16, second: u16) -> u16 {
     for operand in [first, second] {
         check_operand(faults, update, operand, "list_append", |value| matches!(value, AttributeValue::L(_)));
@@ -260,7 +251,6 @@ pub fn list_append(faults: &mut impl Faults, update: &mut Update, first: u16, se
     update.operand(SetOperand::ListAppend(first, second))
 }
 
-/// `if_not_exists(first, second)` of an update.
 pub fn if_not_exists(faults: &mut impl Faults, update: &mut Update, first: u16, second: u16) -> u16 {
     match update.operands[usize::from(first)].clone() {
         SetOperand::Path(path) => update.operand(SetOperand::IfNotExists(path, second)),

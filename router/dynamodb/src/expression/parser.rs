@@ -39,7 +39,6 @@ pub enum InClause {
     Operands,
     /// Operands that must differ but are the same.
     Distinct,
-    /// Everything else.
     Other,
 }
 
@@ -105,7 +104,6 @@ impl<'a> Parser<'a> {
         self.lexed.tokens.get(self.at).copied()
     }
 
-    /// The token after the next one.
     pub fn peek_second(&self) -> Option<Token<'a>> {
         self.lexed.tokens.get(self.at + 1).copied()
     }
@@ -114,7 +112,6 @@ impl<'a> Parser<'a> {
         self.at += 1;
     }
 
-    /// The error for an unexpected next token.
     pub fn unexpected(&self) -> Fault {
         self.lexed.syntax_error(self.at)
     }
@@ -126,7 +123,6 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Records an error in the current clause.
     pub fn defer_in_clause(&mut self, kind: InClause, fault: impl Into<Fault>) {
         self.defer(Rank::Clause(self.clause, kind), fault);
     }
@@ -195,7 +191,6 @@ impl<'a> Parser<'a> {
         (word.kind == Kind::Word && open.text == "(" && !is_logic_keyword(word.text)).then_some(word.text)
     }
 
-    /// Counts an operator or function.
     pub fn operator(&mut self) -> Result<(), Fault> {
         self.operators += 1;
         if self.operators > OPERATORS_MAX {
@@ -258,7 +253,6 @@ impl<'a> Parser<'a> {
         Ok(name)
     }
 
-    /// Whether the next token is a value placeholder.
     pub fn is_value(&self) -> bool {
         self.peek().is_some_and(|token| token.kind == Kind::Value)
     }

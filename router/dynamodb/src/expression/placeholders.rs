@@ -1,7 +1,7 @@
 //! The placeholders of a request: names and values that its expressions refer to.
 
 use crate::attribute::check_name;
-use crate::error::ApiError;
+use crate::error::{ApiError, ValidationKind};
 use evenkeel_model::AttributeValue;
 use evenkeel_model::limits::EXPRESSION_VALUES_BYTES_MAX;
 use std::cell::{Cell, RefCell};
@@ -60,7 +60,6 @@ impl Placeholders {
         })
     }
 
-    /// The attribute's name that `#name` stands for.
     pub(super) fn name(&self, key: &str) -> Result<&str, String> {
         self.count_use(key, || self.names.get(key).map_or(0, String::len))?;
         self.names.get(key).map(String::as_str).ok_or_else(|| {
@@ -70,7 +69,6 @@ impl Placeholders {
         })
     }
 
-    /// The value that `:value` stands for.
     pub(super) fn value(&self, key: &str) -> Result<&AttributeValue, String> {
         self.count_use(key, || self.values.get(key).map_or(0, encoded_bytes_min))?;
         self.values.get(key).ok_or_else(|| {
@@ -157,10 +155,9 @@ fn check_keys<'k>(
         }
         (!is_key(key, mark)).then(|| format!("Syntax error; key: \"{key}\""))
     });
-    match fault {
-        None => Ok(()),
-        Some(fault) => Err(ApiError::validation(format!("{parameter} contains invalid key: {fault}"))),
-    }
+    let Some(fault) = fault else { return Ok(()) };
+    let text = format!("{parameter} contains invalid key: {fault}");
+    Err(ApiError::validation(text).classified(ValidationKind::Verbatim))
 }
 
 fn is_key(key: &str, mark: char) -> bool {

@@ -12,10 +12,8 @@ pub struct Projection {
     pub parts: Vec<(Step, Part)>,
 }
 
-/// The projected part of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// All of it.
     Whole,
     /// Parts of it, if it is a map or list.
     Parts(Projection),
@@ -31,7 +29,6 @@ impl Projection {
         tree
     }
 
-    /// The paths to the projected values.
     pub fn paths(&self) -> Vec<Path> {
         self.paths_below(None)
     }

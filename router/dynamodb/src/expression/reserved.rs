@@ -51,7 +51,6 @@ const WORDS: &str = "\
 /// An upper bound on the length of a reserved word.
 const BYTES_MAX: usize = 32;
 
-/// The words in order.
 static SORTED: LazyLock<Vec<&[u8]>> = LazyLock::new(|| {
     let mut words: Vec<&[u8]> = WORDS.split(' ').map(str::as_bytes).collect();
     words.sort_unstable();

@@ -11,7 +11,6 @@ use evenkeel_model::{AttributeValue, Number};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// Prints expressions and collects their placeholders.
 #[derive(Default)]
 struct Printer {
     names: BTreeMap<String, String>,
@@ -193,7 +192,6 @@ fn tree() -> impl Strategy<Value = Tree> {
     })
 }
 
-/// The value that SET writes, as a tree.
 #[derive(Clone, Debug)]
 enum Value {
     Path(Path),

@@ -18,7 +18,6 @@ pub struct SearchCondition {
     pub(crate) equalities: Attributes,
 }
 
-/// A test of one attribute.
 struct Term<'a> {
     attribute: &'a str,
     operator: &'static str,

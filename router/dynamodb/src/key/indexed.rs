@@ -1,7 +1,7 @@
 //! Validates the index keys of writes, with DynamoDB's messages. These checks precede conditions; results that depend
 //! on the stored item are checked on the node.
 
-use crate::error::ApiError;
+use crate::error::{ApiError, ValidationKind};
 use evenkeel_expression::{Action, SetOperand, Update};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::compact::Item;
@@ -32,6 +32,7 @@ pub fn check_index_keys(table: &TableRow, item: &[u8]) -> Result<(), ApiError> {
     });
     match local.chain(global).min_by_key(|(index, _)| *index) {
         None => Ok(()),
+        Some((_, WriteFault::Key(fault))) => Err(rejected(&fault)),
         Some((_, fault)) => Err(ApiError::validation(fault.to_string())),
     }
 }
@@ -73,7 +74,13 @@ pub fn check_updated_values(table: &TableRow, update: &Update) -> Result<(), Api
 }
 
 fn rejected(fault: &IndexFault) -> ApiError {
-    ApiError::validation(fault.to_string())
+    ApiError::validation(fault.to_string()).classified(match fault {
+        IndexFault::Type { .. } => ValidationKind::KeyType,
+        IndexFault::Empty { .. } | IndexFault::EmptiedByUpdate { .. } | IndexFault::Large => {
+            ValidationKind::ItemLimit
+        }
+        _ => ValidationKind::General,
+    })
 }
 
 /// The attributes in the keys of secondary indexes, each with the name of its index.
@@ -86,7 +93,6 @@ fn keys(table: &TableRow) -> impl Iterator<Item = (&str, &KeyAttribute)> {
     local.chain(global)
 }
 
-/// Whether an action targets a top-level attribute.
 fn is_top_level(action: &Action) -> bool {
     action.path().steps().len() == 1
 }

@@ -9,18 +9,15 @@ use evenkeel_model::key::successor;
 use evenkeel_model::limits::{PARTITION_KEY_BYTES_MAX, SORT_KEY_BYTES_MAX};
 use evenkeel_model::{AttributeValue, KeyAttribute, KeyValue};
 
-/// A range of encoded keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
     /// The inclusive lower bound.
     pub lower: Vec<u8>,
     /// The exclusive upper bound; `None` if unbounded.
     pub upper: Option<Vec<u8>>,
-    /// Whether to read in descending order.
     pub reverse: bool,
 }
 
-/// A query's conditions, arranged by key attribute.
 struct KeyPart<'q> {
     /// The values of the partition key, then those of the first attributes of the sort key.
     equal: Vec<KeyValue>,
@@ -95,9 +92,9 @@ fn key_part<'q>(source: &Source<'q>, conditions: &'q [KeyCondition]) -> Result<K
     }
     let (partition, sort) = (source.partition(), source.sort());
     if partition.len() > 1 || sort.len() > 1 {
-        check_composite(partition, sort, conditions)?
+        check_composite(partition, sort, conditions)?;
     } else {
-        check_single(&partition[0], conditions)?
+        check_single(&partition[0], conditions)?;
     }
     let mut part = KeyPart { equal: Vec::with_capacity(conditions.len()), last: None };
     for (at, attribute) in partition.iter().chain(sort).enumerate() {
@@ -171,14 +168,13 @@ fn check_composite(
     };
     let missing = without_value(&sort[..last]);
     if missing.is_empty() {
-        Ok(())
-    } else {
-        Err(ApiError::validation(format!(
-            "RANGE key attributes {} must have equality conditions specified in the query because a condition is present on key attribute {}",
-            missing.join(", "),
-            sort[last].name
-        )))
+        return Ok(());
     }
+    Err(ApiError::validation(format!(
+        "RANGE key attributes {} must have equality conditions specified in the query because a condition is present on key attribute {}",
+        missing.join(", "),
+        sort[last].name
+    )))
 }
 
 impl KeyPart<'_> {

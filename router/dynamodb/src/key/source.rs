@@ -18,10 +18,8 @@ use std::slice;
 /// The error for a start key with wrong attributes or types.
 const INVALID_START: &str = "The provided starting key is invalid";
 
-/// An index of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Index<'a> {
-    /// A local index, stored with the items.
     Local(&'a LocalIndex),
     /// A global secondary or vector index, stored in a hidden table.
     Global(&'a GlobalIndex),
@@ -40,7 +38,6 @@ impl<'a> Index<'a> {
         table.duties.local.iter().map(Index::Local).chain(table.duties.followed().map(Index::Global))
     }
 
-    /// Its name.
     pub fn name(&self) -> &'a str {
         match self {
             Index::Local(index) => &index.name,
@@ -101,12 +98,10 @@ impl<'a> Source<'a> {
         Ok(Source { table, index: Some(index) })
     }
 
-    /// An index of a table.
     pub(crate) fn of_index(table: &'a TableRow, index: Index<'a>) -> Source<'a> {
         Source { table, index: Some(index) }
     }
 
-    /// The index, if it is one.
     pub fn index(&self) -> Option<Index<'a>> {
         self.index
     }
@@ -119,7 +114,6 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The attributes of its sort key.
     pub fn sort(&self) -> &'a [KeyAttribute] {
         match self.index {
             None => self.table.schema.sort.as_slice(),
@@ -257,14 +251,13 @@ impl<'a> Source<'a> {
         let missing: Vec<&str> =
             filter.paths().map(Path::root).filter(|name| !projected.contains(name)).collect();
         if missing.is_empty() {
-            Ok(())
-        } else {
-            Err(ApiError::invalid_values(format_args!(
-                "Secondary index {} does not project one or more filter attributes: [{}]",
-                index.name(),
-                missing.join(", ")
-            )))
+            return Ok(());
         }
+        Err(ApiError::invalid_values(format_args!(
+            "Secondary index {} does not project one or more filter attributes: [{}]",
+            index.name(),
+            missing.join(", ")
+        )))
     }
 
     /// Checks that a scan filter has no paths into key attributes, which are scalars.
@@ -324,14 +317,14 @@ pub(crate) mod tests {
         };
         let include = Held::Include(vec!["note".into()]);
         let schema = KeySchema { partition: attribute("pk", text), sort: Some(attribute("sk", number)) };
-        let duties = TableFeatures {
+        let features = TableFeatures {
             version: 1,
             told: 1,
             local: vec![by_place],
             global: vec![global("byCity", city, Held::All), global("bySeat", descriptor, include)],
             ..TableFeatures::default()
         };
-        TableRow { duties, ..TableRow::new(TableId(1), "abc", schema) }
+        TableRow { duties: features, ..TableRow::new(TableId(1), "abc", schema) }
     }
 
     fn scan(members: &str) -> Scan {

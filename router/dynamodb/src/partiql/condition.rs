@@ -27,12 +27,9 @@ const TYPES: [(&str, &str); 9] = [
     ("LIST", "L"),
 ];
 
-/// The syntax tree of a condition.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Where {
-    /// A predicate on the item.
     Test(Test),
-    /// A negation.
     Not(Box<Where>),
     /// A non-empty conjunction.
     And(Vec<Where>),
@@ -49,7 +46,6 @@ impl Where {
         }
     }
 
-    /// Compiles the condition.
     pub fn to_condition(&self) -> Condition {
         let mut condition = Condition::default();
         self.append_to(&mut condition);
@@ -75,13 +71,11 @@ impl Where {
     }
 }
 
-/// A parsed subexpression.
 enum ParsedTerm {
     Operand(Operand),
     Condition(Where),
 }
 
-/// A whole condition.
 pub fn condition(parser: &mut Parser<'_>) -> Result<Where, Fault> {
     let found = or(parser)?;
     Ok(truth(parser, found, "WHERE clause must contain an expression that resolves to a boolean"))
@@ -106,7 +100,6 @@ fn and(parser: &mut Parser<'_>) -> Result<ParsedTerm, Fault> {
     combined(parser, "AND", not, Where::And)
 }
 
-/// Parses terms joined by this keyword.
 fn combined(
     parser: &mut Parser<'_>,
     word: &str,

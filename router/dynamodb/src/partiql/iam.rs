@@ -10,11 +10,11 @@ use crate::request::ReturnValues;
 
 impl IamRequest for RequestedStatement {
     fn actions(&self, operation: Operation) -> Vec<IamAction<'_>> {
-        let RequestedStatement { statement, terms } = self;
-        let on_failure = terms.return_old_on_failure;
+        let RequestedStatement { statement, options } = self;
+        let on_failure = options.return_old_on_failure;
         let action = IamAction::new(statement.operation(), &statement.table)
             .condition(statement.condition.as_ref().map(Where::to_condition).as_ref())
-            .capacity(terms.capacity);
+            .capacity(options.capacity);
         let (name, mut action) = match &statement.verb {
             Verb::Select { columns, order } => {
                 let action = action.index(statement.index.as_deref());

@@ -13,12 +13,10 @@ use std::cmp::Ordering;
 /// Maximum ranges per condition; more are merged.
 const RANGES_MAX: usize = 100;
 
-/// A key range.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ItemRange {
     /// The partition key; `None` for any.
     pub partition: Option<AttributeValue>,
-    /// The sort key condition, if any.
     pub sort: Option<KeyComparison>,
 }
 
@@ -86,7 +84,6 @@ fn covering(condition: &Where, keys: &KeySchema) -> Result<Vec<ItemRange>, Fault
     }
 }
 
-/// The union of ranges.
 fn union_of(item_ranges: Vec<ItemRange>) -> Vec<ItemRange> {
     if item_ranges.len() > RANGES_MAX || item_ranges.contains(&ItemRange::default()) {
         unbounded()

@@ -1,6 +1,5 @@
 //! The tokens of a statement.
 
-/// The token kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A name, a keyword or a function.
@@ -11,11 +10,9 @@ pub enum Kind {
     Text,
     /// A number without its sign.
     Number,
-    /// An operator or punctuation.
     Symbol,
 }
 
-/// A token and its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token<'a> {
     pub kind: Kind,
@@ -49,7 +46,6 @@ pub fn tokens(source: &str) -> Option<Vec<Token<'_>>> {
     Some(tokens)
 }
 
-/// Skips whitespace and comments.
 fn skip_blanks(mut rest: &str) -> Option<&str> {
     loop {
         rest = rest.trim_start();

@@ -18,7 +18,6 @@ use xxhash_rust::xxh3::Xxh3;
 const VERSION: u8 = 1;
 const VERSION_BY_RANGE: u8 = 2;
 
-/// A position in a SELECT's reads.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Position {
     /// The index of the read.
@@ -30,7 +29,6 @@ pub struct Position {
     pub by_range: bool,
 }
 
-/// The hash of a statement and its parameters.
 pub(super) fn hash(statement: &str, parameters: &[AttributeValue]) -> u64 {
     let mut hash = Xxh3::new();
     hash.update(&encode_item(&Attributes::from_iter([("", AttributeValue::L(parameters.to_vec()))])));

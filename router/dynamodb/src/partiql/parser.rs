@@ -21,12 +21,10 @@ const KEYWORDS: &str = "SELECT FROM WHERE ORDER BY ASC DESC GROUP HAVING LIMIT I
 /// Infix keywords, which must also be quoted.
 const INFIX: &str = "AND OR IN IS BETWEEN LIKE";
 
-/// The error for trailing tokens.
 pub const TRAILING: &str = "Unexpected token after expression";
 
 const PARAMETER_COUNT: &str = "Number of parameters in request and statement don't match.";
 
-/// The error for a malformed statement.
 pub fn malformed(detail: &str) -> Fault {
     format!("Statement wasn't well formed, can't be processed: {detail}")
 }
@@ -43,7 +41,6 @@ pub struct Parser<'a> {
     deferred: Option<Fault>,
 }
 
-/// Parses a complete statement with `body`.
 pub fn parse<T>(
     source: &str,
     parameters: &[AttributeValue],
@@ -79,7 +76,6 @@ impl<'a> Parser<'a> {
         self.at += 1;
     }
 
-    /// The error for an unexpected next token.
     pub fn unexpected(&self) -> Fault {
         malformed(match self.peek() {
             Some(token) if is_one_of(&token, INFIX) || comparator(token.text).is_some() => {
@@ -120,7 +116,6 @@ impl<'a> Parser<'a> {
         }))
     }
 
-    /// Whether the next tokens are these words.
     pub fn is_words(&self, words: &[&str]) -> bool {
         let found = self.tokens.iter().skip(self.at);
         found.zip(words).filter(|(token, word)| token.is_word(word)).count() == words.len()
@@ -166,7 +161,6 @@ impl<'a> Parser<'a> {
         Ok(found)
     }
 
-    /// Counts an operator or function.
     pub fn operator(&mut self) -> Result<(), Fault> {
         self.operators += 1;
         if self.operators > OPERATORS_MAX {
@@ -190,7 +184,6 @@ impl<'a> Parser<'a> {
         self.peek().filter(|token| is_open && token.kind == Kind::Word && !is_keyword(token))
     }
 
-    /// Parses a name, if one is next.
     pub fn name(&mut self) -> Option<String> {
         let token = self.peek()?;
         let name = match token.kind {
@@ -227,7 +220,6 @@ impl<'a> Parser<'a> {
         Ok(path)
     }
 
-    /// Parses a path subscript.
     fn step(&mut self) -> Result<Step, Fault> {
         let token = self.peek().ok_or_else(|| self.unexpected())?;
         match token.kind {

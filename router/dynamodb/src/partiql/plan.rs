@@ -18,18 +18,13 @@ use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::compact::Item;
 use evenkeel_model::{Attributes, ItemError, KeyAttribute, KeySchema};
 
-/// A statement's execution and response options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StatementOptions {
-    /// Whether reads are strongly consistent.
     pub consistent: bool,
-    /// Whether a condition failure returns the current item.
     pub return_old_on_failure: bool,
-    /// Whether to return consumed capacity.
     pub capacity: Capacity,
 }
 
-/// The plan of a SELECT.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Selection {
     /// The reads, in order. They may return non-matching items.
@@ -42,14 +37,10 @@ pub struct Selection {
     path_count: usize,
 }
 
-/// One read of a SELECT.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Read {
-    /// A single item.
     Get(GetItem),
-    /// One partition key.
     Query(Query),
-    /// A full scan.
     Scan(Scan),
 }
 
@@ -104,8 +95,8 @@ impl Statement {
     ///
     /// # Errors
     /// DynamoDB's messages if it does not match the table's or index's key schema.
-    pub fn selection(&self, table: &TableRow, terms: StatementOptions) -> Result<Selection, ApiError> {
-        self.selection_from(table, terms, &Position::default())
+    pub fn selection(&self, table: &TableRow, options: StatementOptions) -> Result<Selection, ApiError> {
+        self.selection_from(table, options, &Position::default())
     }
 
     /// Plans a SELECT in the same way as its previous page.
@@ -115,15 +106,15 @@ impl Statement {
     pub fn selection_from(
         &self,
         table: &TableRow,
-        terms: StatementOptions,
+        options: StatementOptions,
         from: &Position,
     ) -> Result<Selection, ApiError> {
-        let keys = self.keys(table, terms.consistent)?;
+        let keys = self.keys(table, options.consistent)?;
         let item_ranges = self.condition.as_ref().map_or(Ok(None), |condition| item_ranges(condition, &keys));
         let item_ranges = item_ranges.map_err(ApiError::validation)?;
         let from_end = self.directions(&keys, item_ranges.as_deref())?;
         let condition = self.condition.as_ref().map(Where::to_condition);
-        let page = |filter| self.page(terms, filter);
+        let page = |filter| self.page(options, filter);
         let Some(ranges) = item_ranges else {
             let scan = Scan { page: page(condition), segment: None };
             return Ok(Selection {
@@ -155,7 +146,7 @@ impl Statement {
     pub fn get(
         &self,
         table: &TableRow,
-        terms: StatementOptions,
+        options: StatementOptions,
         within: Operation,
     ) -> Result<GetItem, ApiError> {
         let name = within.name();
@@ -170,7 +161,7 @@ impl Statement {
         }
         match self.keyed(&table.schema)? {
             Some((key, rest)) if rest.is_empty() => {
-                let ReadPage { table, consistent, capacity, projection, .. } = self.page(terms, None);
+                let ReadPage { table, consistent, capacity, projection, .. } = self.page(options, None);
                 Ok(GetItem { table, key, consistent, capacity, projection })
             }
             _ => Err(ApiError::validation(other)),
@@ -181,11 +172,11 @@ impl Statement {
     ///
     /// # Errors
     /// DynamoDB's messages if it does not match the key schema.
-    pub fn write(&self, table: &TableRow, terms: StatementOptions) -> Result<TransactWrite, ApiError> {
+    pub fn write(&self, table: &TableRow, options: StatementOptions) -> Result<TransactWrite, ApiError> {
         let partition = &table.schema.partition.name;
         if let Verb::Insert(item) = &self.verb {
             check_inserted(&table.schema, item)?;
-            let write = self.request(terms, Some(Condition::absent(partition)), ReturnValues::None);
+            let write = self.request(options, Some(Condition::absent(partition)), ReturnValues::None);
             return Ok(TransactWrite::Put(PutItem { write, item: item.clone() }));
         }
         let text = "Where clause does not contain a mandatory equality on all key attributes";
@@ -198,14 +189,14 @@ impl Statement {
         };
         Ok(match &self.verb {
             Verb::Update { update, returns } => {
-                let write = self.request(terms, Some(there(rest)), *returns);
+                let write = self.request(options, Some(there(rest)), *returns);
                 TransactWrite::Update(UpdateItem { write, key, update: update.clone() })
             }
             Verb::Delete { returns } => {
                 // The condition applies only to an existing item; otherwise this is a no-op.
                 let absent = Where::Test(Test::NotExists(path.clone()));
                 let condition = (!is_plain).then(|| Where::Or(vec![absent, Where::And(rest)]).to_condition());
-                TransactWrite::Delete(DeleteItem { write: self.request(terms, condition, *returns), key })
+                TransactWrite::Delete(DeleteItem { write: self.request(options, condition, *returns), key })
             }
             _ if is_plain => {
                 let text = "EXISTS() must contain a single item read with additional condition";
@@ -215,7 +206,7 @@ impl Statement {
                 table: self.table.clone(),
                 key,
                 condition: there(rest),
-                return_old_on_failure: terms.return_old_on_failure,
+                return_old_on_failure: options.return_old_on_failure,
             }),
         })
     }
@@ -281,15 +272,15 @@ impl Statement {
         (!terms.is_empty()).then(|| Where::And(terms).to_condition())
     }
 
-    fn page(&self, terms: StatementOptions, filter: Option<Condition>) -> ReadPage {
+    fn page(&self, options: StatementOptions, filter: Option<Condition>) -> ReadPage {
         let projection = match &self.verb {
             Verb::Select { columns: Some(columns), .. } => Some(Projection::new(columns)),
             _ => None,
         };
         ReadPage {
             table: self.table.clone(),
-            consistent: terms.consistent,
-            capacity: terms.capacity,
+            consistent: options.consistent,
+            capacity: options.capacity,
             count_only: false,
             limit: None,
             start: None,
@@ -321,7 +312,7 @@ impl Statement {
 
     fn request(
         &self,
-        terms: StatementOptions,
+        options: StatementOptions,
         condition: Option<Condition>,
         return_values: ReturnValues,
     ) -> WriteRequest {
@@ -329,8 +320,8 @@ impl Statement {
             table: self.table.clone(),
             condition,
             return_values,
-            return_old_on_failure: terms.return_old_on_failure,
-            capacity: terms.capacity,
+            return_old_on_failure: options.return_old_on_failure,
+            capacity: options.capacity,
             metrics: false,
         }
     }

@@ -12,7 +12,6 @@ use evenkeel_model::AttributeValue;
 use evenkeel_model::limits::{BATCH_WRITE_ITEMS_MAX, EXPRESSION_VALUES_BYTES_MAX, TRANSACTION_ITEMS_MAX};
 use serde::Deserialize;
 
-/// Longest text of a statement, in characters.
 const STATEMENT_CHARACTERS_MAX: usize = 8192;
 
 /// The members of a request for one statement, or of one statement in a list.
@@ -39,13 +38,10 @@ struct ListJson {
     client_request_token: Option<String>,
 }
 
-/// A statement with its options.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RequestedStatement {
-    /// The statement.
     pub statement: Statement,
-    /// Its options.
-    pub terms: StatementOptions,
+    pub options: StatementOptions,
 }
 
 impl TableAccess for RequestedStatement {
@@ -54,7 +50,7 @@ impl TableAccess for RequestedStatement {
     }
 
     fn returns_item(&self) -> bool {
-        self.statement.returns_item() || (!self.statement.is_select() && self.terms.return_old_on_failure)
+        self.statement.returns_item() || (!self.statement.is_select() && self.options.return_old_on_failure)
     }
 }
 
@@ -70,32 +66,28 @@ impl StatementJson {
         constraints.one_of(&member("returnValuesOnConditionCheckFailure"), on_failure, &["ALL_OLD", "NONE"]);
     }
 
-    /// Parses the statement, and also returns its parameters.
     fn read(self, capacity: Capacity) -> Result<(RequestedStatement, Vec<AttributeValue>), ApiError> {
         let parameters = self.parameters.unwrap_or_default();
         let parameters: Vec<AttributeValue> = parameters.into_iter().map(|parameter| parameter.0).collect();
         if parameters.iter().map(AttributeValue::size_bytes).sum::<usize>() > EXPRESSION_VALUES_BYTES_MAX {
             return Err(ApiError::validation("Parameters exceeds max size"));
         }
-        let terms = StatementOptions {
+        let options = StatementOptions {
             consistent: self.consistent_read.unwrap_or(false),
             return_old_on_failure: self.return_values_on_condition_check_failure.as_deref()
                 == Some("ALL_OLD"),
             capacity,
         };
         let statement = Statement::parse(self.statement.as_deref().unwrap_or_default(), &parameters)?;
-        Ok((RequestedStatement { statement, terms }, parameters))
+        Ok((RequestedStatement { statement, options }, parameters))
     }
 }
 
-/// Executes one statement.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExecuteStatement {
-    /// The statement.
     pub subject: RequestedStatement,
     /// Maximum items evaluated per page.
     pub limit: Option<u32>,
-    /// Where the page begins.
     pub from: Position,
     /// The hash that is in the tokens of a SELECT.
     hash: u64,
@@ -121,7 +113,6 @@ impl ExecuteStatement {
         Ok(ExecuteStatement { subject, limit, from, hash })
     }
 
-    /// The NextToken for a page that begins there.
     pub fn next_token(&self, position: &Position) -> String {
         position.encode(self.hash)
     }
@@ -137,12 +128,9 @@ impl TableAccess for ExecuteStatement {
     }
 }
 
-/// Executes several independent statements.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchExecuteStatement {
-    /// The statements, or their parse errors.
     pub statements: Vec<Result<RequestedStatement, ApiError>>,
-    /// Whether to return consumed capacity.
     pub capacity: Capacity,
 }
 
@@ -162,14 +150,10 @@ impl BatchExecuteStatement {
     }
 }
 
-/// Executes several statements atomically.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExecuteTransaction {
-    /// The statements.
     pub statements: Vec<RequestedStatement>,
-    /// The idempotency token.
     pub token: Option<String>,
-    /// Whether to return consumed capacity.
     pub capacity: Capacity,
 }
 
@@ -203,7 +187,6 @@ impl ExecuteTransaction {
         Ok(ExecuteTransaction { statements: read, token: json.client_request_token, capacity })
     }
 
-    /// Whether the statements read.
     pub fn is_read(&self) -> bool {
         self.statements.iter().all(|subject| subject.statement.is_select())
     }

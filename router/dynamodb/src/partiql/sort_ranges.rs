@@ -7,7 +7,6 @@ use evenkeel_model::AttributeValue;
 use evenkeel_model::limits::SORT_KEY_BYTES_MAX;
 use std::cmp::Ordering;
 
-/// A position between sort keys.
 #[derive(Clone, Copy)]
 enum Bound<'a> {
     Start,
@@ -75,7 +74,6 @@ fn span(first: &KeyComparison, last: &KeyComparison) -> KeyComparison {
     if first == last { first.clone() } else { Span(Box::new([first.clone(), last.clone()])) }
 }
 
-/// The values that bound a range.
 pub fn operands(range: &KeyComparison) -> [&AttributeValue; 2] {
     match range {
         Between(low, high) => [low, high],
@@ -96,7 +94,6 @@ pub fn is_readable(range: &KeyComparison) -> bool {
         && start(range).compare(end(range)).is_lt()
 }
 
-/// Orders ranges by their start.
 pub fn by_start(one: &KeyComparison, other: &KeyComparison) -> Ordering {
     start(one).compare(start(other))
 }

@@ -23,22 +23,16 @@ const RETURNING: [([&str; 2], ReturnValues); 4] = [
     (["MODIFIED", "NEW"], ReturnValues::UpdatedNew),
 ];
 
-/// A statement with its parameters bound.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Statement {
-    /// The table that it is for.
     pub table: TableName,
-    /// The index that is read.
     pub(super) index: Option<String>,
-    /// The WHERE clause.
     pub(super) condition: Option<Where>,
     pub(super) verb: Verb,
 }
 
-/// What a statement does.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Verb {
-    /// Reads items, with an optional projection and ordering.
     Select {
         columns: Option<Vec<Path>>,
         order: Vec<(String, bool)>,
@@ -64,12 +58,10 @@ impl Statement {
         parse(source, parameters, statement).map_err(ApiError::validation)
     }
 
-    /// Whether it only reads.
     pub fn is_select(&self) -> bool {
         matches!(self.verb, Verb::Select { .. })
     }
 
-    /// Whether it changes an item.
     pub fn is_write(&self) -> bool {
         matches!(self.verb, Verb::Insert(_) | Verb::Update { .. } | Verb::Delete { .. })
     }
@@ -108,7 +100,6 @@ impl TableAccess for Statement {
     }
 }
 
-/// The attribute and value of an equality condition.
 pub(super) fn equality(term: &Where) -> Option<(String, AttributeValue)> {
     let Where::Test(test) = term else { return None };
     let condition = key_condition(test.clone()).ok()?;
@@ -176,7 +167,6 @@ fn statement(parser: &mut Parser<'_>) -> Result<Statement, Fault> {
     Err(malformed("Expected data manipulation"))
 }
 
-/// Parses the rest of a SELECT.
 fn select(parser: &mut Parser<'_>) -> Result<Statement, Fault> {
     let columns = columns(parser)?;
     if !parser.accept_word("FROM") {

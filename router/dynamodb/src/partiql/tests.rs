@@ -17,7 +17,7 @@ use evenkeel_model::{
 use proptest::prelude::*;
 use std::cmp::Ordering;
 
-const TERMS: StatementOptions =
+const OPTIONS: StatementOptions =
     StatementOptions { consistent: false, return_old_on_failure: false, capacity: Capacity::None };
 
 fn table() -> TableRow {
@@ -35,8 +35,8 @@ fn table() -> TableRow {
         index("byTwo", vec![key("x", KeyType::N), key("y", KeyType::N)]),
     ];
     let schema = KeySchema { partition: key("pk", KeyType::S), sort: Some(key("sk", KeyType::N)) };
-    let duties = TableFeatures { version: 1, global, ..TableFeatures::default() };
-    TableRow { duties, ..TableRow::new(TableId(1), "orders", schema) }
+    let features = TableFeatures { version: 1, global, ..TableFeatures::default() };
+    TableRow { duties: features, ..TableRow::new(TableId(1), "orders", schema) }
 }
 
 fn text(text: &str) -> AttributeValue {
@@ -115,7 +115,7 @@ fn writes_match_the_equivalent_item_requests() {
     ];
     for (source, expected) in cases {
         let statement = Statement::parse(source, &[]).unwrap_or_else(|error| panic!("{source}: {error}"));
-        assert_eq!(statement.write(&table(), TERMS), Ok(expected), "{source}");
+        assert_eq!(statement.write(&table(), OPTIONS), Ok(expected), "{source}");
     }
 }
 
@@ -128,7 +128,7 @@ fn a_parameter_takes_the_place_of_its_question_mark() {
     let DeleteItem { write, key } = request(DeleteItem::parse, members);
     let condition = write.condition.unwrap();
     let check = ConditionCheck { table: write.table, key, condition, return_old_on_failure: false };
-    assert_eq!(statement.write(&table(), TERMS), Ok(TransactWrite::Check(check)));
+    assert_eq!(statement.write(&table(), OPTIONS), Ok(TransactWrite::Check(check)));
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn a_select_reads_only_where_its_condition_can_hold() {
 fn ranges_are_read_separately_unless_an_earlier_release_served_the_previous_page() {
     let source = "SELECT * FROM orders WHERE pk = 'a' AND (sk > 7 OR sk < 1 OR sk > 9)";
     let plan = |from: &Position| {
-        let plan = Statement::parse(source, &[]).unwrap().selection_from(&table(), TERMS, from).unwrap();
+        let plan = Statement::parse(source, &[]).unwrap().selection_from(&table(), OPTIONS, from).unwrap();
         let range = |read: &Read| match read {
             Read::Query(query) => query.conditions.get(1).map(|sort| sort.comparison.clone()),
             other => panic!("{other:?}"),
@@ -191,7 +191,7 @@ fn ranges_are_read_separately_unless_an_earlier_release_served_the_previous_page
 
 fn selection(source: &str) -> Result<Selection, String> {
     let statement = Statement::parse(source, &[]).map_err(|error| error.message)?;
-    statement.selection(&table(), TERMS).map_err(|error| error.message)
+    statement.selection(&table(), OPTIONS).map_err(|error| error.message)
 }
 
 #[test]
@@ -317,12 +317,12 @@ fn schema_mismatches_are_rejected() {
         ),
     ];
     for (source, fault) in cases {
-        let written = Statement::parse(source, &[]).unwrap().write(&table(), TERMS);
+        let written = Statement::parse(source, &[]).unwrap().write(&table(), OPTIONS);
         assert_eq!(written.map_err(|error| error.message), Err(fault.to_owned()), "{source}");
     }
     let alone = |source: &str| {
         let statement = Statement::parse(source, &[]).unwrap();
-        statement.get(&table(), TERMS, Operation::BatchExecuteStatement).map_err(|error| error.message)
+        statement.get(&table(), OPTIONS, Operation::BatchExecuteStatement).map_err(|error| error.message)
     };
     assert!(alone("SELECT x FROM orders WHERE pk = 'a' AND sk = 1").is_ok());
     let fault =
@@ -387,7 +387,7 @@ proptest! {
     fn no_item_is_missed_or_found_twice(condition in conditions()) {
         let source = format!("SELECT * FROM orders WHERE {condition}");
         let statement = Statement::parse(&source, &[]).unwrap();
-        let selection = statement.selection(&table(), TERMS).unwrap();
+        let selection = statement.selection(&table(), OPTIONS).unwrap();
         let program = statement.condition.as_ref().unwrap().to_condition().encode();
         let program = ConditionView::check(&program).unwrap();
         for place in 0..18 {

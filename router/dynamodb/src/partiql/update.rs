@@ -16,7 +16,6 @@ use crate::expression::overlap;
 use evenkeel_expression::{Action, Path, SetOperand, Update};
 use evenkeel_model::AttributeValue;
 
-/// All changes of a statement.
 pub fn changes(parser: &mut Parser<'_>) -> Result<Update, Fault> {
     let mut update = Update::default();
     loop {

@@ -18,7 +18,6 @@ use std::fmt::{self, Display, Formatter};
 const NOT_IN_SET: &str =
     "Unsupported data type in Bag. DynamoDB only supports either numbers or strings in bags";
 
-/// A value's path within its enclosing value.
 enum ValuePath<'p> {
     /// An item, whose attributes are each top-level values.
     Item,
@@ -54,7 +53,6 @@ pub fn value(parser: &mut Parser<'_>) -> Result<AttributeValue, Fault> {
     Ok(value)
 }
 
-/// An item as a whole.
 pub fn item(parser: &mut Parser<'_>) -> Result<Attributes, Fault> {
     match within(parser, NESTING_LEVELS_READ_MAX, &ValuePath::Item)? {
         AttributeValue::M(entries) => {

@@ -8,10 +8,8 @@ use crate::job_arn::ArnKind;
 use evenkeel_model::Backup;
 use evenkeel_model::catalogue::{TableRow, Throughput};
 
-/// A table's continuous backup status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContinuousBackups {
-    /// Whether continuous backups are available.
     pub is_available: bool,
     /// The recovery period in days; `None` if point-in-time recovery is off.
     pub days: Option<u16>,
@@ -23,15 +21,11 @@ pub struct ContinuousBackups {
 
 /// A backup, with the table's row that it holds.
 pub struct BackupDescription<'a> {
-    /// The region of ARNs.
     pub region: &'a str,
-    /// The backup.
     pub backup: &'a Backup,
-    /// The table as it was.
     pub table: &'a TableRow,
 }
 
-/// Writes the response to DescribeContinuousBackups and UpdateContinuousBackups.
 pub fn write_continuous_backups(out: &mut Vec<u8>, backups: &ContinuousBackups) {
     let status = |is_on| if is_on { "ENABLED" } else { "DISABLED" };
     push(
@@ -74,14 +68,12 @@ fn write_times<const N: usize>(out: &mut Vec<u8>, times: [(&str, u64); N]) {
     }
 }
 
-/// Writes the response to CreateBackup.
 pub fn write_backup_details(out: &mut Vec<u8>, described: &BackupDescription<'_>) {
     out.extend_from_slice(b"{\"BackupDetails\":{");
     write_details(out, described, "AVAILABLE");
     out.extend_from_slice(b"}}");
 }
 
-/// Writes the response to DescribeBackup, or to DeleteBackup.
 pub fn write_backup(out: &mut Vec<u8>, described: &BackupDescription<'_>, is_deleted: bool) {
     let BackupDescription { region, backup, table } = *described;
     out.extend_from_slice(b"{\"BackupDescription\":{\"BackupDetails\":{");
@@ -125,7 +117,6 @@ pub fn write_backups(out: &mut Vec<u8>, backups: &[BackupDescription<'_>], last:
     out.push(b'}');
 }
 
-/// Writes the identity of a backup's source table.
 fn write_source(out: &mut Vec<u8>, region: &str, table: &TableRow) {
     let (arn, id) = (table_arn(region, &table.name), table_uuid(table));
     for (name, text) in

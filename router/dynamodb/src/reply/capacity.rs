@@ -7,9 +7,7 @@ use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::compact::Item;
 use evenkeel_model::item::stored_item_bytes;
 
-/// Bytes of one read capacity unit.
 const READ_UNIT_BYTES: u64 = 4096;
-/// Bytes of one write capacity unit.
 const WRITE_UNIT_BYTES: u64 = 1024;
 
 /// The half units consumed by a read of this size.
@@ -25,7 +23,6 @@ pub fn write_half_units(bytes: u64) -> u64 {
 /// A request's consumed capacity, in half units.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CapacityParts {
-    /// On the table itself.
     pub table: u64,
     /// By local index name.
     pub local: Vec<(String, u64)>,
@@ -80,7 +77,6 @@ impl CapacityParts {
         parts
     }
 
-    /// Adds another request's capacity on the same table.
     pub fn add(&mut self, other: &CapacityParts) {
         self.table += other.table;
         other.vector_bytes.iter().for_each(|(index, bytes)| add_to(&mut self.vector_bytes, index, *bytes));
@@ -89,7 +85,6 @@ impl CapacityParts {
         }
     }
 
-    /// The sum over the table and its indexes.
     pub fn total(&self) -> u64 {
         let indexes = self.local.iter().chain(&self.global);
         self.table + indexes.map(|(_, half_units)| half_units).sum::<u64>()
@@ -119,7 +114,6 @@ fn replaced(old: Option<IndexRow>, new: Option<IndexRow>) -> u64 {
     }
 }
 
-/// Writes one table's consumed capacity.
 pub(super) fn write_capacity(out: &mut Vec<u8>, table: &str, capacity: Capacity, used: &CapacityParts) {
     write_parts(out, table, capacity, used, |out, units| {
         push(out, format_args!("\"CapacityUnits\":{units:?}"))
@@ -167,7 +161,6 @@ pub(super) fn write_parts(
     out.push(b'}');
 }
 
-/// Writes the consumed capacity, if requested.
 pub(super) fn consumed(out: &mut Vec<u8>, table: &str, capacity: Capacity, used: &CapacityParts) {
     if capacity != Capacity::None {
         member(out, "ConsumedCapacity");

@@ -14,25 +14,20 @@ pub use evenkeel_model::time::time_text;
 /// Bytes of a GB in the sizes of collections.
 const GB: u64 = 1 << 30;
 
-/// A global index's throughput and statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IndexStatistics {
     /// Its provisioned throughput, or `None` for on demand.
     pub throughput: Option<Throughput>,
     /// Its warm throughput, if its hidden table exists.
     pub warm: Option<Throughput>,
-    /// Its on-demand limits.
     pub on_demand_max: Rates,
-    /// How many items are in it.
     pub items: u64,
-    /// Their size.
     pub bytes: u64,
 }
 
 /// The size of an item collection, in a table with local indexes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CollectionSize {
-    /// The partition key.
     pub key: Attributes,
     /// Bytes of the items, and of their rows in local indexes.
     pub bytes: u64,
@@ -131,7 +126,6 @@ fn write_global(
     end_index(out, region, &table.name, &index.name, &index.projection);
 }
 
-/// Begins the object that describes an index.
 pub(super) fn begin_index(out: &mut Vec<u8>, name: &str) {
     out.extend_from_slice(b"{\"IndexName\":");
     write_string(out, name);
@@ -143,7 +137,6 @@ fn end_index(out: &mut Vec<u8>, region: &str, table: &str, index: &str, projecti
     push(out, format_args!(",\"IndexArn\":\"{arn}\"}}"));
 }
 
-/// Writes an index's projection.
 pub(super) fn write_projection(out: &mut Vec<u8>, projection: &Projection) {
     push(out, format_args!(",\"Projection\":{{\"ProjectionType\":\"{}\"", projection.name()));
     if let Projection::Include(names) = projection {
@@ -194,21 +187,18 @@ pub fn write_collections(out: &mut Vec<u8>, collections: &[(&str, Vec<Collection
     }
 }
 
-/// Writes the response to UpdateTimeToLive.
 pub fn write_expiry(out: &mut Vec<u8>, attribute: &str, is_on: bool) {
     out.extend_from_slice(b"{\"TimeToLiveSpecification\":{\"AttributeName\":");
     write_string(out, attribute);
     push(out, format_args!(",\"Enabled\":{is_on}}}}}"));
 }
 
-/// Writes the response to DescribeTimeToLive.
 pub fn write_time_to_live(out: &mut Vec<u8>, table: &TableRow) {
     out.extend_from_slice(b"{\"TimeToLiveDescription\":");
     write_time_to_live_of(out, table);
     out.push(b'}');
 }
 
-/// Writes a table's TTL status.
 pub(super) fn write_time_to_live_of(out: &mut Vec<u8>, table: &TableRow) {
     let features = &table.duties;
     let is_acked = features.told >= features.version || table.status == TableStatus::Creating;
@@ -343,14 +333,14 @@ mod tests {
     #[test]
     fn ttl_stays_on_until_all_partitions_acknowledge_the_change() {
         let mut table = indexed_table();
-        for (attribute, told, status) in [
+        for (attribute, acknowledged, status) in [
             (Some("until"), 1, "ENABLED"),
             (Some("until"), 2, "ENABLED"),
             (None, 1, "DISABLING"),
             (None, 2, "DISABLED"),
         ] {
             table.duties.expiry = attribute.map(|attribute| Expiry { attribute: attribute.to_owned() });
-            (table.duties.version, table.duties.told) = (2, told);
+            (table.duties.version, table.duties.told) = (2, acknowledged);
             let mut out = Vec::new();
             write_time_to_live(&mut out, &table);
             let found: Value = serde_json::from_slice(&out).unwrap();

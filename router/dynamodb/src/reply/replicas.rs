@@ -15,7 +15,6 @@ pub(super) fn global_status(global: &GlobalTableRow) -> &'static str {
     }
 }
 
-/// Writes the members that only global tables have.
 pub(super) fn write_replicas(out: &mut Vec<u8>, global: &GlobalTableRow) {
     let replicas: Value = global.peers().map(|peer| describe(global, peer)).collect();
     out.extend_from_slice(br#","GlobalTableVersion":"2019.11.21","MultiRegionConsistency":"EVENTUAL""#);
@@ -23,7 +22,7 @@ pub(super) fn write_replicas(out: &mut Vec<u8>, global: &GlobalTableRow) {
     push(out, format_args!(r#","Replicas":{replicas},"DisassociationProtectionEnabled":{is_protected}"#));
 }
 
-/// The same for a strongly consistent table, as seen from the region `own`. Writes nothing for other tables.
+/// Writes the replicas of a strongly consistent table, as seen from the region `own`; nothing for other tables.
 pub(super) fn write_strong_replicas(out: &mut Vec<u8>, own: &str, table: &TableRow) {
     let indexes: Vec<Value> =
         table.duties.secondary().map(|index| json!({ "IndexName": index.name })).collect();

@@ -14,7 +14,6 @@ use evenkeel_model::{Attributes, ItemError};
 /// The message for an INSERT of an existing item.
 pub(super) const DUPLICATE_ITEM: &str = "Duplicate primary key exists in table";
 
-/// The projection of a response's items.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ItemFormat {
     /// Complete items.
@@ -25,21 +24,17 @@ pub enum ItemFormat {
     Parts(Projection),
 }
 
-/// A statement's consumed capacity.
 pub struct StatementCapacity<'a> {
-    /// The requested level of detail.
     pub capacity: Capacity,
     /// By table.
     pub tables: &'a [(String, CapacityParts)],
 }
 
-/// The result of one statement in a batch.
 pub struct StatementResult<I> {
     /// Its table, if the statement reached execution.
     pub table: Option<String>,
     /// The item that it returns, if there is one, or why it has failed.
     pub outcome: Result<Option<I>, ApiError>,
-    /// The item's projection.
     pub shown: ItemFormat,
 }
 

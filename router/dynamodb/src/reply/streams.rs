@@ -13,10 +13,8 @@ use evenkeel_model::key::decode_key;
 use evenkeel_model::{Attributes, ItemError, KeySchema, PartitionId, Slot};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// A stream shard's description.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardDescription {
-    /// Its id.
     pub id: String,
     /// The parent shard's ID, if the parent has records.
     pub parent: Option<String>,
@@ -26,15 +24,11 @@ pub struct ShardDescription {
     pub ends: Option<Slot>,
 }
 
-/// Some records of a shard.
 pub struct StreamRecords<'a, I> {
     /// The region that the request was signed for.
     pub region: &'a str,
-    /// The table.
     pub table: &'a TableRow,
-    /// The partition that wrote them.
     pub partition: PartitionId,
-    /// The stored records with their feed positions.
     pub records: &'a [(FeedPosition, I)],
     /// The next iterator, unless the shard has ended.
     pub next: Option<&'a str>,
@@ -81,7 +75,6 @@ pub fn write_streams(out: &mut Vec<u8>, region: &str, tables: &[TableRow], more:
     out.push(b'}');
 }
 
-/// Writes the response to DescribeStream.
 pub fn write_stream_description(
     out: &mut Vec<u8>,
     region: &str,
@@ -197,7 +190,6 @@ fn write_record<I>(
     Ok(())
 }
 
-/// The key attributes in an encoded key.
 fn keys_in(schema: &KeySchema, key: &[u8]) -> Option<Attributes> {
     let (partition, sort) = decode_key(key)?;
     let keys = [&schema.partition].into_iter().chain(&schema.sort);

@@ -8,7 +8,6 @@ use evenkeel_model::catalogue::features::IndexStatus;
 use evenkeel_model::catalogue::global::GlobalTableRow;
 use evenkeel_model::catalogue::{Rates, TableRow, TableStatus, Throughput};
 
-/// Writes the response to ListTables.
 pub fn write_list_tables(out: &mut Vec<u8>, names: &[String], more: bool) {
     out.extend_from_slice(b"{\"TableNames\":");
     write_list(out, *b"[]", names, |out, name| write_string(out, name));
@@ -19,11 +18,8 @@ pub fn write_list_tables(out: &mut Vec<u8>, names: &[String], more: bool) {
     out.push(b'}');
 }
 
-/// A table's row and statistics.
 pub struct TableDescription<'a> {
-    /// Its row.
     pub row: &'a TableRow,
-    /// How many items it has.
     pub items: u64,
     /// Their size, with their rows in local indexes.
     pub bytes: u64,
@@ -31,20 +27,16 @@ pub struct TableDescription<'a> {
     pub indexes: &'a [IndexStatistics],
     /// The item count and size of its local indexes, in order; empty if unknown.
     pub local_indexes: &'a [(u64, u64)],
-    /// What it was restored from.
     pub source: RestoreSource<'a>,
     /// The KMS key that its SSESpecification named.
     pub sse_key: Option<&'a str>,
-    /// Its replicas, if it is a global table.
     pub global: Option<&'a GlobalTableRow>,
 }
 
 /// ARNs of what a table was restored from, as far as they are known.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RestoreSource<'a> {
-    /// The table.
     pub table: Option<&'a str>,
-    /// The backup.
     pub backup: Option<&'a str>,
 }
 
@@ -92,9 +84,9 @@ pub fn write_table(out: &mut Vec<u8>, name: &str, region: &str, described: &Tabl
         out.extend_from_slice(br#","SSEDescription":{"Status":"ENABLED","SSEType":"KMS","KMSMasterKeyArn":"#);
         // Tools compare an ARN with the one that they sent.
         if key.starts_with("arn:") {
-            write_string(out, key)
+            write_string(out, key);
         } else {
-            write_string(out, &root_key_arn(region))
+            write_string(out, &root_key_arn(region));
         }
         out.push(b'}');
     }
@@ -182,7 +174,6 @@ pub(super) fn write_warm(out: &mut Vec<u8>, warm: Throughput, status: &str) {
     );
 }
 
-/// Writes the maximum on-demand throughput, if set.
 pub(super) fn write_on_demand(out: &mut Vec<u8>, rates: Rates) {
     let Rates { read_units, write_units } = rates;
     if read_units.or(write_units).is_none() {
@@ -217,7 +208,6 @@ pub fn table_arn(region: &str, table: &str) -> String {
     format!("arn:aws:dynamodb:{region}:{ACCOUNT}:table/{path}")
 }
 
-/// Writes the response to ListTagsOfResource.
 pub fn write_tags(out: &mut Vec<u8>, table: &TableRow) {
     out.extend_from_slice(b"{\"Tags\":");
     write_list(out, *b"[]", table.user_tags(), |out, (key, value)| {

@@ -12,23 +12,20 @@ use evenkeel_model::compact::Item;
 /// The code of an action that did not cause the cancellation.
 const CODE_NONE: &str = "None";
 
-/// The cancellation reason of one action.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Cancellation<'a> {
-    /// Nothing is wrong with it.
     #[default]
     None,
     /// Its condition failed; includes the current item if requested.
     ConditionFailed(Option<&'a [u8]>),
     /// It inserts an existing item; includes that item if requested.
     Duplicate(Option<&'a [u8]>),
-    /// Another transaction is in progress on its item.
     Conflict,
-    /// A validation error with this message.
     Invalid(String),
+    /// A key attribute has the wrong type; holds the message.
+    KeyType(String),
     /// An index key would be empty; holds the message.
     EmptyIndexKey(String),
-    /// The item collection would be too large.
     CollectionFull,
     /// It has the error that it would have alone, such as a throttle.
     Refused(ApiError),
@@ -44,7 +41,7 @@ impl Cancellation<'_> {
             }
             Cancellation::Duplicate(_) => (ErrorKind::DuplicateItem, DUPLICATE_ITEM),
             Cancellation::Conflict => (ErrorKind::TransactionConflict, "Transaction is ongoing for the item"),
-            Cancellation::Invalid(text) | Cancellation::EmptyIndexKey(text) => {
+            Cancellation::Invalid(text) | Cancellation::KeyType(text) | Cancellation::EmptyIndexKey(text) => {
                 (ErrorKind::Validation, text.as_str())
             }
             Cancellation::CollectionFull => {
@@ -64,12 +61,8 @@ impl Cancellation<'_> {
 /// # Errors
 /// A stored item that is malformed.
 pub fn cancelled(mut reasons: Vec<Cancellation<'_>>) -> Result<ApiError, ItemError> {
-    let is_mismatch = |reason: &Cancellation<'_>| match reason {
-        Cancellation::Invalid(text) => text.contains("Type mismatch"),
-        _ => false,
-    };
     // The service looks at the types of all keys before anything else, and stops at the first that is wrong.
-    if let Some(first) = reasons.iter().position(is_mismatch) {
+    if let Some(first) = reasons.iter().position(|reason| matches!(reason, Cancellation::KeyType(_))) {
         let others = reasons.iter_mut().enumerate().filter(|(index, _)| *index != first);
         others.for_each(|(_, reason)| *reason = Cancellation::None);
     }
@@ -239,7 +232,7 @@ mod tests {
 
     #[test]
     fn keys_of_the_wrong_type_come_first_and_empty_ones_have_no_reasons() {
-        let mismatch = || Cancellation::Invalid("Type mismatch for Index Key a".into());
+        let mismatch = || Cancellation::KeyType("Type mismatch for Index Key a".into());
         let empty = || Cancellation::EmptyIndexKey("it is empty".into());
         let codes = |reasons| {
             let error = body(&cancelled(reasons).unwrap());

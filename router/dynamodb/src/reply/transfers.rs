@@ -4,15 +4,11 @@ use crate::request::RequestFields;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
-/// The status of an export or import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum JobStatus {
-    /// Running.
     InProgress,
-    /// It is done.
     Completed,
-    /// It has failed.
     Failed,
 }
 
@@ -20,75 +16,48 @@ pub enum JobStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EpochMillis(pub u64);
 
-/// Why an export or import failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Failure {
-    /// A machine-readable code.
     pub failure_code: &'static str,
-    /// A readable message.
     pub failure_message: String,
 }
 
-/// The state of an export.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ExportState {
-    /// Its ARN.
     pub export_arn: String,
-    /// Its status.
     pub export_status: JobStatus,
-    /// When it began.
     pub start_time: EpochMillis,
-    /// When it ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_time: Option<EpochMillis>,
     /// The manifest's name, once it is written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub export_manifest: Option<String>,
-    /// The table.
     pub table_arn: String,
-    /// Its id.
     pub table_id: String,
-    /// The point in time exported.
     pub export_time: EpochMillis,
-    /// The file format.
     pub export_format: &'static str,
-    /// Size of the items.
     pub billed_size_bytes: u64,
-    /// How many there are.
     pub item_count: u64,
-    /// The failure, if any.
     #[serde(flatten)]
     pub failure: Option<Failure>,
 }
 
-/// The state of an import.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImportState {
-    /// Its ARN.
     pub import_arn: String,
-    /// Its status.
     pub import_status: JobStatus,
-    /// When it began.
     pub start_time: EpochMillis,
-    /// When it ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_time: Option<EpochMillis>,
-    /// The table.
     pub table_arn: String,
-    /// Its id.
     pub table_id: String,
-    /// Bytes that were read.
     pub processed_size_bytes: u64,
-    /// Records that were read.
     pub processed_item_count: u64,
-    /// Records imported.
     pub imported_item_count: u64,
-    /// Records that could not be imported.
     pub error_count: u64,
-    /// The failure, if any.
     #[serde(flatten)]
     pub failure: Option<Failure>,
 }
@@ -113,7 +82,6 @@ pub fn write_job(out: &mut Vec<u8>, name: &str, description: Map<String, Value>)
     write_value(out, &json!({ name: description }));
 }
 
-/// Writes the response to ListExports.
 pub fn write_exports(out: &mut Vec<u8>, descriptions: &[Map<String, Value>], next: Option<String>) {
     let mut summaries = summaries(descriptions, &["ExportArn", "ExportStatus", "ExportType"]);
     for summary in &mut summaries {
@@ -122,14 +90,12 @@ pub fn write_exports(out: &mut Vec<u8>, descriptions: &[Map<String, Value>], nex
     write_listed(out, "ExportSummaries", summaries, next);
 }
 
-/// Writes the response to ListImports.
 pub fn write_imports(out: &mut Vec<u8>, descriptions: &[Map<String, Value>], next: Option<String>) {
     let members =
         ["ImportArn", "ImportStatus", "TableArn", "S3BucketSource", "InputFormat", "StartTime", "EndTime"];
     write_listed(out, "ImportSummaryList", summaries(descriptions, &members), next);
 }
 
-/// These members of each description.
 fn summaries(descriptions: &[Map<String, Value>], members: &[&str]) -> Vec<Map<String, Value>> {
     let summary = |description: &Map<String, Value>| {
         let member = |name: &&str| Some(((*name).to_owned(), description.get(*name)?.clone()));

@@ -18,7 +18,6 @@ struct ScopeJson {
 pub struct InsightsScope {
     /// The table; `None` in a listing of all tables.
     pub table: Option<TableName>,
-    /// One of its global indexes.
     pub index: Option<String>,
 }
 

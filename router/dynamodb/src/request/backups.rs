@@ -10,11 +10,8 @@ use evenkeel_model::{BackupKind, JobId};
 use serde::Deserialize;
 use std::ops::RangeInclusive;
 
-/// The allowed recovery period, in days.
 const DAYS: RangeInclusive<i64> = 1..=35;
-/// Maximum backups per response.
 const LISTED_MAX: i64 = 100;
-/// Characters of an ARN.
 const ARN_CHARACTERS: RangeInclusive<usize> = 37..=1024;
 
 #[derive(Deserialize)]
@@ -33,14 +30,11 @@ struct SpecificationJson {
     recovery_period_in_days: Option<i64>,
 }
 
-/// Enables or disables point-in-time recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateContinuousBackups {
-    /// The table's name.
     pub table: TableName,
     /// Whether to enable it.
     pub is_on: bool,
-    /// The recovery period, if specified.
     pub days: Option<u16>,
 }
 
@@ -81,12 +75,9 @@ struct CreateJson {
     backup_name: Option<String>,
 }
 
-/// Creates a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateBackup {
-    /// The table's name.
     pub table: TableName,
-    /// The backup's name.
     pub name: String,
 }
 
@@ -111,10 +102,8 @@ struct BackupJson {
     backup_arn: Option<String>,
 }
 
-/// Describes or deletes a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupRequest {
-    /// The backup.
     pub backup: JobArn,
 }
 
@@ -146,15 +135,12 @@ struct ListJson {
 /// Lists backups, the oldest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListBackups {
-    /// Filters by table.
     pub table: Option<TableName>,
-    /// Maximum backups to return.
     pub limit: usize,
     /// The inclusive start time, in Unix milliseconds.
     pub from_ms: Option<u64>,
     /// The exclusive end time.
     pub to_ms: Option<u64>,
-    /// The backup to start after.
     pub after: Option<JobId>,
     /// Filters by kind; `None` for all.
     pub kind: Option<BackupKind>,
@@ -216,7 +202,6 @@ mod tests {
 
     const NOT_NULL: &str = "failed to satisfy constraint: Member must not be null";
 
-    /// Checks the error message for each body.
     fn check<T: std::fmt::Debug>(parse: fn(&[u8]) -> Outcome<T>, cases: &[(&str, &str)]) {
         for (body, text) in cases {
             let error = parse(body.as_bytes()).unwrap_err();

@@ -40,12 +40,9 @@ struct DeleteRequestJson {
     key: Option<JsonAttributes>,
 }
 
-/// One write of a batch.
 #[derive(Clone, Debug, PartialEq)]
 pub enum BatchWrite {
-    /// Replaces an item.
     Put(Attributes),
-    /// Deletes the item of a key.
     Delete(Attributes),
 }
 
@@ -61,9 +58,7 @@ impl BatchWrite {
 /// Up to 25 writes, each independent of the others.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchWriteItem {
-    /// The writes, by table.
     pub writes: Vec<(TableName, Vec<BatchWrite>)>,
-    /// Whether to return consumed capacity.
     pub capacity: Capacity,
     /// Whether to return item collection metrics.
     pub metrics: bool,
@@ -110,16 +105,16 @@ impl BatchWriteItem {
 fn write_count_error<'a>(counts: impl Iterator<Item = (&'a str, usize)>) -> ApiError {
     let writes = |count| if count == 0 { String::new() } else { format!("{count} writes") };
     let tables: Vec<String> = counts.map(|(table, count)| format!("{table}=[{}]", writes(count))).collect();
-    ApiError::validation(format!(
-        "1 validation error detected: Value '{{{}}}' at 'requestItems' failed to satisfy constraint: Map value must satisfy constraint: [Member must have length less than or equal to {BATCH_WRITE_ITEMS_MAX}, Member must have length greater than or equal to 1]",
+    ApiError::violation(format!(
+        "Value '{{{}}}' at 'requestItems' failed to satisfy constraint: Map value must satisfy constraint: [Member must have length less than or equal to {BATCH_WRITE_ITEMS_MAX}, Member must have length greater than or equal to 1]",
         tables.join(", ")
     ))
 }
 
 fn batch_write(entry: BatchEntryJson) -> Result<BatchWrite, ApiError> {
     let missing = |member: &str| {
-        ApiError::validation(format!(
-            "1 validation error detected: Value null at 'requestItems.member.{member}' failed to satisfy constraint: Member must not be null"
+        ApiError::violation(format!(
+            "Value null at 'requestItems.member.{member}' failed to satisfy constraint: Member must not be null"
         ))
     };
     match (entry.put_request, entry.delete_request) {
@@ -168,14 +163,10 @@ impl KeysJson {
     }
 }
 
-/// The keys requested from one table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchKeys {
-    /// The table's name.
     pub table: TableName,
-    /// Keys of the items.
     pub keys: Vec<Attributes>,
-    /// Whether the read is strongly consistent.
     pub consistent: bool,
     /// The projection; `None` for whole items.
     pub projection: Option<Projection>,
@@ -183,23 +174,16 @@ pub struct BatchKeys {
     pub input: RequestedProjection,
 }
 
-/// A projection as given in the request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestedProjection {
-    /// ProjectionExpression.
     pub expression: Option<String>,
-    /// ExpressionAttributeNames.
     pub names: BTreeMap<String, String>,
-    /// AttributesToGet.
     pub attributes: Option<Vec<String>>,
 }
 
-/// Reads up to a hundred items.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchGetItem {
-    /// The requested keys, by table.
     pub tables: Vec<BatchKeys>,
-    /// Whether to return consumed capacity.
     pub capacity: Capacity,
 }
 
@@ -217,9 +201,7 @@ impl BatchGetItem {
             items.into_iter().map(|(name, keys)| (constraints.batch_key(name), keys)).collect();
         constraints.check()?;
         let violation = |path: &str, constraint: &str| {
-            ApiError::validation(format!(
-                "1 validation error detected: Value at '{path}' failed to satisfy constraint: {constraint}"
-            ))
+            ApiError::violation(format!("Value at '{path}' failed to satisfy constraint: {constraint}"))
         };
         if items.is_empty() {
             return Err(violation("RequestItems", "Member must have length greater than or equal to 1"));

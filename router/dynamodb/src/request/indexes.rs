@@ -106,7 +106,6 @@ impl RequestedIndex {
         }
     }
 
-    /// Its projection.
     fn projection(&self) -> Result<Projection, ApiError> {
         let projection = self.projection.as_ref();
         let kind = projection.and_then(|projection| projection.projection_type.as_deref());
@@ -133,7 +132,6 @@ impl RequestedIndex {
         }
     }
 
-    /// The local index with this id.
     fn local(&self, id: u8, definitions: &[Definition], table: &KeySchema) -> Result<LocalIndex, ApiError> {
         let name = self.name().to_owned();
         let sort = local_key(&name, self.elements(), definitions, table)?;
@@ -161,7 +159,6 @@ impl RequestedIndex {
         }
     }
 
-    /// The throughput that is provisioned for it.
     fn throughput(&self) -> Result<Option<Throughput>, ApiError> {
         self.provisioned_throughput.as_ref().map(units).transpose()
     }
@@ -174,7 +171,6 @@ pub(super) struct RequestedIndexes<'a> {
     pub vector: &'a [RequestedIndex],
 }
 
-/// The indexes of a new table.
 #[derive(Debug, Default)]
 pub(crate) struct NewIndexes {
     pub local: Vec<LocalIndex>,
@@ -186,7 +182,6 @@ pub(crate) struct NewIndexes {
 }
 
 impl RequestedIndexes<'_> {
-    /// Records violations in each index.
     pub fn check(&self, constraints: &mut Constraints) {
         for (path, most, list) in [
             ("localSecondaryIndexes", KEY_ELEMENTS_MAX, self.local),
@@ -275,7 +270,6 @@ impl NewIndexes {
         self.local.iter().map(|index| &index.sort).chain(global).map(|key| key.name.as_str())
     }
 
-    /// Checks constraints across all indexes.
     fn check(&self) -> Result<(), ApiError> {
         let mut names = BTreeSet::new();
         let global = self.global.iter().map(|index| &index.name);

@@ -16,16 +16,13 @@ struct PolicyJson {
     confirm_remove_self_resource_access: Option<bool>,
 }
 
-/// Puts, gets or deletes a resource policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyRequest {
     /// The ARN as it was given.
     pub arn: String,
-    /// The table's name.
     pub table: String,
     /// For a stream's ARN, the time in its label, in Unix milliseconds.
     pub stream_ms: Option<u64>,
-    /// The document to put.
     pub policy: String,
     /// The required revision: 0 for `NO_POLICY`, and `u64::MAX` for an ID that was never issued.
     pub expected_revision: Option<u64>,

@@ -125,7 +125,6 @@ impl ReadJson {
         }
     }
 
-    /// Whether what is selected fits the projection.
     fn check_select(&self) -> Result<(), ApiError> {
         let projected = match (&self.attributes_to_get, &self.projection_expression) {
             (Some(_), _) => Some("AttributesToGet"),
@@ -165,16 +164,11 @@ impl ReadJson {
     }
 }
 
-/// Reads an item.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GetItem {
-    /// The table's name.
     pub table: TableName,
-    /// The item's key.
     pub key: Attributes,
-    /// Whether the read is strongly consistent.
     pub consistent: bool,
-    /// Whether to return consumed capacity.
     pub capacity: Capacity,
     /// The projection; `None` for the whole item.
     pub projection: Option<Projection>,
@@ -189,7 +183,6 @@ impl GetItem {
         decode(body).and_then(GetItem::of)
     }
 
-    /// Checks the members of a request.
     pub(super) fn of(mut json: ReadJson) -> Outcome<GetItem> {
         let mut constraints = Constraints::default();
         let key = constraints.required("key", json.key.take()).unwrap_or_default().0;
@@ -209,13 +202,9 @@ impl GetItem {
 /// What Query and Scan have in common: one page of many items.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReadPage {
-    /// The table's name.
     pub table: TableName,
-    /// Whether the read is strongly consistent.
     pub consistent: bool,
-    /// Whether to return consumed capacity.
     pub capacity: Capacity,
-    /// Whether to return only the count.
     pub count_only: bool,
     /// Whether all attributes are explicitly requested, even if an index does not project them.
     pub all_attributes: bool,
@@ -223,22 +212,16 @@ pub struct ReadPage {
     pub limit: Option<u32>,
     /// The exclusive start key.
     pub start: Option<Attributes>,
-    /// The filter.
     pub filter: Option<Condition>,
     /// The projection; `None` for whole items.
     pub projection: Option<Projection>,
-    /// The index to be read.
     pub index: Option<String>,
 }
 
-/// Reads consecutive items of one partition key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Query {
-    /// The page.
     pub page: ReadPage,
-    /// The conditions on key attributes.
     pub conditions: Vec<KeyCondition>,
-    /// Whether to read in descending order.
     pub reverse: bool,
     /// Whether the filter is a QueryFilter.
     pub legacy_filter: bool,
@@ -305,7 +288,6 @@ impl Query {
 pub struct Segment {
     /// Which part, counted from zero.
     pub number: u32,
-    /// How many parts there are.
     pub total: u32,
 }
 
@@ -318,10 +300,8 @@ impl Segment {
     }
 }
 
-/// Reads all items.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scan {
-    /// The page.
     pub page: ReadPage,
     /// The part of the table that is read, or all of it.
     pub segment: Option<Segment>,

@@ -45,27 +45,19 @@ struct ReadsJson {
     max_read_request_units: Option<i64>,
 }
 
-/// What happens to a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaAction {
-    /// It is created and backfilled.
     Create,
-    /// Its overrides change.
     Update,
-    /// Its table is deleted.
     Delete,
     /// It becomes an ordinary table.
     Disassociate,
 }
 
-/// One action of `ReplicaUpdates`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaUpdate {
-    /// The action.
     pub action: ReplicaAction,
-    /// The replica's region.
     pub region: String,
-    /// The overrides of a Create or Update.
     pub overrides: Overrides,
 }
 
@@ -73,7 +65,6 @@ pub struct ReplicaUpdate {
 const KEY_CHARACTERS_MAX: usize = 2048;
 const REGION_CHARACTERS_MAX: usize = 255;
 
-/// Checks the list with this member name.
 pub(super) fn read_replica_updates(
     list: Vec<ReplicaUpdateJson>,
     member: &str,

@@ -8,7 +8,6 @@ use evenkeel_model::limits::{TAG_KEY_CHARACTERS_MAX, TAG_VALUE_CHARACTERS_MAX, T
 use serde::Deserialize;
 use std::collections::HashSet;
 
-/// A tag in a request.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct TagJson {
@@ -68,21 +67,17 @@ fn is_tag_character(character: char) -> bool {
     character.is_alphanumeric() || is_blank || "+-=._:/@".contains(character)
 }
 
-/// The error for exceeding the tag limit.
 pub fn too_many_tags() -> ApiError {
     ApiError::validation("Number of Tags exceed the current limit for the provided ResourceArn")
 }
 
-/// Sets tags of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TagResource {
     /// The ARN as it was given.
     pub arn: String,
     /// For a stream's ARN, the time in its label, in Unix milliseconds.
     pub stream_ms: Option<u64>,
-    /// The table's name.
     pub table: String,
-    /// Keys and values.
     pub tags: Vec<(String, String)>,
 }
 
@@ -110,9 +105,7 @@ pub struct UntagResource {
     pub arn: String,
     /// For a stream's ARN, the time in its label, in Unix milliseconds.
     pub stream_ms: Option<u64>,
-    /// The table's name.
     pub table: String,
-    /// Keys of the tags.
     pub keys: Vec<String>,
 }
 
@@ -140,7 +133,6 @@ pub struct ListTagsOfResource {
     pub arn: String,
     /// For a stream's ARN, the time in its label, in Unix milliseconds.
     pub stream_ms: Option<u64>,
-    /// The table's name.
     pub table: String,
 }
 
@@ -165,10 +157,8 @@ struct NameJson {
     table_name: Option<String>,
 }
 
-/// Describes a table's TTL or continuous backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribeFeature {
-    /// The table's name.
     pub table: TableName,
 }
 

@@ -39,38 +39,29 @@ struct RestoreJson {
 /// Restores a table to a point in time, as a new table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreTableToPointInTime {
-    /// The source table.
     pub source: TableName,
-    /// The new table.
     pub target: TableName,
     /// The time in Unix milliseconds; `None` for the latest restorable time.
     pub at_ms: Option<i64>,
-    /// Settings that differ from the source.
     pub overrides: Overrides,
 }
 
-/// Creates a table from a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreTableFromBackup {
-    /// The backup.
     pub backup: JobArn,
-    /// The new table.
     pub target: TableName,
-    /// Settings that differ from the source.
     pub overrides: Overrides,
 }
 
 /// Settings in which a restored table differs from its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overrides {
-    /// Whether it is on demand.
     is_on_demand: Option<bool>,
     throughput: Option<Throughput>,
     on_demand: OnDemandThroughput,
     local: Option<Vec<RequestedIndex>>,
     global: Option<Vec<RequestedIndex>>,
     vector: Option<Vec<RequestedIndex>>,
-    /// The requested encryption.
     pub encryption: Option<SseSpecification>,
 }
 
@@ -79,13 +70,10 @@ pub struct Overrides {
 pub struct RestoredTable {
     /// Provisioned throughput, or `None` for on demand.
     pub throughput: Option<Throughput>,
-    /// Its settings.
     pub settings: SettingsChange,
-    /// Its indexes.
     pub features: TableFeatures,
     /// The provisioned throughput of global indexes that differ from the table.
     pub throughputs: Vec<(String, Option<Throughput>)>,
-    /// On-demand limits and warm throughput of global indexes.
     pub index_settings: IndexSettings,
 }
 
@@ -243,7 +231,6 @@ mod tests {
         RestoreTableToPointInTime::parse(body.as_bytes()).map_err(|error| error.message)
     }
 
-    /// Applies these overrides to a table.
     fn apply(source: &TableRow, members: &str) -> Result<RestoredTable, String> {
         let members = format!(r#""SourceTableName":"abc","UseLatestRestorableTime":true{members}"#);
         parse(&members)?.overrides.apply(source, &[]).map_err(|error| error.message)

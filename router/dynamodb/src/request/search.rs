@@ -36,19 +36,14 @@ struct SearchJson {
 /// Finds the items of a vector index that are nearest to a vector.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SearchVectors {
-    /// The table's name.
     pub table: TableName,
-    /// The vector index's name.
     pub index: String,
     /// The search vector; its components are finite.
     pub vector: Vec<f32>,
-    /// Maximum results.
     pub top_k: u32,
-    /// The HASH value and the filters.
     pub condition: SearchCondition,
     /// The projection; `None` for all that the index holds, except the vector.
     pub projection: Option<Projection>,
-    /// Whether to return consumed capacity.
     pub capacity: Capacity,
 }
 

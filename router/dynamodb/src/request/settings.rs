@@ -6,7 +6,6 @@ use serde::Deserialize;
 
 const SERVICE_INITIAL: &str = "initial throughput for OnDemand. See: https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/on-demand-capacity-mode.html#on-demand-capacity-mode-initial";
 
-/// The maximum throughput of an on-demand table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct OnDemandThroughput {
@@ -14,7 +13,6 @@ pub struct OnDemandThroughput {
     max_write_request_units: Option<i64>,
 }
 
-/// The throughput that a table should sustain immediately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct WarmThroughput {
@@ -48,20 +46,19 @@ impl OnDemandThroughput {
         self.members().into_iter().any(|(_, value)| value.is_some_and(|units| units != -1))
     }
 
-    /// The setting for a new table.
-    pub(super) fn for_create(self, set_aside: Option<Throughput>) -> Result<Rates, ApiError> {
-        self.check_mode(set_aside.is_some(), "when table BillingMode is PROVISIONED.")?;
+    pub(super) fn for_create(self, provisioned: Option<Throughput>) -> Result<Rates, ApiError> {
+        self.check_mode(provisioned.is_some(), "when table BillingMode is PROVISIONED.")?;
         self.rates(|units| units >= 1)
     }
 
     /// The change of a table's setting; -1 removes a limit.
-    pub(super) fn for_update(self, will_be_set_aside: bool) -> Result<Rates, ApiError> {
-        self.check_mode(will_be_set_aside, "when the table BillingMode is PROVISIONED")?;
+    pub(super) fn for_update(self, will_be_provisioned: bool) -> Result<Rates, ApiError> {
+        self.check_mode(will_be_provisioned, "when the table BillingMode is PROVISIONED")?;
         self.rates(|units| units >= 1 || units == -1)
     }
 
-    fn check_mode(self, set_aside: bool, when: &str) -> Result<(), ApiError> {
-        match self.members().into_iter().find(|(_, value)| set_aside && value.is_some()) {
+    fn check_mode(self, provisioned: bool, when: &str) -> Result<(), ApiError> {
+        match self.members().into_iter().find(|(_, value)| provisioned && value.is_some()) {
             None => Ok(()),
             Some((member, _)) => {
                 Err(invalid(format_args!("{member} for OnDemandThroughput cannot be specified {when}")))
@@ -100,9 +97,8 @@ impl WarmThroughput {
         })
     }
 
-    /// The setting for a new table.
-    pub(super) fn for_create(self, set_aside: Option<Throughput>) -> Result<Rates, ApiError> {
-        match set_aside {
+    pub(super) fn for_create(self, provisioned: Option<Throughput>) -> Result<Rates, ApiError> {
+        match provisioned {
             None => self.at_least(WARM_ON_DEMAND, [SERVICE_INITIAL; 2]),
             Some(units) => {
                 let than = [
@@ -114,7 +110,6 @@ impl WarmThroughput {
         }
     }
 
-    /// The change of a table's setting.
     pub(super) fn for_update(self, row: &TableRow) -> Result<Rates, ApiError> {
         let than = "current WarmThroughput, decreasing WarmThroughput is not supported";
         self.at_least(row.warm(), [than; 2])
@@ -142,7 +137,6 @@ impl WarmThroughput {
     }
 }
 
-/// Encryption with a customer-managed key.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct EncryptionJson {
@@ -175,7 +169,6 @@ impl EncryptionJson {
     }
 }
 
-/// A checked SSESpecification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SseSpecification {
     /// The requested KMS key; `None` if `Enabled` is false.

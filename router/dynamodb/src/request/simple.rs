@@ -22,7 +22,6 @@ use evenkeel_model::limits::{
 use evenkeel_model::{Attributes, KeySchema, Number};
 use scanner::Scanner;
 
-/// A reusable parser.
 #[derive(Debug, Default)]
 pub struct SimpleParser {
     item: Writer,
@@ -34,13 +33,10 @@ pub struct SimpleParser {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct SimpleRequest<'a> {
-    /// The table's name.
     pub table: &'a str,
     /// The `Key` or `Item`, as [`compact::encode`](evenkeel_model::compact::encode) encodes it.
     pub item: &'a [u8],
-    /// Whether a read is strongly consistent.
     pub consistent: bool,
-    /// Whether to return consumed capacity.
     pub capacity: Capacity,
     /// All parameters of a PutItem that has more than the above. It never requests item collection metrics.
     pub write: Option<WriteRequest>,
@@ -189,7 +185,6 @@ impl SimpleRequest<'_> {
         Item::read(self.item).expect("the writer encodes valid items")
     }
 
-    /// An owned copy of the `Key` or `Item`.
     pub fn to_attributes(&self) -> Attributes {
         self.view().to_attributes()
     }

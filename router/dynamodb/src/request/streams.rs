@@ -14,68 +14,47 @@ use std::ops::RangeInclusive;
 
 pub use iterator::ShardIterator;
 
-/// Maximum streams or shards per response.
 const LISTED_MAX: usize = 100;
-/// Maximum records per response.
 const RECORDS_MAX: u32 = 1000;
-/// Characters of the id of a shard.
 const SHARD_CHARACTERS: RangeInclusive<usize> = 28..=65;
-/// Digits of a sequence number.
 const SEQUENCE_DIGITS: RangeInclusive<usize> = 21..=40;
-/// Minimum length of a stream ARN.
 const ARN_CHARACTERS_MIN: usize = 37;
 /// The base of sequence numbers, so that all have the same length.
 const SEQUENCE_BASE: u128 = 10u128.pow(29);
 
-/// A stream, as its ARN names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamName {
-    /// Its table.
     pub table: TableName,
     /// The label that distinguishes a table's streams.
     pub label: String,
 }
 
-/// Lists streams.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListStreams {
-    /// Filters by table.
     pub table: Option<TableName>,
-    /// Maximum streams to return.
     pub limit: usize,
-    /// The stream to start after.
     pub after: Option<StreamName>,
 }
 
-/// Describes a stream and its shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribeStream {
-    /// The stream.
     pub stream: StreamName,
-    /// The shard ID to start after.
     pub after: Option<String>,
     /// Returns only the children of this shard.
     pub parent: Option<String>,
     limit: i64,
 }
 
-/// Requests a shard iterator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GetShardIterator {
-    /// The stream.
     pub stream: StreamName,
-    /// The id of the shard.
     pub shard: String,
-    /// The starting position.
     pub position: ShardPosition,
 }
 
-/// Where to begin in a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShardPosition {
-    /// At the oldest retained record.
     Oldest,
-    /// At the next record to be written.
     Latest,
     /// At or after this position.
     At(FeedPosition),
@@ -83,12 +62,9 @@ pub enum ShardPosition {
     Time(u64),
 }
 
-/// Reads records of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GetRecords {
-    /// Where to begin.
     pub iterator: ShardIterator,
-    /// Maximum records to return.
     pub limit: u32,
 }
 
@@ -135,12 +111,10 @@ struct RecordsJson {
     limit: Option<i64>,
 }
 
-/// The sequence number of a record.
 pub(crate) fn sequence_number(turn: FeedPosition) -> u128 {
     SEQUENCE_BASE + (u128::from(turn.slot.0) << u16::BITS) + u128::from(turn.ordinal)
 }
 
-/// The record that a sequence number names.
 fn position_of(number: &str) -> Option<FeedPosition> {
     let number = number.parse::<u128>().ok()?.checked_sub(SEQUENCE_BASE)?;
     let slot = Slot(u64::try_from(number >> u16::BITS).ok()?);
@@ -165,12 +139,10 @@ impl StreamName {
         named.ok_or_else(|| ApiError::validation("Invalid StreamArn"))
     }
 
-    /// The ARN as given in the request.
     pub fn arn(&self) -> String {
         format!("{}/stream/{}", self.table.as_given(), self.label)
     }
 
-    /// The error if there is no such stream.
     pub fn not_found(&self) -> ApiError {
         let text = format!("Requested resource not found: Stream: {} not found", self.arn());
         ApiError::new(ErrorKind::ResourceNotFound, text)
@@ -204,7 +176,6 @@ impl ListStreams {
     }
 }
 
-/// Validates a list limit.
 fn listed(limit: Option<i64>, most: &str) -> Outcome<usize> {
     match limit.map(usize::try_from) {
         None => Ok(LISTED_MAX),
@@ -304,7 +275,6 @@ impl GetShardIterator {
     }
 }
 
-/// The next feed position.
 fn successor(turn: FeedPosition) -> FeedPosition {
     match turn.ordinal.checked_add(1) {
         Some(ordinal) => FeedPosition { ordinal, ..turn },

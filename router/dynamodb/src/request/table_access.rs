@@ -7,9 +7,7 @@ use super::{
     UntagResource, UpdateContinuousBackups, UpdateItem, UpdateTable, WriteRequest,
 };
 
-/// A parsed request.
 pub trait TableAccess {
-    /// The names of its tables.
     fn tables(&self) -> impl Iterator<Item = &str>;
 
     /// An additional table that it only reads.
@@ -29,7 +27,6 @@ impl WriteRequest {
     }
 }
 
-/// Implements the trait for a single-table request.
 macro_rules! named_in {
     ($($request:ty: $($field:ident).+,)*) => {
         $(impl TableAccess for $request {
@@ -40,7 +37,6 @@ macro_rules! named_in {
     };
 }
 
-/// Implements the trait for single-item writes.
 macro_rules! writes {
     ($($request:ty),*) => {
         $(impl TableAccess for $request {

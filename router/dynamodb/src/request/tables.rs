@@ -18,10 +18,8 @@ use serde::de::IgnoredAny;
 
 const LIST_DEFAULT: usize = 100;
 
-/// The billing modes.
 pub(super) const BILLING_MODES: [&str; 2] = ["PROVISIONED", "PAY_PER_REQUEST"];
 
-/// Maximum provisioned capacity units.
 pub(super) const UNITS_MAX: i64 = 1_000_000_000_000;
 
 #[derive(Deserialize)]
@@ -62,30 +60,20 @@ pub(super) struct StreamJson {
     stream_view_type: Option<String>,
 }
 
-/// Creates a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateTable {
-    /// The table's name.
     pub table: TableName,
-    /// Its key schema.
     pub schema: KeySchema,
     /// Provisioned throughput, or `None` for on demand.
     pub throughput: Option<Throughput>,
-    /// Whether deletion protection is enabled.
     pub deletion_protection: bool,
-    /// Keys and values of its tags.
     pub tags: Vec<(String, String)>,
-    /// Its resource policy.
     pub policy: Option<String>,
-    /// Its other settings.
     pub settings: SettingsChange,
-    /// Its indexes and its stream.
     pub features: TableFeatures,
     /// Provisioned throughput by global index name; other indexes are billed like the table.
     pub throughputs: Vec<(String, Option<Throughput>)>,
-    /// On-demand limits and warm throughput of global indexes.
     pub index_settings: IndexSettings,
-    /// The requested encryption.
     pub encryption: Option<SseSpecification>,
 }
 
@@ -182,7 +170,6 @@ fn new_stream(spec: (bool, Option<StreamView>)) -> Result<Option<Stream>, ApiErr
     }
 }
 
-/// The class of this name.
 pub(super) fn table_class(constraints: &mut Constraints, name: Option<&str>) -> Option<TableClass> {
     constraints.one_of("tableClass", name, &TableClass::ALL.map(TableClass::name));
     name.and_then(TableClass::from_name)
@@ -214,10 +201,10 @@ pub(super) fn check_units_at(constraints: &mut Constraints, path: &str, units: O
 
 fn throughput(
     mode: Option<&str>,
-    set_aside: Option<&ThroughputJson>,
+    provisioned: Option<&ThroughputJson>,
 ) -> Result<Option<Throughput>, ApiError> {
     let invalid = |text: &str| ApiError::invalid_values(text);
-    match (mode, set_aside) {
+    match (mode, provisioned) {
         (Some("PAY_PER_REQUEST"), None) => Ok(None),
         (Some("PAY_PER_REQUEST"), Some(_)) => Err(invalid(
             "Neither ReadCapacityUnits nor WriteCapacityUnits can be specified when BillingMode is PAY_PER_REQUEST",
@@ -225,7 +212,7 @@ fn throughput(
         (_, None) => Err(invalid(
             "ReadCapacityUnits and WriteCapacityUnits must both be specified when BillingMode is PROVISIONED",
         )),
-        (_, Some(set_aside)) => units(set_aside).map(Some),
+        (_, Some(provisioned)) => units(provisioned).map(Some),
     }
 }
 
@@ -256,10 +243,8 @@ fn parse_name(body: &[u8]) -> Result<TableName, ApiError> {
     constraints.check().map(|()| table)
 }
 
-/// Describes a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribeTable {
-    /// The table's name.
     pub table: TableName,
 }
 
@@ -273,10 +258,8 @@ impl DescribeTable {
     }
 }
 
-/// Deletes a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteTable {
-    /// The table's name.
     pub table: TableName,
 }
 
@@ -298,12 +281,9 @@ struct ListJson {
     limit: Option<i64>,
 }
 
-/// Lists tables by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListTables {
-    /// The name to start after.
     pub after: Option<TableName>,
-    /// Maximum names to return.
     pub limit: usize,
 }
 

@@ -7,62 +7,45 @@ use super::{
 };
 use crate::constraint::Constraints;
 use crate::decode::decode;
-use crate::error::{ApiError, ErrorKind};
+use crate::error::{ApiError, ValidationKind};
 use crate::table_name::TableName;
 use evenkeel_expression::Condition;
 use evenkeel_model::Attributes;
 use evenkeel_model::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_ITEMS_MAX};
 use serde::Deserialize;
 
-/// Writes several items atomically.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TransactWriteItems {
     /// The actions, on distinct items.
     pub actions: Vec<TransactWrite>,
-    /// The idempotency token.
     pub token: Option<String>,
-    /// Whether to return consumed capacity.
     pub capacity: Capacity,
     /// Whether to return item collection metrics.
     pub metrics: bool,
 }
 
-/// One action of a transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TransactWrite {
-    /// Checks an item.
     Check(ConditionCheck),
-    /// Replaces an item.
     Put(PutItem),
-    /// Updates or creates an item.
     Update(UpdateItem),
-    /// Deletes an item.
     Delete(DeleteItem),
 }
 
-/// Checks an item, and changes nothing.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConditionCheck {
-    /// The table's name.
     pub table: TableName,
-    /// The item's key.
     pub key: Attributes,
-    /// The condition on the current item.
     pub condition: Condition,
-    /// Whether a condition failure returns the current item.
     pub return_old_on_failure: bool,
 }
 
-/// Reads a consistent snapshot of several items.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TransactGetItems {
-    /// What is read.
     pub gets: Vec<GetItem>,
-    /// Whether to return consumed capacity.
     pub capacity: Capacity,
 }
 
-/// Maximum token length.
 const TOKEN_CHARACTERS_MAX: usize = 36;
 /// Maximum total size of a transaction's compiled expressions: enough for the largest payload in its worst encoding.
 /// Repeated placeholders could otherwise expand a small request to gigabytes.
@@ -101,7 +84,6 @@ struct ReadActionJson {
 }
 
 impl Constraints {
-    /// Checks the idempotency token.
     pub(crate) fn token(&mut self, token: Option<&str>) {
         if let Some(token) = token {
             self.length("clientRequestToken", token, 1..=TOKEN_CHARACTERS_MAX);
@@ -128,14 +110,13 @@ impl Constraints {
 
 /// Names the action in errors that name one of its members.
 fn in_action(mut error: ApiError, index: usize, kind: &str) -> ApiError {
-    if error.kind == ErrorKind::Validation && error.message.contains("detected: Value ") {
+    if error.validation == ValidationKind::Constraint {
         let member = format!(" at 'transactItems.{}.member.{kind}.", index + 1);
         error.message = error.message.replace(" at '", &member);
     }
     error
 }
 
-/// The error for a missing member.
 fn missing(member: &str) -> ApiError {
     let mut constraints = Constraints::default();
     constraints.required::<()>(member, None);
@@ -219,7 +200,6 @@ impl TransactGetItems {
     }
 }
 
-/// The error for exceeding the transaction size limit.
 pub fn size_exceeded() -> ApiError {
     ApiError::validation("The aggregate size of the items in the transaction cannot exceed 4 MB")
 }
@@ -249,7 +229,6 @@ impl TransactWrite {
         }
     }
 
-    /// The table of its item.
     pub fn table(&self) -> &TableName {
         match self {
             TransactWrite::Check(check) => &check.table,

@@ -17,11 +17,8 @@ use std::ops::RangeInclusive;
 pub use export::{ExportFormat, ExportTable, Period};
 pub use import::{ImportFormat, ImportTable};
 
-/// Maximum exports or imports per response.
 const LISTED_MAX: i64 = 25;
-/// Characters of the name of a bucket.
 const BUCKET_CHARACTERS: RangeInclusive<usize> = 0..=255;
-/// The allowed length of a key prefix.
 const PREFIX_CHARACTERS: RangeInclusive<usize> = 0..=1024;
 /// The digits per group in a ListImports token, and the number of groups.
 const TOKEN_DIGITS: usize = 16;
@@ -30,21 +27,16 @@ const TOKEN_PARTS: usize = 7;
 /// The request members that descriptions echo. They also define request equality.
 pub type RequestFields = Map<String, Value>;
 
-/// Describes an export or an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribeJob {
-    /// The export or import.
     pub job: JobArn,
 }
 
 /// Lists exports or imports, the oldest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListJobs {
-    /// Filters by table.
     pub table: Option<TableName>,
-    /// Maximum jobs to return.
     pub limit: usize,
-    /// The job to start after.
     pub after: Option<JobId>,
 }
 
@@ -118,7 +110,6 @@ impl DescribeJob {
     }
 }
 
-/// The error for a missing export or import.
 pub fn no_such_job(kind: ArnKind, arn: &str) -> ApiError {
     match kind {
         ArnKind::Backup => ApiError::new(ErrorKind::BackupNotFound, format!("Backup not found: {arn}")),
@@ -181,7 +172,6 @@ pub fn import_token(id: JobId) -> String {
     format!("{:016x}{:016x}{rest}", id.ms, id.random)
 }
 
-/// The import that a token resumes after.
 fn parse_token(token: &str) -> Option<JobId> {
     let part = |at: usize| u64::from_str_radix(token.get(at..at + TOKEN_DIGITS)?, 16).ok();
     let id = JobId { ms: part(0)?, random: u32::try_from(part(TOKEN_DIGITS)?).ok()? };

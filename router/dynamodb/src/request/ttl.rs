@@ -24,14 +24,11 @@ struct SpecificationJson {
     enabled: Option<bool>,
 }
 
-/// Enables or disables TTL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateTimeToLive {
-    /// The table's name.
     pub table: TableName,
     /// The TTL attribute, which holds Unix seconds.
     pub attribute: String,
-    /// Whether to enable TTL.
     pub is_on: bool,
 }
 

@@ -39,32 +39,21 @@ struct UpdateJson {
     vector_index_updates: Option<Vec<IndexUpdateJson>>,
 }
 
-/// Changes a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateTable {
-    /// The table's name.
     pub table: TableName,
     /// Whether its throughput is to be provisioned rather than on demand, if the request says so.
     pub provisioned: Option<bool>,
-    /// Throughput to be provisioned.
     pub throughput: Option<Throughput>,
-    /// Whether deletion protection is enabled.
     pub deletion_protection: Option<bool>,
-    /// Its class.
     pub class: Option<TableClass>,
-    /// The maximum on-demand throughput.
     pub on_demand: OnDemandThroughput,
-    /// The warm throughput.
     pub warm: WarmThroughput,
-    /// The updates of global and vector indexes.
     pub indexes: Vec<IndexUpdate>,
     /// The view type of a new stream, or `Some(None)` to disable the stream.
     pub stream: Option<Option<StreamView>>,
-    /// The requested encryption.
     pub encryption: Option<SseSpecification>,
-    /// The replica updates.
     pub replicas: Vec<ReplicaUpdate>,
-    /// The witness updates.
     pub witnesses: Vec<ReplicaUpdate>,
     /// Whether `MultiRegionConsistency` is `STRONG`.
     pub is_strong: bool,
@@ -196,10 +185,10 @@ impl UpdateTable {
     /// # Errors
     /// If they conflict with the billing mode, or decrease the warm throughput.
     pub fn settings_of(&self, row: &TableRow) -> Result<SettingsChange, ApiError> {
-        let will_be_set_aside = self.provisioned.unwrap_or(row.throughput.is_some());
+        let will_be_provisioned = self.provisioned.unwrap_or(row.throughput.is_some());
         Ok(SettingsChange {
             class: self.class,
-            on_demand_max: self.on_demand.for_update(will_be_set_aside)?,
+            on_demand_max: self.on_demand.for_update(will_be_provisioned)?,
             warm: self.warm.for_update(row)?,
         })
     }

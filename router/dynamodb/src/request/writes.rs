@@ -13,14 +13,10 @@ use evenkeel_model::{Attributes, KeySchema};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// Which parts of the item a write returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReturnValues {
-    /// Nothing.
     None,
-    /// The old item.
     AllOld,
-    /// The new item.
     AllNew,
     /// The parts of the old item that the update names.
     UpdatedOld,
@@ -67,18 +63,12 @@ pub(super) struct WriteJson {
     conditional_operator: Option<String>,
 }
 
-/// What all writes have in common.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WriteRequest {
-    /// The table's name.
     pub table: TableName,
-    /// The condition on the current item.
     pub condition: Option<Condition>,
-    /// Which parts of the item to return.
     pub return_values: ReturnValues,
-    /// Whether a condition failure returns the current item.
     pub return_old_on_failure: bool,
-    /// Whether to return consumed capacity.
     pub capacity: Capacity,
     /// Whether to return item collection metrics.
     pub metrics: bool,
@@ -171,12 +161,9 @@ impl WriteJson {
     }
 }
 
-/// Replaces an item.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PutItem {
-    /// What all writes have.
     pub write: WriteRequest,
-    /// The new item.
     pub item: Attributes,
 }
 
@@ -189,7 +176,6 @@ impl PutItem {
         decode(body).and_then(PutItem::of).map_err(ApiError::enveloped)
     }
 
-    /// Checks the members of a request.
     pub(super) fn of(mut json: WriteJson) -> Outcome<PutItem> {
         let item = json.item.take();
         let (request, item) = json.check("item", item)?;
@@ -197,12 +183,9 @@ impl PutItem {
     }
 }
 
-/// Deletes an item.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeleteItem {
-    /// What all writes have.
     pub write: WriteRequest,
-    /// The item's key.
     pub key: Attributes,
 }
 
@@ -215,7 +198,6 @@ impl DeleteItem {
         decode(body).and_then(DeleteItem::of).map_err(ApiError::enveloped)
     }
 
-    /// Checks the members of a request.
     pub(super) fn of(mut json: WriteJson) -> Outcome<DeleteItem> {
         let key = json.key.take();
         let (request, key) = json.check("key", key)?;
@@ -223,14 +205,10 @@ impl DeleteItem {
     }
 }
 
-/// Updates or creates an item.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UpdateItem {
-    /// What all writes have.
     pub write: WriteRequest,
-    /// The item's key.
     pub key: Attributes,
-    /// What is changed.
     pub update: Update,
 }
 
@@ -243,7 +221,6 @@ impl UpdateItem {
         decode(body).and_then(UpdateItem::of).map_err(ApiError::enveloped)
     }
 
-    /// Checks the members of a request.
     pub(super) fn of(mut json: WriteJson) -> Outcome<UpdateItem> {
         let key = json.key.take();
         let (mut write, key) = json.check("key", key)?;

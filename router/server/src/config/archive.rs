@@ -5,19 +5,16 @@ use evenkeel_process::ConfigError;
 use evenkeel_process::config::fault;
 use serde::{Deserialize, Serialize};
 
-/// The placeholder for a bucket name.
 const BUCKET: &str = "{bucket}";
 
 /// The archive of the cluster, and what else is kept in object stores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ArchiveSection {
-    /// The object store with the archive.
     pub url: String,
     /// Its options, as `name=value`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<String>,
-    /// Whether instance credentials may be used.
     #[serde(default)]
     pub instance_credentials: bool,
     /// Where buckets are, with `{bucket}` for the name of each.
@@ -26,7 +23,6 @@ pub struct ArchiveSection {
 }
 
 impl ArchiveSection {
-    /// The store with the archive.
     pub fn store(&self) -> StoreSection {
         self.store_at(self.url.clone())
     }

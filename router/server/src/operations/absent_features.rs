@@ -11,12 +11,10 @@ fn respond(body: &Value) -> ApiResponse {
     ApiResponse::done(body.to_string().into_bytes())
 }
 
-/// A listing without entries.
 pub fn empty_list(member: &str) -> ApiResponse {
     respond(&json!({ member: [] }))
 }
 
-/// DescribeContributorInsights.
 pub async fn describe_insights(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let InsightsScope { table, index } = call.read(InsightsScope::parse_describe).await?;
     let table = named_row(call.client, &table.expect("the parser requires it")).await?;
@@ -32,7 +30,6 @@ pub async fn describe_insights(call: &Call<'_>) -> Result<ApiResponse, ApiError>
     Ok(respond(&body))
 }
 
-/// ListContributorInsights.
 pub async fn list_insights(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     if let Some(table) = call.read(InsightsScope::parse_list).await?.table {
         named_row(call.client, &table).await?;
@@ -40,7 +37,6 @@ pub async fn list_insights(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     Ok(empty_list("ContributorInsightsSummaries"))
 }
 
-/// DescribeKinesisStreamingDestination.
 pub async fn describe_kinesis(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let table = named_row(call.client, &call.read(DescribeFeature::parse).await?.table).await?;
     Ok(respond(&json!({ "TableName": table.name, "KinesisDataStreamDestinations": [] })))
@@ -65,7 +61,6 @@ pub async fn describe_auto_scaling(call: &Call<'_>) -> Result<ApiResponse, ApiEr
     Ok(respond(&json!({ "TableAutoScalingDescription": description })))
 }
 
-/// The result of DescribeBulkOperation.
 pub fn no_bulk_operation() -> ApiError {
     ApiError::new(
         ErrorKind::ResourceNotFound,

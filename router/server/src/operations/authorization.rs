@@ -32,7 +32,6 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Whether a table's data events include item keys.
     pub(super) fn audits_keys(&self, table: &str) -> bool {
         self.subject.audited.get().is_some_and(|selection| selection.has_keys(table))
     }
@@ -103,7 +102,6 @@ impl Call<'_> {
         })
     }
 
-    /// The condition keys that every request has.
     pub(super) fn context(&self) -> Context {
         Context {
             operation: self.operation.name(),

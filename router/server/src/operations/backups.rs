@@ -19,12 +19,10 @@ use evenkeel_model::{Backup, BackupKind, ItemView, JobId};
 use evenkeel_process::system::now_ms;
 use std::time::Duration;
 
-/// Timeout for archiving a table's latest entries.
 pub(super) const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(25);
 /// For how long the backup of a deleted table is kept.
 const DELETED_TTL: Duration = Duration::from_secs(35 * 24 * 3600);
 
-/// CreateBackup.
 pub async fn create(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::CreateBackup::parse).await?;
     let archive = call.archive()?;
@@ -33,7 +31,6 @@ pub async fn create(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     Ok(respond(|out| reply::write_backup_details(out, &created.describe(call.region))))
 }
 
-/// Creates a backup of a table's current state.
 async fn take_backup(
     call: &Call<'_>,
     archive: &Archive,
@@ -132,7 +129,6 @@ impl StoredBackup {
     }
 }
 
-/// The name of a backup's object.
 fn object(archive: &Archive, id: JobId) -> String {
     format!("{}{id}", backups(archive.cluster))
 }
@@ -146,14 +142,12 @@ async fn lookup(archive: &Archive, id: JobId) -> Result<Option<StoredBackup>, Ap
     }
 }
 
-/// The backup that a request names.
 pub(super) async fn find(archive: &Archive, full: &JobArn) -> Result<StoredBackup, ApiError> {
     // Permissions were checked against the ARN's table, so it must match.
     let found = lookup(archive, full.id).await?.filter(|kept| kept.table.name == full.table);
     found.ok_or_else(|| no_such_job(ArnKind::Backup, &full.full))
 }
 
-/// DescribeBackup.
 pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::BackupRequest::parse).await?;
     let found = find(call.mounted_archive().await?, &request.backup).await?;
@@ -164,7 +158,6 @@ fn described(call: &Call<'_>, found: &StoredBackup, is_deleted: bool) -> ApiResp
     respond(|out| reply::write_backup(out, &found.describe(call.region), is_deleted))
 }
 
-/// DeleteBackup.
 pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::BackupRequest::parse).await?;
     let archive = call.mounted_archive().await?;
@@ -203,7 +196,8 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let read = async |id| match lookup(archive, id).await {
         // One unreadable backup must not hide the others.
         Err(error) if error.kind == ErrorKind::InternalServerError => {
-            tracing::warn!(backup = %id, cause = error.cause, "a backup cannot be read");
+            let cause = error.cause.as_ref().map(|cause| &*cause.text);
+            tracing::warn!(backup = %id, cause, "a backup cannot be read");
             Ok(None)
         }
         found => found.map(|found| found.filter(is_wanted)),

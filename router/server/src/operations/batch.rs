@@ -3,7 +3,7 @@
 use super::items::{collection_size, item_bytes, selection, wanted_for, write_capacity};
 use super::{Call, OpenTable, RESPONSE_BYTES, consistency, respond};
 use crate::offload::{json_bytes, sized};
-use crate::response::{ApiResponse, api_error, error_text, malformed};
+use crate::response::{ApiResponse, api_error, caused_by, error_text, malformed};
 use evenkeel_client::model::item::HEADER_BYTES;
 use evenkeel_client::{Change, Client, Error, KeyHint, StoredItem, WriteOptions};
 use evenkeel_dynamodb::key::{batch_item_key, check_index_keys, exact_key};
@@ -92,13 +92,12 @@ impl<'a> Progress<'a> {
             (Some(error), _) => {
                 let text =
                     format!("None of the items could be processed, try again later: {}", error_text(&error));
-                Err(ApiError::new(ErrorKind::ServiceUnavailable, text).with_cause(error.to_string()))
+                Err(caused_by(ApiError::new(ErrorKind::ServiceUnavailable, text), &error))
             }
         }
     }
 }
 
-/// BatchWriteItem.
 pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.share(call.read(BatchWriteItem::parse).await?);
     let writes = call.writes();
@@ -112,12 +111,12 @@ pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let of_tables = clients.iter().zip(&tables).zip(&encoded);
     let sent = of_tables.flat_map(|(at, writes)| writes.iter().map(move |write| (at, write)));
     let sent = sent.enumerate().map(|(number, (at, write))| {
-        let terms = WriteOptions {
+        let options = WriteOptions {
             return_old: wanted_for(capacity, at.1),
             attempt: writes.attempt(number),
             ..WriteOptions::default()
         };
-        write_one(call, at, write, terms)
+        write_one(call, at, write, options)
     });
     let mut outcomes = all(sent).await.into_iter();
     let mut progress = Progress {
@@ -203,13 +202,11 @@ pub(super) async fn open_all<'a>(
     all(input.map(open)).await
 }
 
-/// A batch's encoded writes, by table.
 struct ReadyBatch {
     tables: Vec<Arc<TableRow>>,
     encoded: Vec<Vec<EncodedWrite>>,
 }
 
-/// Encodes the writes of all tables.
 fn encode_all(request: &BatchWriteItem, tables: Vec<Arc<TableRow>>) -> Result<ReadyBatch, ApiError> {
     let mut encoded = Vec::with_capacity(tables.len());
     for ((_, writes), table) in request.writes.iter().zip(&tables) {
@@ -227,10 +224,9 @@ fn check_distinct<'a, K: Iterator<Item = &'a Vec<u8>>>(
     let mut seen = HashSet::new();
     let mut items = tables.flat_map(|(table, keys)| keys.map(|key| (table.id, key)));
     if items.all(|item| seen.insert(item)) {
-        Ok(())
-    } else {
-        Err(ApiError::validation("Provided list of item keys contains duplicates"))
+        return Ok(());
     }
+    Err(ApiError::validation("Provided list of item keys contains duplicates"))
 }
 
 fn encode_writes(table: &TableRow, writes: &[BatchWrite]) -> Result<Vec<EncodedWrite>, ApiError> {
@@ -251,18 +247,17 @@ async fn write_one(
     call: &Call<'_>,
     (client, table): (&Client, &Arc<TableRow>),
     write: &EncodedWrite,
-    terms: WriteOptions<'_>,
+    options: WriteOptions<'_>,
 ) -> Result<CapacityParts, Error> {
     let change = write.item.as_deref().map_or(Change::Delete, Change::Put);
     let new_bytes = write.item.as_deref().map_or(0, stored_item_bytes);
-    let writing = client.write_encoded(table, &write.key, change, terms);
-    let old = call.throughput.write(table, call.began, new_bytes, terms.attempt, writing).await?.old;
+    let writing = client.write_encoded(table, &write.key, change, options);
+    let old = call.throughput.write(table, call.began, new_bytes, options.attempt, writing).await?.old;
     let bytes = new_bytes.max(item_bytes(&old));
     let items = [old.as_ref().map(StoredItem::received), write.item.as_deref()];
-    Ok(write_capacity(table, terms.return_old, bytes, items).await)
+    Ok(write_capacity(table, options.return_old, bytes, items).await)
 }
 
-/// BatchGetItem.
 pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(BatchGetItem::parse).await?;
     let opened = open_all(call, request.tables.iter().map(|input| (&*input.table, input.keys.first()))).await;

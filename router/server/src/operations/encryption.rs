@@ -23,13 +23,12 @@ pub async fn check(call: &Call<'_>, requested: Option<&SseSpecification>) -> Res
         || key == root_key_arn(call.region)
         || call.client.security_row(&format!("{ALIAS_PREFIX}{key}")).await.map_err(api_error)?.is_some();
     if is_known {
-        Ok(())
-    } else {
-        Err(ApiError::validation(format!(
-            "KMSMasterKeyId {key} is not an alias of the cluster's root key; omit it, or add it with `evenkeel \
-             encryption alias`"
-        )))
+        return Ok(());
     }
+    Err(ApiError::validation(format!(
+        "KMSMasterKeyId {key} is not an alias of the cluster's root key; omit it, or add it with `evenkeel \
+         encryption alias`"
+    )))
 }
 
 fn check_cluster(state: &EncryptionState) -> Result<(), ApiError> {
@@ -52,7 +51,6 @@ fn check_cluster(state: &EncryptionState) -> Result<(), ApiError> {
     })
 }
 
-/// Records a checked specification.
 pub async fn store(
     call: &Call<'_>,
     table: &TableRow,

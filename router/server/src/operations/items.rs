@@ -39,11 +39,9 @@ pub struct Written {
     pub old: Option<Bytes>,
     /// The new item. It may lack attributes unless the request returns them.
     pub new: Option<Bytes>,
-    /// The consumed capacity, if requested.
     pub used: CapacityParts,
 }
 
-/// The encoded parts of a put.
 pub struct EncodedPut {
     item: Vec<u8>,
     condition: Option<Vec<u8>>,
@@ -71,7 +69,6 @@ pub struct PageResult {
     pub used: CapacityParts,
 }
 
-/// GetItem.
 pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::GetItem::parse).await?;
     let found = run_get(call, &request).await?;
@@ -123,7 +120,6 @@ async fn read(
     Ok(GetResult { item: item.map(StoredItem::into_received), used: CapacityParts::of_table(half_units) })
 }
 
-/// PutItem.
 pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let read = |body: &[u8]| {
         let request = request::PutItem::parse(body)?;
@@ -147,7 +143,6 @@ pub async fn run_put(
     write(call, &opened, &request.write, (&key, Change::Put(item)), condition.as_deref()).await
 }
 
-/// DeleteItem.
 pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.share(call.read(request::DeleteItem::parse).await?);
     let done = run_delete(call, &request).await?;
@@ -161,7 +156,6 @@ pub async fn run_delete(call: &Call<'_>, request: &Shared<request::DeleteItem>) 
     write(call, &opened, &request.write, (&key, Change::Delete), condition.as_deref()).await
 }
 
-/// UpdateItem.
 pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.share(call.read(request::UpdateItem::parse).await?);
     let done = run_update(call, &request).await?;
@@ -169,7 +163,6 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         .await
 }
 
-/// Updates or creates an item.
 pub async fn run_update(call: &Call<'_>, request: &Shared<request::UpdateItem>) -> Result<Written, ApiError> {
     let opened = call.open(&request.write.table, || KeyHint::among(&request.key)).await?;
     let key = exact_key(&opened.table.schema, &request.key)?;
@@ -205,7 +198,7 @@ async fn write(
     let values = request.return_values;
     let is_update = matches!(change, Change::Update { .. });
     let new_bytes = if let Change::Put(item) = change { stored_item_bytes(item) } else { 0 };
-    let terms = WriteOptions {
+    let options = WriteOptions {
         return_old: match values {
             ReturnValues::AllOld | ReturnValues::UpdatedOld => ReturnContent::Item,
             _ => charged,
@@ -219,8 +212,8 @@ async fn write(
         condition,
         attempt: call.writes().attempt(0),
     };
-    let writing = pin!(client.write_encoded(table, key, change, terms));
-    let done = match call.throughput.write(table, call.began, new_bytes, terms.attempt, writing).await {
+    let writing = pin!(client.write_encoded(table, key, change, options));
+    let done = match call.throughput.write(table, call.began, new_bytes, options.attempt, writing).await {
         Ok(done) => done,
         Err(Error::ConditionFailed { old, .. }) => {
             let old = old.map(StoredItem::into_received);
@@ -313,7 +306,6 @@ async fn answer(
     sized(work_bytes, answer).await
 }
 
-/// Query.
 pub async fn query(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.share(call.read(request::Query::parse).await?);
     let found = run_query(call, &request, request.page.projection.as_ref()).await?;
@@ -335,7 +327,6 @@ pub async fn run_query(
     pages::read_page(call, &opened, &source, &request.page, (range, filter), needed).await
 }
 
-/// Scan.
 pub async fn scan(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.share(call.read(request::Scan::parse).await?);
     let found = run_scan(call, &request).await?;

@@ -29,7 +29,6 @@ use xxhash_rust::xxh3::xxh3_128;
 /// The plan of a SELECT has a copy of the filter for each of up to 100 key ranges. Copying is faster than parsing.
 const PLAN_BYTES_PER_BODY_BYTE: usize = 32;
 
-/// ExecuteStatement.
 pub async fn execute(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.share(parsed(call.body, ExecuteStatement::parse).await?);
     let OpenTable { client, table } = open(call, &request.subject).await?;
@@ -37,13 +36,14 @@ pub async fn execute(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     if request.subject.statement.is_select() {
         return select(call, table, &request).await;
     }
-    let planned = request.with(move |request| request.subject.statement.write(&table, request.subject.terms));
+    let planned =
+        request.with(move |request| request.subject.statement.write(&table, request.subject.options));
     let (item, used) = write(call, planned.await?, call.body.len()).await?;
     let bytes = json_bytes(&item);
     let answer = move |request: &ExecuteStatement| {
-        let RequestedStatement { statement, terms } = &request.subject;
+        let RequestedStatement { statement, options } = &request.subject;
         let used =
-            StatementCapacity { capacity: terms.capacity, tables: &[(statement.table.to_string(), used)] };
+            StatementCapacity { capacity: options.capacity, tables: &[(statement.table.to_string(), used)] };
         let mut out = Vec::with_capacity(RESPONSE_BYTES);
         reply::write_statement(&mut out, item.as_slice(), &statement.shown(), None, &used)
             .map_err(malformed)?;
@@ -75,9 +75,9 @@ async fn select(
     table: Arc<TableRow>,
     request: &Shared<ExecuteStatement>,
 ) -> Result<ApiResponse, ApiError> {
-    let RequestedStatement { statement, terms } = &request.subject;
+    let RequestedStatement { statement, options } = &request.subject;
     let plan = move |ExecuteStatement { subject, from, .. }: &ExecuteStatement| {
-        subject.statement.selection_from(&table, subject.terms, from)
+        subject.statement.selection_from(&table, subject.options, from)
     };
     let selection = request.sized(PLAN_BYTES_PER_BODY_BYTE * call.body.len(), plan).await?;
     let plan_bytes = selection.reads.len() * call.body.len();
@@ -85,7 +85,7 @@ async fn select(
     let Selected { items, next, used, .. } = read(call, &selection, request).await?;
     let bytes = call.body.len() + selection.passes() * json_bytes(&items);
     let next = next.map(|position| (request.next_token(&position), position));
-    let (shown, capacity) = (statement.shown(), terms.capacity);
+    let (shown, capacity) = (statement.shown(), options.capacity);
     let tables = [(statement.table.to_string(), used)];
     let answer = move |selection: &Selection| {
         let items = selection.keep(items).map_err(malformed)?;
@@ -98,7 +98,6 @@ async fn select(
     selection.sized(bytes, answer).await
 }
 
-/// A page of what a SELECT reads.
 #[derive(Default)]
 struct Selected {
     /// The items that were found; the condition may not hold for all of them.
@@ -200,7 +199,6 @@ async fn write(
     Ok((item, used))
 }
 
-/// A planned statement of a batch or transaction.
 struct Planned {
     client: Client,
     table: Arc<TableRow>,
@@ -213,7 +211,6 @@ enum Action {
 }
 
 impl Planned {
-    /// The item that it is for.
     fn key(&self) -> Option<Vec<u8>> {
         let attributes = match &self.action {
             Action::Get(get) => &get.key,
@@ -233,11 +230,11 @@ async fn plan(
     let subject = subject.map_err(ApiError::clone)?;
     let OpenTable { client, table } = open(call, subject).await?;
     let (row, operation) = (table.clone(), call.operation);
-    let action = subject.with(move |RequestedStatement { statement, terms }| {
+    let action = subject.with(move |RequestedStatement { statement, options }| {
         if statement.is_select() {
-            statement.get(&row, *terms, operation).map(Action::Get)
+            statement.get(&row, *options, operation).map(Action::Get)
         } else {
-            statement.write(&row, *terms).map(Action::Write)
+            statement.write(&row, *options).map(Action::Write)
         }
     });
     Ok(Planned { client, table, action: action.await? })
@@ -258,7 +255,6 @@ async fn plan_all(
     all(statements.iter().map(|subject| plan(call, *subject))).await
 }
 
-/// BatchExecuteStatement.
 pub async fn execute_batch(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = parsed(call.body, BatchExecuteStatement::parse).await?;
     let share = |statement| Shared::new(statement, call.body.len());
@@ -348,7 +344,6 @@ fn add(used: &mut Vec<(String, CapacityParts)>, table: &str, parts: CapacityPart
     }
 }
 
-/// ExecuteTransaction.
 pub async fn execute_transaction(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = parsed(call.body, ExecuteTransaction::parse).await?;
     let is_read = request.is_read();

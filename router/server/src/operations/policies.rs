@@ -4,7 +4,7 @@ use super::Call;
 use super::tables::{change_error, named_row};
 use crate::permissions::missing;
 use crate::response::{ApiResponse, api_error};
-use evenkeel_client::Error;
+use evenkeel_client::{Error, phrase};
 use evenkeel_dynamodb::request::PolicyRequest;
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation, Rule, resource_not_found};
 use evenkeel_model::catalogue::Permission;
@@ -21,7 +21,6 @@ const ITEM_ACTIONS: [(&str, Permission); 5] = [
     ("ConditionCheckItem", Permission::Write),
 ];
 
-/// The current policy of a table or stream.
 struct Attachment {
     holder: Holder,
     row_name: String,
@@ -64,7 +63,6 @@ impl Attachment {
     }
 }
 
-/// PutResourcePolicy.
 pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(PolicyRequest::parse_put).await?;
     let current = Attachment::read(call, &request).await?;
@@ -79,7 +77,6 @@ pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     Ok(respond(json!({ "RevisionId": revision.to_string() })))
 }
 
-/// GetResourcePolicy.
 pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(PolicyRequest::parse).await?;
     let Attachment { document, revision, .. } = Attachment::read(call, &request).await?;
@@ -127,8 +124,10 @@ pub(super) fn validate(
 pub(super) fn is_discarded(call: &Call<'_>, error: &Error) -> bool {
     let is_discarded = call.accept_without_effect
         && match error {
-            Error::Invalid { message } => message.contains("upgrade"),
-            Error::Internal { message } => message.contains("unknown request kind"),
+            Error::Invalid { message } => {
+                message.contains(phrase::DURING_UPGRADE) || message.contains(phrase::OLD_ROUTER)
+            }
+            Error::Internal { message } => message.contains(phrase::UNKNOWN_KIND),
             _ => false,
         };
     if is_discarded {

@@ -19,7 +19,6 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const WINDOW_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const NS_PER_MS: u64 = 1_000_000;
 
-/// DescribeContinuousBackups.
 pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(DescribeFeature::parse).await?;
     let table = exists(call, &request.table).await?;
@@ -30,7 +29,6 @@ pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     Ok(answer(&backups))
 }
 
-/// UpdateContinuousBackups.
 pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(UpdateContinuousBackups::parse).await?;
     let table = exists(call, &request.table).await;
@@ -84,7 +82,6 @@ fn answer(backups: &ContinuousBackups) -> ApiResponse {
     respond(|out| reply::write_continuous_backups(out, backups))
 }
 
-/// Rejects a backup request for a missing table.
 pub(super) async fn exists(call: &Call<'_>, table: &str) -> Result<TableRow, ApiError> {
     call.client.describe_table(table).await.map_err(|error| backup_error(table, error))
 }
@@ -135,12 +132,10 @@ fn subtract_gaps((mut earliest, latest): Span, mut gap_spans: Vec<Span>) -> (Opt
     ((earliest <= latest).then_some((earliest, latest)), gaps)
 }
 
-/// Converts milliseconds to a timestamp.
 pub(super) fn timestamp(ms: u64) -> Timestamp {
     Timestamp(ms.saturating_mul(NS_PER_MS))
 }
 
-/// Converts a timestamp to milliseconds.
 pub(super) fn ms_of(time: Timestamp) -> u64 {
     time.0 / NS_PER_MS
 }

@@ -3,8 +3,8 @@
 use super::Call;
 use super::tables::change_error;
 use crate::response::{after_commit, api_error};
-use evenkeel_client::Error;
 use evenkeel_client::global_tables::{GlobalTableRow, Overrides, REPLICA_DENIED, ReplicaChange};
+use evenkeel_client::{Error, phrase};
 use evenkeel_dynamodb::request::{IndexUpdate, ReplicaAction, ReplicaUpdate, UpdateTable};
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
 
@@ -114,7 +114,7 @@ pub(super) async fn apply(call: &Call<'_>, request: &UpdateTable) -> Result<(), 
             Error::Invalid { message } if message.starts_with(REPLICA_DENIED) => {
                 ApiError::new(ErrorKind::AccessDenied, message)
             }
-            Error::Internal { message } if message.contains("unknown request kind") => ApiError::validation(
+            Error::Internal { message } if message.contains(phrase::UNKNOWN_KIND) => ApiError::validation(
                 "ReplicaUpdates requires a newer release on the nodes; upgrade them, then run `evenkeel rollout --finish`",
             ),
             error => change_error(&request.table, error),

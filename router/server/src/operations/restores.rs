@@ -15,7 +15,6 @@ use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::catalogue::{Restored, TableFeatures, TableRow, TableStatus};
 use evenkeel_model::{Part, Timestamp};
 
-/// RestoreTableToPointInTime.
 pub async fn to_point_in_time(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::RestoreTableToPointInTime::parse).await?;
     encryption::check(call, request.overrides.encryption.as_ref()).await?;
@@ -37,7 +36,6 @@ pub async fn to_point_in_time(call: &Call<'_>) -> Result<ApiResponse, ApiError> 
     restore(call, &request.target, &request.overrides, content).await
 }
 
-/// RestoreTableFromBackup.
 pub async fn from_backup(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::RestoreTableFromBackup::parse).await?;
     encryption::check(call, request.overrides.encryption.as_ref()).await?;
@@ -54,7 +52,6 @@ pub async fn from_backup(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     restore(call, &request.target, &request.overrides, content).await
 }
 
-/// Fails unless point-in-time recovery is enabled.
 pub(super) fn require_pitr(backups: &ContinuousBackups, table: &str) -> Result<(), ApiError> {
     match backups.days {
         Some(_) => Ok(()),
@@ -94,7 +91,6 @@ fn restorable(backups: &ContinuousBackups, table: &str, at_ms: i64) -> Result<Ti
     }
 }
 
-/// Fails if the target table exists.
 async fn check_absent(call: &Call<'_>, target: &str) -> Result<(), ApiError> {
     match exists(call, target).await {
         Ok(_) => Err(table_exists(target)),
@@ -107,7 +103,6 @@ fn table_exists(name: &str) -> ApiError {
     ApiError::new(ErrorKind::TableAlreadyExists, format!("Table already exists: {name}"))
 }
 
-/// The source of a restore.
 struct Content<'a> {
     /// The source table's row at that time.
     row: &'a TableRow,

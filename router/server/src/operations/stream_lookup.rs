@@ -12,7 +12,6 @@ use evenkeel_policy::stream_time;
 use evenkeel_process::system::now_ms;
 use std::sync::Arc;
 
-/// A readable stream.
 pub(super) struct OpenStream {
     pub client: Client,
     /// Its table, with this stream as the latest one.
@@ -22,19 +21,16 @@ pub(super) struct OpenStream {
     pub stream: Stream,
 }
 
-/// The unexpired streams in these rows.
 fn unexpired<'a>(rows: impl IntoIterator<Item = &'a SecurityRow>) -> impl Iterator<Item = RetiredStream> {
     rows.into_iter().filter_map(RetiredStream::from_row).filter(|retired| retired.expires_ms() > now_ms())
 }
 
 impl Call<'_> {
-    /// Opens the stream of an ARN.
     pub(super) async fn open_stream(&self, name: &StreamName) -> Result<Option<OpenStream>, ApiError> {
         let made_ms = stream_time(&name.label);
         self.find_stream(&name.table, || KeyHint::Nothing, |_, stream| Some(stream.made_ms) == made_ms).await
     }
 
-    /// Opens the stream of an iterator.
     pub(super) async fn open_iterator(
         &self,
         iterator: &ShardIterator,

@@ -8,7 +8,6 @@ use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::streams::{TAGS_SETTING, stream_security_name};
 use evenkeel_model::limits::TAGS_MAX;
 
-/// A stream, as a tag request names it.
 pub(super) struct StreamTags<'a> {
     pub arn: &'a str,
     pub table: &'a str,
@@ -16,7 +15,6 @@ pub(super) struct StreamTags<'a> {
 }
 
 impl StreamTags<'_> {
-    /// ListTagsOfResource.
     pub(super) async fn list(&self, call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         let (tagged, _) = self.read(call).await?;
         Ok(respond(|out| reply::write_tags(out, &tagged)))

@@ -33,7 +33,6 @@ const RECORD_BYTES: usize = 256;
 /// The tolerated difference between the clocks of two machines.
 const CLOCK_SKEW_MS: u64 = 1000;
 
-/// ListStreams.
 pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ListStreams::parse).await?;
     let mut tables = match &request.table {
@@ -88,7 +87,6 @@ async fn shards_of(
     Ok(shards.into_iter().map(|shard| (id(&shard), shard)).collect())
 }
 
-/// DescribeStream.
 pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(DescribeStream::parse).await?;
     across_deletion(call, async |call| description(call, &request).await).await
@@ -133,13 +131,11 @@ async fn description(call: &Call<'_>, request: &DescribeStream) -> Result<ApiRes
     }))
 }
 
-/// The not-found error of shard read operations.
 fn absent(what: &str) -> ApiError {
     let text = format!("Requested resource not found: {what} does not exist");
     ApiError::new(ErrorKind::ResourceNotFound, text)
 }
 
-/// GetShardIterator.
 pub async fn begin(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(GetShardIterator::parse).await?;
     if matches!(request.position, ShardPosition::Time(at_ms) if at_ms > now_ms() + CLOCK_SKEW_MS) {
@@ -224,7 +220,6 @@ fn position_in(shard: &FeedShard, position: ShardPosition) -> Result<(FeedPositi
     }
 }
 
-/// GetRecords.
 pub async fn read(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let GetRecords { iterator, limit } = call.read(GetRecords::parse).await?;
     if iterator.is_expired(now_ms()) {

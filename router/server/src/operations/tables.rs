@@ -11,8 +11,8 @@ use evenkeel_dynamodb::reply::{self, IndexStatistics, RestoreSource, TableDescri
 use evenkeel_dynamodb::request::{self, IndexChanges, IndexSettings};
 use evenkeel_dynamodb::{ApiError, ErrorKind, resource_not_found};
 use evenkeel_model::catalogue::features::index_table;
-use evenkeel_model::catalogue::{TableFeatures, TableRow, TableStatus};
-use evenkeel_model::limits::LOCAL_INDEXES_MAX;
+use evenkeel_model::catalogue::{LEADER_ZONE_TAG, TableFeatures, TableRow, TableStatus};
+use evenkeel_model::limits::{LOCAL_INDEXES_MAX, TAGS_MAX};
 use evenkeel_policy::Holder;
 use std::time::Duration;
 
@@ -38,13 +38,11 @@ impl Details {
     }
 }
 
-/// CreateTable.
 pub async fn create(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::CreateTable::parse).await?;
     created(call, &create_row(call, request).await?, RestoreSource::default()).await
 }
 
-/// Creates a table and returns its row.
 pub(super) async fn create_row(call: &Call<'_>, request: request::CreateTable) -> Result<TableRow, ApiError> {
     encryption::check(call, request.encryption.as_ref()).await?;
     let name = request.table.to_string();
@@ -74,21 +72,18 @@ pub(super) async fn create_row(call: &Call<'_>, request: request::CreateTable) -
             result => return result.map_err(failure),
         }
     }
-    let result = match features == TableFeatures::default() {
-        true => call.client.create_table_with(table, settings).await,
-        false if capacity.settings.is_empty() => {
-            call.client.create_full_table(table, settings, &features, capacity.throughputs).await
-        }
-        false => {
-            call.client.create_table_with_policy(table, settings, &features, capacity, Vec::new(), None).await
-        }
+    let result = if features == TableFeatures::default() {
+        call.client.create_table_with(table, settings).await
+    } else if capacity.settings.is_empty() {
+        call.client.create_full_table(table, settings, &features, capacity.throughputs).await
+    } else {
+        call.client.create_table_with_policy(table, settings, &features, capacity, Vec::new(), None).await
     };
     let row = result.map_err(failure)?;
     encryption::store(call, &row, sse.as_ref()).await.map_err(after_commit)?;
     Ok(row)
 }
 
-/// The response for a newly created table.
 pub(super) async fn created(
     call: &Call<'_>,
     row: &TableRow,
@@ -102,7 +97,6 @@ pub(super) async fn created(
     Ok(table_response("TableDescription", call, &table))
 }
 
-/// DeleteTable.
 pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::DeleteTable::parse).await?;
     let name = &request.table;
@@ -121,7 +115,6 @@ pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     Ok(table_response("TableDescription", call, &bare(&row)))
 }
 
-/// UpdateTable.
 pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::UpdateTable::parse).await?;
     let regions = strong_tables::regions_for(call, &request).await?;
@@ -292,14 +285,12 @@ pub(super) async fn named_row(client: &Client, name: &str) -> Result<TableRow, A
     })
 }
 
-/// TagResource.
 pub async fn tag(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::TagResource::parse).await?;
     let change = TableChange { tags_set: request.tags, ..TableChange::default() };
     change_tags(call, &request.table, request.stream_ms, change, &request.arn).await
 }
 
-/// UntagResource.
 pub async fn untag(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::UntagResource::parse).await?;
     let change = TableChange { tags_removed: request.keys, ..TableChange::default() };
@@ -317,19 +308,30 @@ async fn change_tags(
     if let Some(made_ms) = stream_ms {
         return StreamTags { arn, table, made_ms }.change(call, &change).await;
     }
-    match call.client.update_table(table, change).await {
+    match call.client.update_table(table, change.clone()).await {
         Ok(_) => Ok(ApiResponse::done(Vec::new())),
         Err(Error::TableNotFound { .. }) => Err(resource_not_found(arn)),
-        Err(Error::Invalid { message }) if message.contains("leader zone") => {
-            Err(ApiError::validation(message))
-        }
-        // Everything else was checked when the request was read.
-        Err(Error::Invalid { .. }) => Err(request::too_many_tags()),
+        Err(Error::Invalid { message }) => Err(tags_error(call.client, table, change, message).await),
         Err(error) => Err(change_error(table, error)),
     }
 }
 
-/// ListTagsOfResource.
+/// The error for tags that the catalogue has rejected with `message`.
+///
+/// Parsing leaves two causes, which share a refusal code: the tag limit, which is checked first and has a message of
+/// its own in DynamoDB, and an unusable leader zone. If both are possible, the table's current tags decide.
+async fn tags_error(client: &Client, table: &str, change: TableChange, message: String) -> ApiError {
+    let sets_zone = change.tags_set.iter().any(|(key, _)| key == LEADER_ZONE_TAG);
+    let exceeds_limit = |mut row: TableRow| {
+        row.tags.extend(change.tags_set);
+        row.user_tags().count() > TAGS_MAX
+    };
+    if !sets_zone || client.describe_table(table).await.is_ok_and(exceeds_limit) {
+        return request::too_many_tags();
+    }
+    ApiError::validation(message)
+}
+
 pub async fn list_tags(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::ListTagsOfResource::parse).await?;
     if let Some(made_ms) = request.stream_ms {
@@ -342,14 +344,12 @@ pub async fn list_tags(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     Ok(respond(|out| reply::write_tags(out, &row)))
 }
 
-/// DescribeTimeToLive.
 pub async fn describe_time_to_live(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::DescribeFeature::parse).await?;
     let row = named_row(call.client, &request.table).await?;
     Ok(respond(|out| reply::write_time_to_live(out, &row)))
 }
 
-/// DescribeTable.
 pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::DescribeTable::parse).await?;
     let row = named_row(call.client, &request.table).await?;

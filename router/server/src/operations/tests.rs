@@ -227,7 +227,6 @@ async fn lookup_time_counts_against_the_deadline() {
     assert!(second + HELD.as_micros() as u64 <= first, "{left_us:?}");
 }
 
-/// What a worker has counted.
 fn observed(throughput: &Throughput) -> Window {
     let windows = Mutex::<Windows>::default();
     throughput.report(0, &windows);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use evenkeel_admission::AccessKind;
 use evenkeel_client::{
     Attempt, Client, Error, ReasonCode, StoredItem, Transact, TransactCall, TransactGetOutcome, TransactKind,
-    TransactName, TransactOutcome, TransactReason,
+    TransactName, TransactOutcome, TransactReason, phrase,
 };
 use evenkeel_dynamodb::key::{
     check_index_keys, check_updated_types, check_updated_values, exact_key, item_key,
@@ -23,7 +23,7 @@ use evenkeel_dynamodb::request::{
     Capacity, ConditionCheck, DeleteItem, GetItem, PutItem, TransactGetItems, TransactWrite,
     TransactWriteItems, size_exceeded,
 };
-use evenkeel_dynamodb::{ApiError, ErrorKind, Operation, TableName};
+use evenkeel_dynamodb::{ApiError, ErrorKind, Operation, TableName, ValidationKind};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::compact;
 use evenkeel_model::item::stored_item_bytes;
@@ -52,14 +52,12 @@ struct Tables {
     item_tables: Vec<usize>,
 }
 
-/// The result of a write transaction.
 pub struct TransactResult {
     /// Whether an earlier request with the same token committed it.
     pub is_replay: bool,
     pub used: UsedCapacity,
 }
 
-/// TransactWriteItems.
 pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.share(call.read(TransactWriteItems::parse).await?);
     let tables = Tables::of_writes(call, &request).await?;
@@ -72,7 +70,6 @@ pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     Ok(ApiResponse::done(out))
 }
 
-/// Executes the writes of several statements atomically.
 pub async fn run_writes(call: &Call<'_>, request: TransactWriteItems) -> Result<TransactResult, ApiError> {
     let request = call.share(request);
     let tables = Tables::of_writes(call, &request).await?;
@@ -80,7 +77,6 @@ pub async fn run_writes(call: &Call<'_>, request: TransactWriteItems) -> Result<
     transact(call, &tables, &request, &actions).await
 }
 
-/// Encodes a request's actions.
 async fn encoded(request: &Shared<TransactWriteItems>, tables: &Tables) -> Result<Arc<[Transact]>, ApiError> {
     let per_item = tables.per_item();
     let encode_all = move |request: &TransactWriteItems| {
@@ -128,16 +124,17 @@ fn encode(action: &TransactWrite, table: &Arc<TableRow>, capacity: Capacity) -> 
 /// The error for an item that does not match its table. Some errors fail the whole request; others become that action's
 /// cancellation reason.
 fn mismatch(error: ApiError, index: usize, count: usize) -> ApiError {
-    let of_request = ["cannot contain an empty", "Item size has exceeded", "Empty attribute name"];
-    if error.kind != ErrorKind::Validation || of_request.iter().any(|text| error.message.contains(text)) {
+    if error.kind != ErrorKind::Validation || error.validation == ValidationKind::ItemLimit {
         return error;
     }
     let mut reasons = vec![Cancellation::None; count];
-    reasons[index] = Cancellation::Invalid(error.message);
+    reasons[index] = match error.validation {
+        ValidationKind::KeyType => Cancellation::KeyType(error.message),
+        _ => Cancellation::Invalid(error.message),
+    };
     cancelled(reasons)
 }
 
-/// The cancellation error, from each action's reason.
 pub fn cancelled(reasons: Vec<Cancellation<'_>>) -> ApiError {
     reply::cancelled(reasons).unwrap_or_else(malformed)
 }
@@ -145,11 +142,10 @@ pub fn cancelled(reasons: Vec<Cancellation<'_>>) -> ApiError {
 fn check_distinct<'a>(mut items: impl Iterator<Item = (TableId, &'a [u8])>) -> Result<(), ApiError> {
     let mut seen = HashSet::new();
     if items.all(|item| seen.insert(item)) {
-        Ok(())
-    } else {
-        let text = "Transaction request cannot include multiple operations on one item";
-        Err(ApiError::validation(text))
+        return Ok(());
     }
+    let text = "Transaction request cannot include multiple operations on one item";
+    Err(ApiError::validation(text))
 }
 
 async fn transact(
@@ -265,13 +261,14 @@ fn cancellation<'r>(
         ReasonCode::ConditionFailed if is_insert => Cancellation::Duplicate(old),
         ReasonCode::ConditionFailed => Cancellation::ConditionFailed(old),
         ReasonCode::Conflict => Cancellation::Conflict,
+        // Only for an index that is newer than this router's row of the table; `encode` finds the others.
+        ReasonCode::Invalid if reason.message.contains(phrase::KEY_TYPE) => Cancellation::KeyType(text()),
         ReasonCode::Invalid => Cancellation::Invalid(text()),
         ReasonCode::CollectionFull => Cancellation::CollectionFull,
         ReasonCode::EmptyIndexKey => Cancellation::EmptyIndexKey(text()),
     }
 }
 
-/// TransactGetItems.
 pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let mut request = call.read(TransactGetItems::parse).await?;
     let parts = request.gets.iter_mut().map(|get| get.projection.take());
@@ -366,7 +363,6 @@ impl Tables {
         &self.opened[0].1.client
     }
 
-    /// The table of each item.
     fn per_item(&self) -> Vec<Arc<TableRow>> {
         self.item_tables.iter().map(|index| self.opened[*index].1.table.clone()).collect()
     }
@@ -480,8 +476,14 @@ mod tests {
         let text = "The provided key element does not match the schema";
         let reasons = format!(r#"[{{"Code":"None"}},{{"Code":"ValidationError","Message":"{text}"}}]"#);
         assert_eq!(kind(text).reasons.as_deref(), Some(reasons.as_str()));
-        for text in ["Item size has exceeded the maximum allowed size", "It cannot contain an empty string"] {
-            assert_eq!(kind(text), ApiError::validation(text));
+        let key = ("pk", KeyType::S);
+        let schema = CreateTable::with_keys("ships", key, None).schema;
+        let large = "x".repeat(evenkeel_model::limits::ITEM_BYTES_MAX);
+        for (key, value) in [("", "x"), ("a", large.as_str())] {
+            let body =
+                format!(r#"{{"TableName":"ships","Item":{{"pk":{{"S":"{key}"}},"v":{{"S":"{value}"}}}}}}"#);
+            let error = item_key(&schema, &PutItem::parse(body.as_bytes()).unwrap().item).unwrap_err();
+            assert_eq!(mismatch(error.clone(), 1, 2), error);
         }
     }
 }

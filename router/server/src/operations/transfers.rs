@@ -27,7 +27,6 @@ use std::ops::RangeInclusive;
 /// How long the period of an incremental export may be, in milliseconds.
 const PERIOD_MS: RangeInclusive<u64> = 15 * 60 * 1000..=24 * 3600 * 1000;
 
-/// ExportTableToPointInTime.
 pub async fn export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ExportTable::parse).await?;
     let (archive, name) = (call.mounted_archive().await?, &*request.table);
@@ -133,10 +132,8 @@ fn before(ms: u64) -> Timestamp {
     Timestamp(timestamp(ms).0.saturating_sub(1))
 }
 
-/// The time bounds of an export.
 #[derive(Debug, PartialEq, Eq)]
 struct Times {
-    /// The export time, in Unix milliseconds.
     at_ms: u64,
     /// The last included timestamp; `None` for now.
     last: Option<Timestamp>,
@@ -156,11 +153,13 @@ impl Times {
         let checked = |ms: u64| {
             let is_kept =
                 |(earliest_ms, _): (u64, u64)| earliest_ms <= ms && Gap::at(&backups.gaps, ms).is_none();
-            match backups.window.is_some_and(is_kept) {
-                _ if ms > now_ms => Err(refused("Export Time is invalid")),
-                true => Ok(ms),
-                false => Err(refused("Point in Time Recovery is not available for specified export time")),
+            if ms > now_ms {
+                return Err(refused("Export Time is invalid"));
             }
+            if !backups.window.is_some_and(is_kept) {
+                return Err(refused("Point in Time Recovery is not available for specified export time"));
+            }
+            Ok(ms)
         };
         let Some(period) = &request.period else {
             let at_ms = request.at_ms.map(positive).map(checked).transpose()?;
@@ -198,7 +197,6 @@ fn period_error((from_ms, to_ms): (u64, u64), created_ms: u64, now_ms: u64) -> O
     Some(fault)
 }
 
-/// ImportTable.
 pub async fn import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let ImportTable { table, bucket, prefix, format, params } = call.read(ImportTable::parse).await?;
     let archive = call.mounted_archive().await?;
@@ -235,12 +233,10 @@ pub async fn import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     }
 }
 
-/// DescribeExport.
 pub async fn describe_export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     describe(call, ArnKind::Export, JobKind::Export, DescribeJob::parse_export).await
 }
 
-/// DescribeImport.
 pub async fn describe_import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     describe(call, ArnKind::Import, JobKind::Import, DescribeJob::parse_import).await
 }

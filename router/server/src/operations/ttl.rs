@@ -8,7 +8,6 @@ use evenkeel_dynamodb::request::UpdateTimeToLive;
 use evenkeel_dynamodb::{ApiError, reply};
 use evenkeel_model::catalogue::SettingsChange;
 
-/// UpdateTimeToLive.
 pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(UpdateTimeToLive::parse).await?;
     let name = &request.table;

@@ -36,7 +36,6 @@ const DOCUMENT_BYTES_MAX: usize = 256 * 1024;
 /// The most keys that are tried for one token.
 const CANDIDATES_MAX: usize = 8;
 
-/// An OIDC issuer whose tokens the router verifies.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct IssuerSection {
@@ -145,7 +144,6 @@ struct Cache {
     is_up: bool,
 }
 
-/// Why no key verified a token.
 pub enum KeyError {
     /// The issuer does not have its key.
     Mismatch,
@@ -153,7 +151,6 @@ pub enum KeyError {
     Unavailable,
 }
 
-/// All issuers; shared by the workers.
 #[derive(Clone)]
 pub struct Issuers(Vec<Arc<Issuer>>);
 

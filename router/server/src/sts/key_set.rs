@@ -42,7 +42,6 @@ impl Key {
     }
 }
 
-/// The result of a successful fetch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct KeySet {
     /// When the fetch began; 0 if there was none.

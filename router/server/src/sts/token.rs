@@ -68,7 +68,6 @@ pub async fn verify(issuers: &Issuers, token: &str) -> Result<Claims, StsError> 
     })?
 }
 
-/// A string, or a list with one.
 fn single(value: &Value) -> Option<&str> {
     match value.as_array().map(Vec::as_slice) {
         Some([one]) => one.as_str(),

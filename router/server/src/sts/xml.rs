@@ -48,7 +48,6 @@ pub fn element(name: &str, xml: &str) -> String {
     format!("<{name}>{xml}</{name}>")
 }
 
-/// Elements with text.
 pub fn fields(pairs: &[(&str, &str)]) -> String {
     let is_illegal = |one: char| one.is_control() || matches!(one, '\u{FFFE}' | '\u{FFFF}');
     let escape = |text: &str| {

@@ -15,7 +15,6 @@ pub struct Items {
     page: IntoIter<Item>,
 }
 
-/// The sending side of an item stream.
 pub struct Pages(mpsc::Sender<Vec<Item>>);
 
 impl Pages {
@@ -29,7 +28,6 @@ impl Pages {
 }
 
 impl Items {
-    /// Items that another task reads.
     pub fn channel() -> (Pages, Items) {
         let (sender, pages) = mpsc::channel(1);
         (Pages(sender), Items { pages, page: Vec::new().into_iter() })

@@ -21,36 +21,26 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Timeout for archiving the table's latest entries.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// Partitions that are read at the same time.
 const PARALLEL_PARTS: usize = 2;
 /// Memory for each partition's newest items; the rest spills to disk.
 const MEMORY_BYTES: usize = 32 * 1024 * 1024;
 
-/// A table to be exported.
 pub struct ExportJob {
-    /// The native client.
     pub client: Client,
-    /// The table's name.
     pub table: String,
-    /// Its id.
     pub id: TableId,
     /// The last included timestamp; `None` for now.
     pub time: Option<Timestamp>,
     /// For an incremental export: the last timestamp before its period, and whether to include old images.
     pub since: Option<(Timestamp, bool)>,
-    /// The bucket.
     pub bucket: String,
-    /// Its location in the bucket.
     pub location: ExportLocation,
-    /// How items are written.
     pub format: ExportFormat,
     /// The summary manifest, except for the end time.
     pub about: ExportInfo,
 }
 
-/// Why an export ends early.
 enum Fault {
     /// An archive object turned out to be corrupt after output had begun. The next attempt avoids it.
     Corrupt(String),
@@ -58,18 +48,13 @@ enum Fault {
     Failed(Failure),
 }
 
-/// A job failure with a machine-readable code.
 pub(super) fn failure(code: &'static str, text: impl ToString) -> Failure {
     Failure { failure_code: code, failure_message: text.to_string() }
 }
 
 /// The job failure for a bucket read or write error.
 pub(super) fn bucket_failure(error: ObjectError) -> Failure {
-    if evenkeel_objects::is_missing_bucket(&error) {
-        no_such_bucket()
-    } else {
-        failure("BucketFailed", error)
-    }
+    if matches!(error, ObjectError::NoBucket(_)) { no_such_bucket() } else { failure("BucketFailed", error) }
 }
 
 pub(super) fn no_such_bucket() -> Failure {
@@ -85,7 +70,6 @@ impl From<RebuildError> for Fault {
     }
 }
 
-/// An attempt to write all files.
 struct Attempt<'a> {
     order: &'a ExportJob,
     schema: &'a KeySchema,
@@ -99,9 +83,7 @@ struct Attempt<'a> {
     scratch: &'a TempDir,
     folders: Cell<u64>,
     export: RefCell<Export<fn() -> u64>>,
-    /// The data files written so far.
     written: RefCell<Vec<String>>,
-    /// Whether the attempt has already failed.
     has_failed: Cell<bool>,
 }
 
@@ -154,7 +136,6 @@ impl ExportJob {
         Ok(())
     }
 
-    /// Creates the restore point to export.
     async fn cut(&self) -> Result<TableRestorePoint, Failure> {
         let cut = self.client.within(ARCHIVE_TIMEOUT).cut_table(&self.table, self.time).await;
         let cut = cut.map_err(|error| failure("ArchiveFailed", error_text(&error)))?;

@@ -32,17 +32,11 @@ const EVENTS_MAX: usize = 1024;
 const ACTIVE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Files to be imported.
 pub struct ImportJob {
-    /// The native client.
     pub client: Client,
-    /// The new table.
     pub table: TableRow,
-    /// The bucket.
     pub bucket: String,
-    /// The object key prefix.
     pub prefix: String,
-    /// The file format.
     pub format: ImportFormat,
 }
 

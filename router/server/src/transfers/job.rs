@@ -22,15 +22,11 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
-/// The heartbeat interval.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The state of an export or import.
 pub trait State: Serialize + Send + 'static {
-    /// The kind of job.
     const KIND: JobKind;
 
-    /// Marks the job completed or failed.
     fn end(&mut self, at: EpochMillis, failure: Option<Failure>);
 }
 
@@ -54,7 +50,6 @@ impl State for ImportState {
     }
 }
 
-/// A store with retries.
 pub type RetryingStore<O = Store> = RetryStore<O, TokioRuntime>;
 
 /// Wraps a store with retries on this runtime's thread.
@@ -62,13 +57,9 @@ pub fn retrying<O: Objects>(store: O, runtime: TokioRuntime) -> RetryingStore<O>
     RetryStore::new(store, runtime, StoreLimits::default())
 }
 
-/// An export or import that runs here.
 pub struct RunningJob<S> {
-    /// The archive handle.
     pub archive: Archive,
-    /// This thread's runtime.
     pub runtime: TokioRuntime,
-    /// The current state.
     pub state: RefCell<S>,
     /// Signals the exit of a helper thread that uses this thread's connections.
     pub helper: RefCell<Option<oneshot::Receiver<()>>>,

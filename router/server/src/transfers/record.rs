@@ -12,17 +12,12 @@ use std::time::Duration;
 
 /// A job without a heartbeat for this long has failed.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The idempotency window of a request.
 const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(8 * 3600);
-/// Retention of job records.
 const RETENTION: Duration = Duration::from_secs(90 * 24 * 3600);
 
-/// An export or import.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
-    /// The request.
     pub params: RequestFields,
-    /// The job's description.
     pub description: RequestFields,
     /// When this was written, in milliseconds since the Unix epoch.
     pub updated_ms: u64,
@@ -38,7 +33,6 @@ impl Record {
         encode_item(&attributes.into_iter().collect())
     }
 
-    /// The record that an item holds.
     fn decode(item: &[u8]) -> Option<Record> {
         let attributes = ItemView::parse(item).ok()?.to_attributes();
         let members = |name: &str| match attributes.get(name)? {
@@ -75,7 +69,6 @@ impl Record {
     }
 }
 
-/// The name of a description's status member.
 fn status_of(kind: JobKind) -> &'static str {
     match kind {
         JobKind::Export => "ExportStatus",
@@ -83,13 +76,11 @@ fn status_of(kind: JobKind) -> &'static str {
     }
 }
 
-/// The name of a description's table.
 fn table_of(description: &RequestFields) -> &str {
     let arn = description.get("TableArn").and_then(Value::as_str).unwrap_or_default();
     arn.rsplit('/').next().unwrap_or_default()
 }
 
-/// The exports of a cluster, or its imports.
 pub struct Jobs<'a> {
     archive: &'a Archive,
     kind: JobKind,
@@ -97,12 +88,10 @@ pub struct Jobs<'a> {
 }
 
 impl<'a> Jobs<'a> {
-    /// Those of this kind.
     pub fn new(archive: &'a Archive, kind: JobKind) -> Jobs<'a> {
         Jobs { archive, kind, folder: jobs(archive.cluster, kind) }
     }
 
-    /// The name of an object.
     pub(super) fn object(&self, id: JobId) -> String {
         format!("{}{id}", self.folder)
     }

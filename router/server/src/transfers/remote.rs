@@ -7,7 +7,6 @@ use std::io::{self, Read};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// Bytes per range request.
 const CHUNK_BYTES: u64 = 8 * 1024 * 1024;
 /// Retry delays in seconds while the store is unavailable.
 const BACKOFF_S: [u64; 5] = [1, 2, 4, 8, 15];
@@ -19,14 +18,11 @@ pub struct Remote {
     runtime: Handle,
     name: String,
     bytes: u64,
-    /// Bytes received.
     received: u64,
-    /// Buffered bytes not yet read.
     buffer: Bytes,
 }
 
 impl Remote {
-    /// The object of this name and length.
     pub fn new(store: Store, runtime: Handle, name: String, bytes: u64) -> Remote {
         Remote { store, runtime, name, bytes, received: 0, buffer: Bytes::new() }
     }

@@ -11,7 +11,6 @@ use evenkeel_model::limits::{ITEM_BYTES_MAX, NESTING_LEVELS_MAX};
 use evenkeel_model::{Attribute, AttributeValue, Attributes, KeySchema, KeyType};
 use serde_json::value::RawValue;
 
-/// What a cell is read as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CellType {
     /// Verbatim text.
@@ -35,7 +34,6 @@ impl CellType {
         Some((name.trim_end(), CellType::from_name(type_name)?)).filter(|(name, _)| !name.is_empty())
     }
 
-    /// The type of this name.
     pub fn from_name(name: &str) -> Option<CellType> {
         let collection = ["M", "L", "SS", "NS", "BS"].into_iter().find(|known| *known == name);
         match name {
@@ -61,9 +59,7 @@ impl From<KeyType> for CellType {
 /// A column: the name of an attribute, and the type of its values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
-    /// The attribute.
     pub name: String,
-    /// The type.
     pub cell_type: CellType,
 }
 

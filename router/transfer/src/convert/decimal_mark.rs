@@ -5,7 +5,6 @@
 use super::ValueError;
 use evenkeel_model::{Number, NumberError};
 
-/// What separates the fraction of a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecimalMark {
     /// `1234.5`

@@ -18,9 +18,7 @@ use ion_rs::{
 };
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// The version marker of text Ion 1.0.
 pub const MARKER: &str = "$ion_1_0";
-/// The first bytes of binary Ion 1.0.
 pub const BINARY_MARKER: [u8; 4] = [0xE0, 1, 0, 0xEA];
 const SYMBOL_TABLE: &str = "$ion_symbol_table";
 /// The symbols with the ids 1 to 9.
@@ -35,7 +33,6 @@ const SYSTEM_SYMBOLS: [&str; 9] = [
     "max_id",
     "$ion_shared_symbol_table",
 ];
-/// Memory for the symbols of a stream.
 const SYMBOL_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Fields of the structs around an item, and of a symbol table.
 const ENVELOPE_FIELDS_MAX: usize = 64;

@@ -11,7 +11,6 @@ const ZEROS_MAX: usize = 5;
 /// Keywords that must be quoted as names.
 const WORDS: [&str; 4] = ["null", "true", "false", "nan"];
 
-/// Writes attributes as a struct.
 pub fn write_struct(out: &mut Vec<u8>, attributes: Map<'_>) {
     write_list(out, *b"{}", attributes.iter(), |out, (name, value)| {
         write_name(out, &String::from_utf8_lossy(name));
@@ -75,9 +74,9 @@ fn write_name(out: &mut Vec<u8>, name: &str) {
     // Unquoted, these would be symbol IDs.
     let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
     if is_plain && !is_number && !WORDS.contains(&name) {
-        out.extend_from_slice(name.as_bytes())
+        out.extend_from_slice(name.as_bytes());
     } else {
-        write_quoted(out, name, '\'')
+        write_quoted(out, name, '\'');
     }
 }
 
@@ -127,9 +126,9 @@ fn write_decimal(out: &mut Vec<u8>, number: Number) {
         Some((whole, fraction)) => {
             let digits = fraction.trim_start_matches('0');
             if whole == "0" && fraction.len() - digits.len() > ZEROS_MAX {
-                push(out, format_args!("{sign}{digits}d-{}", fraction.len()))
+                push(out, format_args!("{sign}{digits}d-{}", fraction.len()));
             } else {
-                push(out, format_args!("{sign}{text}"))
+                push(out, format_args!("{sign}{text}"));
             }
         }
     }

@@ -10,19 +10,16 @@ use evenkeel_model::{AttributeValue, KeySchema, Number};
 /// A change of an item, with at least one image.
 #[derive(Clone, Copy)]
 pub struct ItemChange<'a> {
-    /// The key of the table.
     pub schema: &'a KeySchema,
     /// When it was written last, in microseconds since the Unix epoch.
     pub written_us: u64,
     /// The old image, if present and requested.
     pub old: Option<&'a Item<'a>>,
-    /// The new image, if present.
     pub new: Option<&'a Item<'a>>,
     /// The image that supplies the key.
     pub keyed: &'a Item<'a>,
 }
 
-/// Writes an item.
 pub fn write_item(out: &mut Vec<u8>, format: ExportFormat, attributes: Map<'_>) {
     match format {
         ExportFormat::Json => {
@@ -38,7 +35,6 @@ pub fn write_item(out: &mut Vec<u8>, format: ExportFormat, attributes: Map<'_>) 
     out.extend_from_slice(b"}\n");
 }
 
-/// Writes a change.
 pub fn write_change(out: &mut Vec<u8>, format: ExportFormat, change: &ItemChange<'_>) {
     let written = AttributeValue::N(Number::from(change.written_us));
     let metadata = compact::encode(&[("WriteTimestampMicros", written)].into_iter().collect());

@@ -10,7 +10,6 @@ use serde::Serialize;
 
 /// The file with a line for each data file.
 pub const FILES: &str = "manifest-files.json";
-/// The file about the whole export.
 pub const SUMMARY: &str = "manifest-summary.json";
 /// The versions of full and of incremental exports.
 const VERSIONS: [&str; 2] = ["2020-06-30", "2023-08-01"];
@@ -18,21 +17,14 @@ const VERSIONS: [&str; 2] = ["2020-06-30", "2023-08-01"];
 /// An export's metadata. Times are in Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExportInfo {
-    /// Its ARN.
     pub export_arn: String,
-    /// When it began.
     pub started_ms: u64,
-    /// When it ended.
     pub ended_ms: u64,
-    /// The table.
     pub table_arn: String,
-    /// Its id.
     pub table_id: String,
-    /// The point in time exported.
     pub time_ms: u64,
     /// For an incremental export: its start, and whether it includes old images.
     pub since: Option<(u64, bool)>,
-    /// The bucket, if it is in one.
     pub bucket: Option<String>,
     /// The requested bucket encryption algorithm and key.
     pub encryption: [Option<String>; 2],
@@ -80,7 +72,6 @@ pub fn md5_base64(content: &[u8]) -> String {
     BASE64.encode(Md5::digest(content).as_slice())
 }
 
-/// Writes the line about a data file.
 pub fn write_file(out: &mut Vec<u8>, name: &str, items: u64, content: &[u8]) {
     let digest = Md5::digest(content);
     let line = FileLine {
@@ -133,14 +124,10 @@ fn write_json(out: &mut Vec<u8>, value: &impl Serialize) {
     serde_json::to_writer(out, value).expect("writing to memory does not fail");
 }
 
-/// Where the files of an export are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportLocation {
-    /// The object key prefix.
     pub prefix: Option<String>,
-    /// The export ID.
     pub id: JobId,
-    /// Whether it holds changes only.
     pub is_incremental: bool,
 }
 

@@ -89,7 +89,6 @@ impl Sink for Vec<Change> {
     }
 }
 
-/// The changes read from a folder's files.
 fn changes(folder: &Path) -> Vec<Change> {
     let sources = Source::named(folder.to_str().unwrap(), &mut |warning| panic!("{warning}")).unwrap();
     let feed = Feed {

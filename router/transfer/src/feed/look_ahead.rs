@@ -12,7 +12,6 @@ use std::io;
 /// How much of a CSV file is searched for its decimal mark.
 const SEARCHED_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
-/// Opens the source with this index.
 type Open<'a> = Box<dyn Fn(usize) -> io::Result<Text> + 'a>;
 
 /// A second reader of all sources of one import.

@@ -11,7 +11,6 @@ const RAW_BYTES: usize = 64 * 1024;
 /// Worst-case output: three bytes per input byte, plus a pending character.
 const OUTPUT_BYTES: usize = 3 * RAW_BYTES + 16;
 
-/// Why text cannot be read in its encoding.
 #[derive(Debug, thiserror::Error)]
 enum EncodingError {
     #[error("this looks like {0} without a byte order mark; if it is, add --encoding {0}")]

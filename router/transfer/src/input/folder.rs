@@ -9,21 +9,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::task::{Context, Poll, Waker};
 
-/// Skipped files that are named.
 const SHOWN_MAX: usize = 50;
 
-/// Why a file or folder cannot be imported.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
-    /// It, or something in it, cannot be read.
     #[error("{}: {source}", path.display())]
-    Unreadable {
-        /// What cannot be read.
-        path: PathBuf,
-        /// The I/O error.
-        source: io::Error,
-    },
-    /// There is nothing to import.
+    Unreadable { path: PathBuf, source: io::Error },
     #[error("{} holds no files to import; name a folder that does, or the files", .0.display())]
     Empty(PathBuf),
     /// It holds several exports, or an incomplete one.
@@ -31,7 +22,6 @@ pub enum FolderError {
     Export(String),
 }
 
-/// Adds the path to an I/O error.
 pub fn unreadable(path: &Path) -> impl Fn(io::Error) -> FolderError {
     move |source| FolderError::Unreadable { path: path.to_owned(), source }
 }
@@ -153,7 +143,6 @@ impl Storage for FileSystem {
 mod tests {
     use super::*;
 
-    /// Writes files below a new directory.
     fn tree(files: &[(&str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         for (name, text) in files {

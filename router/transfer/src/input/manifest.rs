@@ -10,20 +10,17 @@ use std::io::{self, Read};
 
 /// The manifest with a line for each data file.
 pub const FILES: &str = "manifest-files.json";
-/// The manifest of the whole export.
 pub const SUMMARY: &str = "manifest-summary.json";
 /// The manifests, each followed by its checksum.
 pub const NAMES: [&str; 4] = [FILES, "manifest-files.md5", SUMMARY, "manifest-summary.md5"];
 /// The file that an export writes first.
 pub const STARTED: &str = "_started";
 
-/// What a manifest states about a data file.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct DataFile {
     /// Its key in the bucket to which it was exported.
     pub data_file_s3_key: String,
-    /// Its number of records.
     pub item_count: Option<u64>,
     md5_checksum: Option<String>,
 }

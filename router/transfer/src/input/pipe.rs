@@ -21,7 +21,6 @@ struct State {
     has_ended: bool,
 }
 
-/// Reads a pipe from its start.
 pub struct PipeReader {
     pipe: Pipe,
     /// The offset in the kept bytes.
@@ -30,7 +29,6 @@ pub struct PipeReader {
 }
 
 impl Pipe {
-    /// A pipe that is not open yet.
     pub fn new(open: impl Fn() -> io::Result<Box<dyn Read + Send>> + Send + 'static) -> Pipe {
         let state = State { open: Box::new(open), reader: None, kept: Vec::new(), has_ended: false };
         Pipe(Arc::new(Mutex::new(state)))

@@ -15,10 +15,8 @@ pub type Listing = BTreeMap<String, u64>;
 
 /// A file system or a bucket.
 pub trait Storage {
-    /// Why it cannot be read.
     type Error;
 
-    /// All files whose names have this prefix.
     fn list(&self, prefix: &str) -> impl Future<Output = Result<Listing, Self::Error>>;
 
     /// The content of a small file, if it exists.
@@ -28,20 +26,15 @@ pub trait Storage {
 /// A file under the prefix, or one that a manifest there lists.
 #[derive(Debug)]
 pub struct File {
-    /// Its full name.
     pub name: String,
-    /// Its size.
     pub bytes: u64,
-    /// What it holds.
     pub kind: Kind,
     /// What a manifest states about it.
     pub stated: DataFile,
 }
 
-/// What a file holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Items.
     Data,
     /// Possibly items, but it is outside the layout for this reason.
     Other(&'static str),
@@ -51,14 +44,12 @@ pub enum Kind {
     Metadata,
 }
 
-/// What lies under a prefix.
 #[derive(Debug, Default)]
 pub struct Selection {
     /// The files, with data in read order. An export's manifests are left out.
     pub files: Vec<File>,
     /// Why the import cannot be complete. If it would be wrong, there are no files.
     pub faults: Vec<String>,
-    /// What else the user should know.
     pub warnings: Vec<String>,
     /// Whether the prefix covers an export, which may be empty.
     pub is_export: bool,

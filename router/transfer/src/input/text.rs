@@ -2,7 +2,6 @@
 
 use std::io::{self, Read};
 
-/// Bytes per read.
 const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Text that has been read but not consumed.
@@ -34,7 +33,6 @@ impl Text {
         }
     }
 
-    /// The buffered bytes.
     pub fn buffered(&self) -> &[u8] {
         &self.bytes[self.start..self.end]
     }
@@ -91,7 +89,6 @@ impl Text {
         Ok(bytes == 0)
     }
 
-    /// Bytes consumed so far.
     pub fn offset(&self) -> u64 {
         self.offset
     }

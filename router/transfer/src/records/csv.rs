@@ -10,16 +10,12 @@ pub use header::Header;
 use splitter::{Split, Splitter, is_line_break};
 use std::io;
 
-/// Longest row.
 const ROW_BYTES_MAX: usize = VALUE_BYTES_MAX;
 
-/// The rows below a header.
 pub struct Rows {
     text: Text,
     splitter: Splitter,
-    /// The byte between cells.
     pub delimiter: u8,
-    /// The column names.
     names: Vec<String>,
     /// The text before this offset was within the quotes of a bad row, and is read again as rows.
     reread_until: u64,
@@ -27,9 +23,7 @@ pub struct Rows {
 
 /// A row, and the line on which it begins, from 1.
 pub struct Row<T> {
-    /// The line.
     pub line: u64,
-    /// Its cells, or why it has none.
     pub cells: Result<T, Unreadable>,
 }
 
@@ -41,12 +35,10 @@ impl Rows {
         Rows { text, splitter, delimiter, names: header.names.clone(), reread_until: 0 }
     }
 
-    /// The line that is read, from 1.
     pub fn line(&self) -> u64 {
         self.text.line()
     }
 
-    /// Bytes consumed so far.
     pub fn offset(&self) -> u64 {
         self.text.offset()
     }

@@ -39,7 +39,6 @@ pub fn begins_ion(text: &mut Text) -> io::Result<bool> {
     }
 }
 
-/// The records of a stream.
 pub fn open(mut text: Text) -> io::Result<Records> {
     Ok(if text.fill(BINARY_MARKER.len())?.starts_with(&BINARY_MARKER) {
         Records::BinaryIon(BinaryStream::new(text))

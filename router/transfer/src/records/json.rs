@@ -17,14 +17,12 @@ const _: () = assert!(
     "every export can be imported"
 );
 
-/// A value, and where it begins.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Value<'a> {
     /// The line, from 1.
     pub line: u64,
     /// Bytes of that line before it.
     pub column: usize,
-    /// Its text, or why it has none.
     pub text: Result<&'a str, Unreadable>,
     /// The value is malformed, and the rest of its line is lost.
     pub line_lost: bool,
@@ -48,7 +46,6 @@ enum List {
 /// Where a value ends, or why it cannot be read; `None` at the end of the text.
 type Extent = Option<Result<usize, Unreadable>>;
 
-/// The values of a text.
 pub struct Values {
     text: Text,
     key: String,
@@ -104,7 +101,6 @@ impl Values {
         self.has_several_tables || self.table.as_ref().is_some_and(|last| last != table)
     }
 
-    /// The next value, `None` at the end.
     pub fn next_value(&mut self) -> io::Result<Option<Value<'_>>> {
         self.skip_broken()?;
         let Some(end) = self.find_value()? else { return Ok(None) };
@@ -245,7 +241,6 @@ impl Values {
         Ok(Some(Ok(end)))
     }
 
-    /// Skips the rest of a malformed value.
     fn skip_broken(&mut self) -> io::Result<()> {
         let Some(column) = self.broken.take() else { return Ok(()) };
         while let Some(first) = self.text.skip_while(is_between_values)? {

@@ -4,24 +4,18 @@ use super::json::VALUE_BYTES_MAX;
 use crate::convert::Change;
 use evenkeel_model::limits::{ITEM_BYTES_MAX, NESTING_LEVELS_MAX};
 
-/// Why a record cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
-    /// Longer than any item.
     #[error("the record is longer than {VALUE_BYTES_MAX} bytes; the item size limit is 409600")]
     TooLong,
-    /// Not UTF-8.
     #[error(
         "this is not UTF-8 at byte {0}; save the file as UTF-8, or name its encoding, as in --encoding windows-1252"
     )]
     NotUtf8(usize),
-    /// The end of the file came first.
     #[error("the file is truncated: it ends inside a list")]
     Unclosed,
-    /// A quoted cell is not closed.
     #[error("a quote is opened here and not closed; close it, or double it if it belongs to the text")]
     Unquoted,
-    /// The row repeats the header.
     #[error("this line repeats the header, as in concatenated files; it is not an item")]
     RepeatedHeader,
     /// A quoted cell goes on after its closing quote.
@@ -46,7 +40,6 @@ pub enum Unreadable {
     /// No item nests so deep.
     #[error("lists and maps nest at most {NESTING_LEVELS_MAX} levels deep")]
     TooDeep,
-    /// Not a record of Ion.
     #[error("malformed Ion: {0}")]
     Ion(&'static str),
 }
@@ -55,10 +48,8 @@ impl Unreadable {
     pub(crate) const ION_UNCLOSED: Unreadable = Unreadable::Ion("a bracket, quote or comment is not closed");
 }
 
-/// One record.
 pub struct Record {
     /// The line that it begins on or, if it is malformed, the one with the fault; from 1.
     pub line: u64,
-    /// Its change, or why it is invalid.
     pub change: Result<Change, String>,
 }

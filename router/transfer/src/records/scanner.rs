@@ -7,10 +7,8 @@
 const DEPTH_MAX: usize = 128;
 const _: () = assert!(DEPTH_MAX > 2 * evenkeel_model::limits::NESTING_LEVELS_MAX + 3);
 
-/// The scan result so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScanResult {
-    /// More input is needed.
     More,
     /// It ends before this offset.
     End(usize),
@@ -18,7 +16,6 @@ pub enum ScanResult {
     Broken(usize),
 }
 
-/// What may come next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
     /// A value, or the end of the array that has just begun.
@@ -48,7 +45,6 @@ const PAGE_MEMBERS: [&[u8]; 7] = [
     b"$metadata",
 ];
 
-/// The scan state of one value.
 pub struct Scanner<'a> {
     /// An attribute that every item has.
     key: &'a str,
@@ -224,7 +220,6 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// The bracket that a closing one closes.
 fn opening(closing: u8) -> u8 {
     if closing == b'}' { b'{' } else { b'[' }
 }

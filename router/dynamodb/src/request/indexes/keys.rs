@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 
 /// Elements in the key schema of a table or of a local index, at most.
 pub const KEY_ELEMENTS_MAX: usize = 2;
-/// Maximum elements in a global index's key schema.
 pub const GLOBAL_KEY_ELEMENTS_MAX: usize = 2 * INDEX_KEY_ATTRIBUTES_MAX;
 
 const FIRST_IS_NOT_HASH: &str = "Invalid KeySchema: The first KeySchemaElement is not a HASH key type";
@@ -18,7 +17,6 @@ const SECOND_IS_NOT_RANGE: &str = "Invalid KeySchema: The second KeySchemaElemen
 const NO_DEFINITION: &str = "Invalid KeySchema: Some index key attribute have no definition";
 const SAME_NAME: &str = "Both the Hash Key and the Range Key element in the KeySchema have the same name";
 
-/// An attribute that is in a key.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Definition {
@@ -26,7 +24,6 @@ pub struct Definition {
     attribute_type: Option<String>,
 }
 
-/// An element of a key schema.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Element {
@@ -41,18 +38,15 @@ impl Definition {
 }
 
 impl Element {
-    /// The attribute.
     pub fn name(&self) -> &str {
         self.attribute_name.as_deref().unwrap_or_default()
     }
 
-    /// Whether it belongs to the partition key.
     pub fn is_hash(&self) -> bool {
         self.key_type.as_deref() == Some("HASH")
     }
 }
 
-/// Records violations in each definition.
 pub fn check_definitions(constraints: &mut Constraints, list: &[Definition]) {
     for (index, definition) in list.iter().enumerate() {
         let member = |field: &str| format!("attributeDefinitions.{}.member.{field}", index + 1);
@@ -109,7 +103,6 @@ pub fn check_elements(constraints: &mut Constraints, path: &str, most: usize, li
     }
 }
 
-/// Formats names for an error message.
 fn listed<'a>(names: impl Iterator<Item = &'a str>) -> String {
     names.collect::<Vec<_>>().join(", ")
 }

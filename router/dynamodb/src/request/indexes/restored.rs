@@ -8,7 +8,6 @@ use evenkeel_model::KeyAttribute;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, LocalIndex};
 use evenkeel_model::catalogue::{TableRow, Throughput};
 
-/// Records violations in each index.
 pub fn check_kept(
     constraints: &mut Constraints,
     global: Option<&[RequestedIndex]>,
@@ -100,7 +99,6 @@ pub(super) fn unknown(spec: &RequestedIndex) -> ApiError {
 }
 
 impl RequestedIndex {
-    /// Whether these attributes are its key.
     fn has_key<'a>(
         &self,
         partition: impl IntoIterator<Item = &'a KeyAttribute>,

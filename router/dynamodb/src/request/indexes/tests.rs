@@ -18,7 +18,6 @@ fn keys(words: &str) -> String {
     format!("[{}]", elements.collect::<Vec<_>>().join(","))
 }
 
-/// Definitions of attributes that are strings.
 fn definitions(names: &str) -> String {
     let one = |name: &str| format!(r#"{{"AttributeName":"{name}","AttributeType":"S"}}"#);
     format!("[{}]", names.split_whitespace().map(one).collect::<Vec<_>>().join(","))

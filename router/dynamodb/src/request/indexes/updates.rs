@@ -23,29 +23,20 @@ pub struct IndexUpdateJson {
     delete: Option<RequestedIndex>,
 }
 
-/// An update of one global or vector index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IndexUpdate {
-    /// Creates the index with this throughput.
     Create(Box<GlobalIndex>, Option<Throughput>, IndexRates),
-    /// Changes the named index's throughput.
     Update(String, Option<Throughput>, IndexRates),
-    /// Deletes the named global secondary index.
     Delete(String),
-    /// Deletes the named vector index.
     DeleteVector(String),
 }
 
-/// Global index changes, resolved against a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IndexChanges {
-    /// The index to create.
     pub create: Option<GlobalIndex>,
-    /// The name of the index to delete.
     pub delete: Option<String>,
     /// Provisioned throughput by the names of indexes, or `None` for on demand.
     pub throughputs: Vec<(String, Option<Throughput>)>,
-    /// On-demand limits and warm throughput.
     pub settings: IndexSettings,
 }
 
@@ -56,7 +47,6 @@ pub fn index_in_flight() -> ApiError {
     ApiError::new(ErrorKind::LimitExceeded, text)
 }
 
-/// Records violations in each update.
 pub fn check_updates(constraints: &mut Constraints, list: &[IndexUpdateJson], vectors: &[IndexUpdateJson]) {
     for (IndexUpdateJson { create, delete, .. }, number) in vectors.iter().zip(1..) {
         let path = |member: &str| format!("vectorIndexUpdates.{number}.member.{member}");
@@ -146,13 +136,11 @@ impl IndexUpdateJson {
     }
 }
 
-/// The table whose indexes are changed.
 pub struct Changed<'a> {
     /// Its row before the request.
     pub row: &'a TableRow,
     /// The hidden tables of its global indexes before the request, in their order.
     pub hidden: &'a [Option<TableRow>],
-    /// Whether its billing mode will be provisioned.
     pub will_be_provisioned: bool,
 }
 

@@ -6,21 +6,17 @@ use base64::engine::general_purpose::STANDARD;
 use evenkeel_model::changes::FeedPosition;
 use evenkeel_model::{PartitionId, Slot, TableId};
 
-/// For how long an iterator can be used.
 const ITERATOR_MS_MAX: u64 = 15 * 60 * 1000;
-/// The version byte that starts an encoded iterator.
 const ITERATOR_VERSION: u8 = 1;
 
 /// A position in a stream shard, held by the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardIterator {
-    /// The name of the table.
     pub table: String,
     /// The table's ID, to detect recreation.
     pub id: TableId,
     /// The version of the table's row that switched the stream on.
     pub stream: u64,
-    /// The partition that wrote the records.
     pub partition: PartitionId,
     /// The slot that ends the shard, if it has ended.
     pub ends: Option<Slot>,
@@ -35,7 +31,6 @@ pub struct ShardIterator {
 }
 
 impl ShardIterator {
-    /// Encodes the iterator for the client.
     pub fn encode(&self) -> String {
         let name_bytes = u8::try_from(self.table.len()).expect("names of tables are shorter");
         let ends = self.ends.map_or(u64::MAX, |slot| slot.0);
@@ -49,7 +44,6 @@ impl ShardIterator {
         STANDARD.encode(bytes)
     }
 
-    /// Decodes an iterator.
     pub(super) fn decode(text: &str) -> Option<ShardIterator> {
         let bytes = STANDARD.decode(text).ok()?;
         let (&[version, is_exact, name_bytes], mut rest) = bytes.split_first_chunk()?;
@@ -76,7 +70,6 @@ impl ShardIterator {
         (version == ITERATOR_VERSION).then_some(iterator)
     }
 
-    /// Whether it is too old to be used.
     pub fn is_expired(&self, now_ms: u64) -> bool {
         now_ms > self.made_ms.saturating_add(ITERATOR_MS_MAX)
     }

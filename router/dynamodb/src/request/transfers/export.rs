@@ -9,52 +9,40 @@ use crate::table_name::TableName;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-/// Minimum prefix length.
 const PREFIX_CHARACTERS_MIN: usize = 3;
 /// Maximum prefix bytes, leaving space for the rest of each object name.
 const PREFIX_BYTES_MAX: usize = 948;
 
-/// How exported items are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExportFormat {
-    /// One JSON object per line.
     Json,
-    /// Amazon Ion, one struct per line.
     Ion,
 }
 
-/// The period of an incremental export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Period {
     /// When it begins, in milliseconds since the Unix epoch.
     pub from_ms: i64,
     /// The exclusive end; `None` for now.
     pub to_ms: Option<i64>,
-    /// Whether to include old images.
     pub has_old: bool,
 }
 
 /// Exports a table as of a point in time, or its changes over a period.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExportTable {
-    /// The table.
     pub table: TableName,
     /// The time, in milliseconds since the Unix epoch; `None` for now.
     pub at_ms: Option<i64>,
     /// Set for an incremental export.
     pub period: Option<Period>,
-    /// The bucket.
     pub bucket: String,
-    /// The object key prefix.
     pub prefix: Option<String>,
-    /// How items are written.
     pub format: ExportFormat,
-    /// The request.
     pub params: RequestFields,
 }
 
 impl ExportFormat {
-    /// DynamoDB's name of it.
     pub fn name(self) -> &'static str {
         match self {
             ExportFormat::Json => "DYNAMODB_JSON",

@@ -7,37 +7,25 @@ use crate::request::{CreateTable, Outcome};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// Delimiters of CSV.
 const DELIMITERS: &str = ",;:|\t ";
 
-/// The input file format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImportFormat {
-    /// DynamoDB's JSON.
     Json,
-    /// Amazon Ion.
     Ion,
-    /// CSV.
     Csv {
-        /// The cell delimiter.
         delimiter: u8,
         /// The column names; if `None`, the first row has them.
         header: Option<Vec<String>>,
     },
 }
 
-/// Creates a table from files.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ImportTable {
-    /// The table.
     pub table: CreateTable,
-    /// The bucket with the files.
     pub bucket: String,
-    /// Their key prefix.
     pub prefix: String,
-    /// Their format.
     pub format: ImportFormat,
-    /// The request.
     pub params: RequestFields,
 }
 

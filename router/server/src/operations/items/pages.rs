@@ -97,7 +97,6 @@ async fn charged(
     page.map_err(|error| call.item_error(table, error))
 }
 
-/// The sizes of the items of a page.
 fn item_sizes(page: &ItemPage) -> impl Iterator<Item = u64> {
     items(page).map(stored_item_bytes)
 }
@@ -163,7 +162,6 @@ pub fn work_bytes(found: &PageResult) -> usize {
     json_bytes(items(&found.page))
 }
 
-/// The response to Query and Scan.
 pub fn answer(
     request: &ReadPage,
     PageResult { page, next, used }: &PageResult,

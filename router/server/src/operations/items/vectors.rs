@@ -11,7 +11,6 @@ use evenkeel_dynamodb::request::SearchVectors;
 use evenkeel_dynamodb::{ApiError, Condition, reply};
 use evenkeel_model::vector::{VectorIndex, scope_prefix};
 
-/// SearchVectors.
 pub async fn search(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.share(call.read(SearchVectors::parse).await?);
     let opened = call.open(&request.table, || KeyHint::Nothing).await?;

@@ -28,7 +28,6 @@ use tokio::sync::watch;
 
 const SHIPS: [(&str, &str); 3] = [("Aurora", "Hull"), ("Meteor", "Oslo"), ("Zephyr", "Bergen")];
 
-/// A router with its cluster and archive.
 struct Fixture {
     client: Client,
     archive: Archive,
@@ -36,7 +35,6 @@ struct Fixture {
     cluster: Cluster,
     /// The time of the archived table, in Unix milliseconds.
     at_ms: u64,
-    /// The router's stop signal.
     _stop: watch::Sender<bool>,
     _directory: TempDir,
 }

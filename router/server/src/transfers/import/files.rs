@@ -54,7 +54,9 @@ struct Bucket<'a, O> {
 impl<O> Bucket<'_, O> {
     /// The store may deny access outside the import's prefix, which then counts as empty.
     fn tolerate<T: Default>(&self, name: &str, error: ObjectError) -> Result<T, Failure> {
-        if name.starts_with(self.prefix) || !matches!(error, ObjectError::Refused(_)) {
+        if name.starts_with(self.prefix)
+            || !matches!(error, ObjectError::Refused(_) | ObjectError::NoBucket(_))
+        {
             return Err(bucket_failure(error));
         }
         tracing::warn!(prefix = self.prefix, "the import is not checked against a manifest: {error}");

@@ -9,17 +9,14 @@ use evenkeel_transfer::{Origin, check_complete};
 /// Errors of one import that are logged. All are counted.
 const LOGGED_MAX: u64 = 10_000;
 
-/// What the reader and the lanes report.
 pub enum Event {
     /// A record is durable.
     Written,
-    /// A record is rejected.
     Bad(Origin, String),
     /// A file is damaged or contradicts its manifest. The message names it.
     BadFile(Origin, String),
     /// The reader has reached the end of input, after so many records.
     EndOfInput(u64),
-    /// The import cannot go on.
     Stopped(Failure),
 }
 
@@ -33,7 +30,6 @@ impl From<(Origin, Result<(), Error>)> for Event {
     }
 }
 
-/// The events so far.
 #[derive(Default)]
 pub struct Tally {
     table: String,
@@ -53,7 +49,6 @@ impl Tally {
         Tally { table, files, ..Tally::default() }
     }
 
-    /// Counts an event.
     pub fn add(&mut self, event: Event) {
         match event {
             Event::Written => self.written += 1,
@@ -77,12 +72,10 @@ impl Tally {
         }
     }
 
-    /// Whether the reader should stop.
     pub fn is_stopped(&self) -> bool {
         self.stop.is_some()
     }
 
-    /// Copies the counts into the import's description.
     pub fn describe(&self, state: &mut ImportState) {
         state.imported_item_count = self.written;
         state.processed_item_count = self.written + self.rejected;

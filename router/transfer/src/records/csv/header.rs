@@ -8,27 +8,23 @@ use crate::convert::cells::CellType;
 use crate::records::CsvDialect;
 use crate::records::record::Unreadable;
 
-/// The common delimiters.
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// Leading lines searched for the header.
 const LINES_MAX: usize = 20;
 /// How the label of a title line ends.
 const LABEL_ENDINGS: [&str; 5] = [":", " by", " on", " key", " order"];
 
-/// A row, read as a header.
 pub struct Header {
     /// The names of the columns; one without a name is empty.
     pub names: Vec<String>,
     /// Whether a skipped line looks like a row.
     pub follows_row: bool,
     pub(super) separator: Separator,
-    /// Where it ends.
     pub(super) end: usize,
     /// Its cells, including empty ones at the end.
     cell_count: usize,
 }
 
-/// The start of a file.
 struct Lines<'a> {
     text: &'a [u8],
     is_last: bool,

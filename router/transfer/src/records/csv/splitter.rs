@@ -9,10 +9,8 @@ use evenkeel_model::limits::ITEM_BYTES_MAX;
 /// Cells per row. An attribute takes at least one byte of an item.
 const CELLS_MAX: usize = ITEM_BYTES_MAX;
 
-/// How cells are separated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Separator {
-    /// The byte between cells.
     pub delimiter: u8,
     /// A space follows each delimiter, and belongs to no cell.
     pub spaced: bool,
@@ -41,13 +39,11 @@ pub struct Splitter {
     pub has_bare_quote: bool,
 }
 
-/// Whether a byte ends a line.
 pub fn is_line_break(byte: u8) -> bool {
     matches!(byte, b'\r' | b'\n')
 }
 
 impl Splitter {
-    /// A splitter without a row.
     pub fn new(separator: Separator) -> Splitter {
         Splitter { separator, cells: Vec::new(), ends: Vec::new(), has_bare_quote: false }
     }
@@ -106,7 +102,6 @@ impl Splitter {
         }
     }
 
-    /// Whether all cells are blank.
     pub fn is_blank(&self) -> bool {
         self.cells.trim_ascii().is_empty()
     }

@@ -21,7 +21,6 @@ const RESERVED: u8 = 15;
 const LENGTH_FOLLOWS: u8 = 14;
 const NULL: u8 = 15;
 
-/// A stream of binary Ion.
 pub struct BinaryStream {
     text: Text,
     parser: Parser,
@@ -83,7 +82,6 @@ fn check_lengths(bytes: &[u8], levels: usize) -> Result<&[u8], Unreadable> {
 }
 
 impl BinaryStream {
-    /// The stream in a source.
     pub fn new(text: Text) -> BinaryStream {
         BinaryStream { text, parser: Parser::default(), records: 0, list_bytes: 0, is_damaged: false }
     }
@@ -93,7 +91,6 @@ impl BinaryStream {
         self.records + 1
     }
 
-    /// The next record, `None` at the end.
     pub fn next_record(&mut self, schema: &KeySchema) -> io::Result<Option<Record>> {
         let change = loop {
             if self.is_damaged || (self.text.fill(HEADER_BYTES_MAX)?.is_empty() && self.list_bytes == 0) {

@@ -10,7 +10,6 @@ const SIZE_MAX: usize = ITEM_BYTES_MAX + 4096;
 /// What a list or map adds to the size of an item.
 const CONTAINER_BYTES: usize = 3;
 
-/// The extent of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scan {
     /// It ends at this offset.
@@ -97,7 +96,6 @@ pub fn scan(text: &[u8], is_last: bool) -> Scan {
     }
 }
 
-/// The length of the first token.
 pub fn token_bytes(text: &[u8], is_last: bool) -> Result<usize, Scan> {
     let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || b"$_.+-".contains(byte);
     match text {

@@ -25,7 +25,6 @@ fn accepted(bytes: impl Into<Vec<u8>>) -> Vec<bool> {
     all(bytes).iter().map(Result::is_ok).collect()
 }
 
-/// The attributes in the last record.
 fn read(line: &str) -> Result<Vec<(String, AttributeValue)>, String> {
     let item = all(line).pop().unwrap()?.item.ok_or("deleted")?;
     Ok(item.into_vec().into_iter().map(|one| (one.name, one.value)).collect())

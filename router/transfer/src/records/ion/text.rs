@@ -11,7 +11,6 @@ use crate::records::record::{Record, Unreadable};
 use evenkeel_model::KeySchema;
 use std::io;
 
-/// A stream of text Ion.
 pub struct TextStream {
     text: Text,
     parser: Parser,
@@ -22,7 +21,6 @@ pub struct TextStream {
 }
 
 impl TextStream {
-    /// The stream in a text.
     pub fn new(text: Text) -> TextStream {
         TextStream { text, parser: Parser::default(), in_list: false, line: 0, indent: 0 }
     }
@@ -32,7 +30,6 @@ impl TextStream {
         self.text.line()
     }
 
-    /// The next record, `None` at the end.
     pub fn next_record(&mut self, schema: &KeySchema) -> io::Result<Option<Record>> {
         let change = loop {
             let has_value = self.skip_to_value()?;
@@ -42,9 +39,8 @@ impl TextStream {
             if !has_value {
                 if std::mem::take(&mut self.in_list) {
                     break Err(Unreadable::Unclosed.to_string());
-                } else {
-                    return Ok(None);
                 }
+                return Ok(None);
             }
             let value = match self.scan()? {
                 Scan::Value(end) => self.text.take(end),
