@@ -6,6 +6,7 @@
 #   tests/cluster/chaos/run.sh [EVENKEEL]
 #
 # EVENKEEL is the binary to test, also taken from EVENKEEL_BINARY; without either the quick profile is built.
+# EVENKEEL_CHAOS_PROGRAM is the test program, if that is already built. With it and a binary, nothing is built.
 # EVENKEEL_MINUTES: how long faults go on in each run, 5 by default. EVENKEEL_SEEDS: A..B, one run a seed; by default
 # one run of a seed that is drawn and printed. EVENKEEL_CHAOS: where timelines and what is left of failed runs go,
 # target/chaos by default; it must be on a file system with direct IO.
@@ -40,16 +41,19 @@ why=$(unshare "${spaces[@]}" bash -c '
     not_run "network namespaces cannot be made here, and nothing else stands in for them (as root?): $why"
 
 binary=${1:-${EVENKEEL_BINARY:-}}
-if [ -z "$binary" ]; then
-    binary=${CARGO_TARGET_DIR:-$root/target}/quick/evenkeel
+program=${EVENKEEL_CHAOS_PROGRAM:-}
+if [ -z "$binary" ] || [ -z "$program" ]; then
+    (cd "$root" && cargo build --profile quick -p evenkeel -p evenkeel-cluster-tests --features evenkeel-cluster-tests/rigs)
 fi
-(cd "$root" && cargo build --profile quick -p evenkeel -p evenkeel-cluster-tests --features evenkeel-cluster-tests/rigs)
+target=${CARGO_TARGET_DIR:-$root/target}
+binary=${binary:-$target/quick/evenkeel}
+program=${program:-$target/quick/chaos}
 [ -x "$binary" ] || not_run "$binary is no program"
+[ -x "$program" ] || not_run "$program is no program"
 
-out=${EVENKEEL_CHAOS:-${CARGO_TARGET_DIR:-$root/target}/chaos}
+out=${EVENKEEL_CHAOS:-$target/chaos}
 mkdir -p "$out"
 arguments=(--evenkeel "$binary" --out "$out" --minutes "${EVENKEEL_MINUTES:-5}")
 [ -z "${EVENKEEL_SEEDS:-}" ] || arguments+=(--seeds "$EVENKEEL_SEEDS")
 # The shell stays, so that the first process of the namespace is one that ends when it is told to.
-unshare "${spaces[@]}" bash -c 'mount -t tmpfs tmpfs /run && "$@"; exit $?' chaos \
-    "${CARGO_TARGET_DIR:-$root/target}/quick/chaos" "${arguments[@]}"
+unshare "${spaces[@]}" bash -c 'mount -t tmpfs tmpfs /run && "$@"; exit $?' chaos "$program" "${arguments[@]}"

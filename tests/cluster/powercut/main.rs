@@ -10,7 +10,7 @@ mod runs;
 mod stack;
 mod workload;
 
-use evenkeel_cluster_tests::{Dev, Random};
+use evenkeel_cluster_tests::{Dev, Exit, Random};
 use recording::Recording;
 use runs::{Preloaded, run_count};
 use stack::{Mounted, Recorder};
@@ -28,7 +28,24 @@ const NODE: [&str; 6] = ["--nodes", "1", "--cores-per-node", "1", "--memory-mib"
 
 type Failure = Box<dyn Error>;
 
-/// Cuts without and with data loss.
+/// Why a cut counts as lost.
+#[derive(Debug, thiserror::Error)]
+enum Loss {
+    /// The image cannot be mounted or unmounted.
+    #[error(transparent)]
+    Mount(#[from] std::io::Error),
+    #[error("the node did not start: {}: {}", .0.status, .0.logged)]
+    Exited(Exit),
+    #[error("the node did not become ready")]
+    NotReady,
+    /// An acknowledged write is missing, stale, torn or unreadable.
+    #[error("{0}")]
+    Write(String),
+    /// Items from before the recording are missing or unreadable.
+    #[error("{0}")]
+    Preloaded(String),
+}
+
 #[derive(Default)]
 struct Counts {
     kept: usize,
@@ -133,7 +150,7 @@ async fn cut(
         let promised =
             marks.iter().take_while(|(index, _)| *index < at).last().map_or(0, |(_, block)| count_in(block));
         let found = find(&image, &directory.join("found"), acknowledged, promised, preloaded).await;
-        without_runs += usize::from(found == Ok(Some(0)));
+        without_runs += usize::from(matches!(found, Ok(Some(0))));
         let logged = match &found {
             Ok(None) => "all found".to_owned(),
             Ok(Some(runs)) => format!("all found, {runs} runs"),
@@ -145,7 +162,7 @@ async fn cut(
             Err(_) => counts.lost += 1,
         }
         // The control only has to show that a loss is noticed, and a node that hangs costs minutes.
-        if name == "unflushed" && (logged.starts_with("LOST: writer") || logged.ends_with("become ready")) {
+        if name == "unflushed" && matches!(found, Err(Loss::Write(_) | Loss::NotReady)) {
             break;
         }
     }
@@ -169,23 +186,23 @@ async fn find(
     acknowledged: &Acknowledged,
     promised: usize,
     preloaded: Option<&Preloaded>,
-) -> Result<Option<u64>, String> {
-    let mounted = Mounted::new(image, at, false).map_err(|error| error.to_string())?;
+) -> Result<Option<u64>, Loss> {
+    let mounted = Mounted::new(image, at, false)?;
     let dev = std::panic::catch_unwind(|| Dev::try_start(&at.join("data"), &NODE));
     let found = match dev {
-        Err(_) => Err("the node did not become ready".to_owned()),
+        Err(_) => Err(Loss::NotReady),
         Ok(Ok(dev)) => {
             // Counted first, because reads may cause a fold.
             let runs = preloaded.map(|_| run_count(&dev));
-            let mut found = acknowledged.verify(promised, &dev).await;
+            let mut found = acknowledged.verify(promised, &dev).await.map_err(Loss::Write);
             if let Some(preloaded) = preloaded {
-                found = found.and(preloaded.verify(&dev).await);
+                found = found.and(preloaded.verify(&dev).await.map_err(Loss::Preloaded));
             }
             dev.kill();
             found.map(|()| runs)
         }
-        Ok(Err(exit)) => Err(format!("the node did not start: {}: {}", exit.status, exit.logged)),
+        Ok(Err(exit)) => Err(Loss::Exited(exit)),
     };
-    mounted.unmount().map_err(|error| error.to_string())?;
+    mounted.unmount()?;
     found
 }

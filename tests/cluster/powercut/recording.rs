@@ -29,7 +29,6 @@ const FLUSH: u64 = 1;
 const DURABLE: u64 = 2;
 const DISCARD: u64 = 4;
 
-/// One write of the recording.
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     sector: u64,
@@ -39,7 +38,6 @@ struct Entry {
     data_at: u64,
 }
 
-/// A whole recording.
 pub struct Recording {
     file: File,
     entries: Vec<Entry>,
@@ -48,11 +46,9 @@ pub struct Recording {
 /// Outcomes of the unflushed writes at one cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WriteOutcomes {
-    /// Landed as a whole.
     pub kept: u64,
     /// Landed in some of their sectors.
     pub torn: u64,
-    /// Did not land.
     pub dropped: u64,
 }
 
@@ -65,7 +61,6 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 }
 
 impl Recording {
-    /// Opens and indexes a recording.
     pub fn open(path: &Path) -> io::Result<Recording> {
         let file = File::open(path)?;
         let mut sector = [0; SECTOR_BYTES as usize];
@@ -89,7 +84,6 @@ impl Recording {
         Ok(Recording { file, entries })
     }
 
-    /// How many writes and flushes it has.
     pub fn len(&self) -> usize {
         self.entries.len()
     }

@@ -75,7 +75,6 @@ fn item(number: u64) -> Value {
     json!({ "pk": { "S": format!("{PREFIX} {number}") }, "body": { "B": body } })
 }
 
-/// The table's sorted runs.
 pub fn run_count(dev: &Dev) -> u64 {
     let runs = |partition: &Value| {
         let described = dev.json_of(&["partition", "describe", &partition["partition"].to_string()]);

@@ -18,7 +18,6 @@ const DAEMON_WITHIN: Duration = Duration::from_secs(30);
 /// Timeout for the kernel to release a dead process's files.
 const GONE_WITHIN: Duration = Duration::from_secs(30);
 
-/// Runs a program and returns its output.
 pub fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output()?;
     if !output.status.success() {
@@ -36,7 +35,6 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("paths of this test are ASCII")
 }
 
-/// A file system on a file.
 pub struct Mounted {
     at: PathBuf,
     is_mounted: bool,
@@ -59,7 +57,6 @@ impl Mounted {
         Ok(mounted)
     }
 
-    /// Takes it down.
     pub fn unmount(mut self) -> io::Result<()> {
         self.is_mounted = false;
         // The kernel holds the files of a killed process until the last of its io_uring is gone.
@@ -82,17 +79,14 @@ impl Drop for Mounted {
     }
 }
 
-/// A recorder and its export.
 pub struct Recorder {
     daemon: Child,
     /// What acts as the disk.
     pub export: PathBuf,
-    /// Where everything is recorded.
     pub recording: PathBuf,
 }
 
 impl Recorder {
-    /// Starts to record, in `directory`.
     pub fn start(directory: &Path) -> io::Result<Recorder> {
         let [disk, recording, export] = ["disk", "recording", "export"].map(|name| directory.join(name));
         File::create(&disk)?.set_len(DISK_BYTES)?;

@@ -22,7 +22,6 @@ const BLOCK_BYTES: usize = 4096;
 /// What a marker's block begins with; a count of acknowledgements follows.
 pub const MARK: &[u8; 16] = b"acknowledged so ";
 
-/// A write's writer, key and version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Write {
     writer: usize,
@@ -92,7 +91,6 @@ async fn write_one(
     }
 }
 
-/// The file with the mark.
 struct Marker {
     file: File,
     /// Twice as long as a block, which is somewhere in it, aligned.
@@ -125,14 +123,12 @@ impl Marker {
     }
 }
 
-/// The count of acknowledgements in a marker's block.
 pub fn count_in(block: &[u8]) -> usize {
     let count = u64::from_le_bytes(block[16..24].try_into().expect("eight bytes"));
     usize::try_from(count).expect("it was written as one")
 }
 
 impl Acknowledged {
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.0.len()
     }

@@ -11,7 +11,6 @@ use tokio::time::sleep;
 
 /// Their table; its key is `client`, a string.
 pub const TABLE: &str = "tallies";
-/// Pause before a request is repeated.
 const REPEAT_AFTER: Duration = Duration::from_millis(50);
 
 /// Running clients. An error that an SDK would surface stops them and makes [`Applications::stop`] panic.
@@ -20,7 +19,6 @@ pub struct Applications {
     clients: Vec<JoinHandle<u64>>,
 }
 
-/// What all of them share.
 #[derive(Default)]
 struct Run {
     acknowledged: AtomicU64,
@@ -37,7 +35,6 @@ impl Applications {
         Applications { run, clients }
     }
 
-    /// Waits for this many more acknowledged requests.
     pub async fn more(&self, requests: u64) {
         let count = || self.run.acknowledged.load(Ordering::Relaxed);
         let wanted = count() + requests;

@@ -6,22 +6,18 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The name of that table.
 pub const TABLE: &str = "orders";
-/// Its key attributes.
 pub const KEYS: [(&str, &str); 1] = [("id", "S")];
 const BUCKET: &str = "exports";
 /// As many as a batch may have.
 const ITEMS: usize = 25;
 
-/// Items by their ids.
 pub type Items = BTreeMap<String, Value>;
 
 fn named(table: &str) -> Value {
     json!({ "TableName": table })
 }
 
-/// Writes all items, in this state.
 pub async fn write(http: &mut Http, state: &str) {
     let item = |number| json!({ "id": { "S": format!("order-{number}") }, "state": { "S": state } });
     http.put_all(TABLE, (0..ITEMS).map(item)).await;
@@ -40,7 +36,6 @@ pub async fn restore_backup(http: &mut Http, arn: &Value, table: &str) {
     http.wait_until_active(table).await;
 }
 
-/// Polls until the response matches.
 pub async fn poll_until(
     http: &mut Http,
     operation: &str,

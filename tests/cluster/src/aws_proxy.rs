@@ -19,12 +19,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 pub struct AwsProxy {
     /// The `host:port` of the DynamoDB API.
     pub address: String,
-    /// That of the Streams API.
     pub streams_address: String,
     behaviour: Arc<Mutex<Behaviour>>,
 }
 
-/// What a test can change.
 pub struct Behaviour {
     /// Empty pages before each real one.
     pub empty_pages: u64,
@@ -38,7 +36,6 @@ pub struct Behaviour {
 }
 
 impl AwsProxy {
-    /// Starts proxying to `host:port`.
     pub fn start(cluster: &str, random: Random) -> AwsProxy {
         let behaviour = Behaviour {
             empty_pages: 0,
@@ -57,7 +54,6 @@ impl AwsProxy {
         AwsProxy { address, streams_address, behaviour }
     }
 
-    /// Its current behaviour.
     pub fn behaviour(&self) -> MutexGuard<'_, Behaviour> {
         self.behaviour.lock().expect("no call panics")
     }

@@ -35,7 +35,6 @@ pub async fn printed(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// The path of the example of this name.
 pub fn example(name: &str) -> PathBuf {
     built().join("examples").join(name)
 }

@@ -19,7 +19,6 @@ const LEAF: u8 = 1;
 const FLIP_AT: usize = 77;
 const BIT: u8 = 8;
 
-/// A leaf in which a bit has changed.
 pub struct CorruptLeaf {
     file: PathBuf,
     offset: u64,

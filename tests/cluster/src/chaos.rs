@@ -26,40 +26,18 @@ pub use run::{Options, run};
 
 use std::time::Duration;
 
-/// Why a run failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ChaosError {
-    /// It could not be run at all.
     #[error("NOT RUN: {0}")]
     NotRun(String),
-    /// An OS operation failed.
     #[error("NOT RUN to its end: {what}: {reason}")]
-    System {
-        /// What was done.
-        what: String,
-        /// The OS error.
-        reason: String,
-    },
+    System { what: String, reason: String },
     /// A process does not start or end as it should.
     #[error("{what}: {reason}")]
-    Stuck {
-        /// Which.
-        what: String,
-        /// What it did instead.
-        reason: String,
-    },
-    /// The cluster did not recover.
+    Stuck { what: String, reason: String },
     #[error("everything was healed, and after {after:?} {what}")]
-    NoRecovery {
-        /// What is still wrong.
-        what: String,
-        /// How long the run waited for it.
-        after: Duration,
-    },
+    NoRecovery { what: String, after: Duration },
     /// Clients or processes saw something wrong; it was printed.
     #[error("{count} {}", if *.count == 1 { "violation" } else { "violations" })]
-    Violations {
-        /// How many.
-        count: usize,
-    },
+    Violations { count: usize },
 }

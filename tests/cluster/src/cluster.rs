@@ -18,11 +18,8 @@ const SIGKILL: i32 = 9;
 
 /// Three nodes and a router, killed when this is dropped.
 pub struct Cluster {
-    /// The directory with everything that it has.
     pub data: PathBuf,
-    /// Host and port of the router.
     pub address: String,
-    /// A native client.
     pub client: Client,
     /// The nodes, then the router.
     processes: Vec<Process>,
@@ -63,7 +60,6 @@ impl Process {
     }
 }
 
-/// The configuration file of a node.
 pub fn node_file(data: &Path, id: u32) -> PathBuf {
     data.join(format!("node-{id}/node.toml"))
 }
@@ -76,18 +72,15 @@ async fn start_all(program: &Path, data: &Path) -> Vec<Process> {
     vec![one, two, three, Process::start(program, "router", data.join("router.toml")).await]
 }
 
-/// Reads a configuration file.
 pub fn read_toml(file: &Path) -> Table {
     let text = std::fs::read_to_string(file).expect("dev has written it");
     text.parse().unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }
 
-/// The id of the cluster in a directory.
 pub fn cluster_id(data: &Path) -> String {
     read_toml(&node_file(data, 1))["cluster"]["id"].as_str().expect("every cluster has one").to_owned()
 }
 
-/// Changes a configuration file.
 pub fn change_file(file: &Path, change: impl FnOnce(&mut Table)) {
     let mut config = read_toml(file);
     change(&mut config);
@@ -138,7 +131,6 @@ impl Cluster {
         Cluster { data: data.to_owned(), address, client, processes }
     }
 
-    /// A new connection to the router.
     pub async fn http(&self) -> Http {
         Http::connect(&self.address).await.expect("the router takes connections")
     }
@@ -148,7 +140,6 @@ impl Cluster {
         self.processes.len()
     }
 
-    /// The ids of the nodes' processes.
     pub fn node_pids(&self) -> Vec<u32> {
         let nodes = self.processes.iter().filter(|process| process.command == "node");
         nodes.filter_map(|node| node.child.id()).collect()
@@ -164,12 +155,10 @@ impl Cluster {
         address
     }
 
-    /// Stops a process gracefully.
     pub async fn stop(&mut self, at: usize) {
         stop(&mut self.processes[at].child).await;
     }
 
-    /// Kills a process without warning.
     pub async fn kill(&mut self, at: usize) {
         let ended = end(&mut self.processes[at].child, "KILL").await;
         assert_eq!(ended.signal(), Some(SIGKILL), "it had ended before: {ended}");

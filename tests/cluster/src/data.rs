@@ -6,7 +6,6 @@ use evenkeel_model::{Attribute, AttributeValue, Attributes, Number};
 use serde_json::{Map, Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A seeded generator of test data.
 #[derive(Clone, Debug)]
 pub struct Random(evenkeel_gameday::Random);
 
@@ -24,22 +23,18 @@ impl Random {
         Random::from_seed(seed)
     }
 
-    /// From a known seed.
     pub fn from_seed(seed: u64) -> Random {
         Random(evenkeel_gameday::Random(seed))
     }
 
-    /// Any number.
     pub fn draw(&mut self) -> u64 {
         self.0.bits()
     }
 
-    /// A number below `end`.
     pub fn below(&mut self, end: u64) -> u64 {
         self.0.below(end)
     }
 
-    /// Random bytes.
     pub fn bytes(&mut self, count: usize) -> Vec<u8> {
         (0..count).map(|_| self.draw() as u8).collect()
     }
@@ -113,7 +108,6 @@ pub fn random_item(partition: &str, sort: &str, random: &mut Random) -> Attribut
     attributes.into_iter().collect()
 }
 
-/// DynamoDB's JSON of an item.
 pub fn typed(attributes: &Attributes) -> Value {
     typed_map(attributes.as_slice())
 }
@@ -123,7 +117,6 @@ fn typed_map(attributes: &[Attribute]) -> Value {
     Value::Object(attributes.iter().map(entry).collect())
 }
 
-/// DynamoDB's JSON of a value.
 pub fn typed_value(value: &AttributeValue) -> Value {
     let inner = match value {
         AttributeValue::S(text) => json!(text),

@@ -16,13 +16,13 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// Logged when a catalogue replica has lost data. If no other is intact, the cluster does not become ready.
+/// The command that a node recommends when its catalogue replica has lost data. If no other is intact, the cluster does
+/// not become ready. Seeing it only shortens the wait: the start would otherwise fail at [`HANG_TIMEOUT`].
 const ACCEPT_LOSS: &str = "recover 0 --accept-loss";
 const LOSS_NOTICED_WITHIN: Duration = Duration::from_secs(2);
 const READY: &str = "ready: http://";
 const ADMIN: &str = "admin:       http://";
 
-/// A running `evenkeel dev`.
 pub struct Dev {
     child: Child,
     data: PathBuf,
@@ -38,7 +38,6 @@ pub struct Dev {
 /// How a process ended, and everything that it had printed.
 #[derive(Debug)]
 pub struct Exit {
-    /// Its exit code or signal.
     pub status: ExitStatus,
     /// Standard output and standard error.
     pub logged: String,
@@ -76,12 +75,11 @@ impl Dev {
         Dev::start_with(data, &[])
     }
 
-    /// The same with more arguments.
     pub fn start_with(data: &Path, arguments: &[&str]) -> Dev {
         Dev::launch(data, arguments, &[], false).unwrap_or_else(|exit| panic!("dev ended: {exit:?}"))
     }
 
-    /// The same where it may end at once.
+    /// Like [`Dev::start_with`], for a process that may end at once.
     ///
     /// # Errors
     /// How it ended, if it did so before it was ready. It is killed if it waits for an operator to accept data loss.
@@ -154,7 +152,6 @@ impl Dev {
         self.ready_after
     }
 
-    /// The client configuration that it wrote.
     pub fn client_file(&self) -> PathBuf {
         self.data.join("client.toml")
     }
@@ -171,7 +168,7 @@ impl Dev {
         self.command(arguments).output().expect("the binary starts")
     }
 
-    /// What such a command prints, which must succeed.
+    /// The output of a command that must succeed.
     pub fn text_of(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
         assert!(output.status.success(), "{arguments:?}: {output:?}");
@@ -184,17 +181,14 @@ impl Dev {
         serde_json::from_str(&printed).unwrap_or_else(|error| panic!("{error}: {printed}"))
     }
 
-    /// What it has printed so far.
     pub fn logged(&self) -> String {
         self.logged.lock().expect("no listener panics").clone()
     }
 
-    /// A new HTTP/1.1 connection.
     pub async fn http(&self) -> Http {
         Http::connect(&self.address).await.expect("the endpoint takes connections")
     }
 
-    /// `host:port` of the admin endpoint.
     pub async fn admin_address(&self) -> String {
         self.printed_after(ADMIN).await.split('/').next().expect("an address").to_owned()
     }
@@ -205,7 +199,6 @@ impl Dev {
         logged.lines().find_map(|line| line.split_once(text)).expect("it is on one line").1.to_owned()
     }
 
-    /// A page of the admin endpoint.
     pub async fn admin(&self, path: &str) -> Answer {
         let address = self.admin_address().await;
         let mut http = Http::connect(&address).await.expect("the admin endpoint takes connections");
@@ -224,7 +217,6 @@ impl Dev {
         self.signal("TERM")
     }
 
-    /// Its process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
@@ -235,7 +227,6 @@ impl Dev {
         self.wait()
     }
 
-    /// Waits until it has exited.
     pub fn wait(&mut self) -> Exit {
         if let Err(mpsc::RecvTimeoutError::Timeout) = self.silent.recv_timeout(HANG_TIMEOUT) {
             panic!("still running after {HANG_TIMEOUT:?}: {}", self.logged());

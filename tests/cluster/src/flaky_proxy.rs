@@ -16,7 +16,6 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use tokio::net::TcpListener;
 
-/// The failure mode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FaultProfile {
     /// All are answered.
@@ -27,7 +26,6 @@ pub enum FaultProfile {
     Away,
 }
 
-/// The outcome of one call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum CallOutcome {
     Answered,
@@ -50,7 +48,6 @@ struct State {
 }
 
 impl FlakyProxy {
-    /// Starts proxying to `host:port`, without faults.
     pub fn start(store: String, random: Random) -> FlakyProxy {
         let state = Arc::new(State {
             store,
@@ -65,12 +62,10 @@ impl FlakyProxy {
         FlakyProxy { address, state }
     }
 
-    /// Its host and port.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Sets the failure mode.
     pub fn turn(&self, fault_profile: FaultProfile) {
         *self.state.fault_profile.lock().expect("no call panics") = fault_profile;
     }

@@ -16,24 +16,18 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 pub use evenkeel_http::is_throttled;
 
-/// One connection.
 pub struct Http {
     authority: String,
     connection: Connection,
 }
 
-/// A raw response.
 #[derive(Debug)]
 pub struct Answer {
-    /// The HTTP status.
     pub status: StatusCode,
-    /// The headers.
     pub headers: HeaderMap,
-    /// The body's bytes.
     pub body: Bytes,
 }
 
-/// A transport error.
 pub type NoAnswer = Box<dyn Error + Send + Sync>;
 
 /// A request with the headers of an operation. Those on streams belong to an API of their own.
@@ -49,7 +43,6 @@ pub fn post(uri: &str, host: &str, operation: &str) -> hyper::http::request::Bui
 }
 
 impl Http {
-    /// Connects with HTTP/1.1.
     pub async fn connect(authority: &str) -> Result<Http, NoAnswer> {
         Ok(Http { authority: authority.to_owned(), connection: Connection::open(authority, None).await? })
     }
@@ -140,7 +133,6 @@ impl Http {
         );
     }
 
-    /// Writes an item.
     pub async fn put(&mut self, table: &str, item: &Value) {
         self.call("PutItem", json!({ "TableName": table, "Item": item })).await;
     }
@@ -269,12 +261,10 @@ fn shortened(body: &Value) -> String {
 }
 
 impl Answer {
-    /// The body as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The body as JSON.
     pub fn json(&self) -> Value {
         evenkeel_http::json::parse(&self.body).unwrap_or_else(|error| panic!("{error}: {}", self.text()))
     }

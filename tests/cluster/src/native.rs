@@ -23,7 +23,6 @@ struct TlsFiles {
     key: PathBuf,
 }
 
-/// The configuration in a `client.toml`.
 pub fn config(path: &Path) -> ClientConfig {
     let read = |path: &Path| {
         std::fs::read(path).unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()))
@@ -37,7 +36,6 @@ pub fn config(path: &Path) -> ClientConfig {
     config
 }
 
-/// A connected client.
 pub async fn connect(path: &Path) -> Client {
     Client::connect(config(path)).await.unwrap_or_else(|error| panic!("cannot connect: {error}"))
 }

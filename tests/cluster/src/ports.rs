@@ -21,7 +21,6 @@ pub fn free_port() -> u16 {
         .expect("there are free ports")
 }
 
-/// A loopback address with a [`free_port`].
 pub fn free_address() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, free_port()).into()
 }

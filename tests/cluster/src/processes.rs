@@ -15,7 +15,6 @@ use std::time::Duration;
 pub struct ChildGuard(pub Child);
 
 impl ChildGuard {
-    /// Starts a command.
     pub fn spawn(command: &mut Command) -> ChildGuard {
         ChildGuard(command.spawn().expect("the binary starts"))
     }
@@ -27,7 +26,6 @@ impl ChildGuard {
         line
     }
 
-    /// Waits until the process exits.
     #[track_caller]
     pub fn until_exit(&mut self) -> ExitStatus {
         block_until!(status = self.0.try_wait().expect("it is our child"), status.is_some())
@@ -62,7 +60,6 @@ pub fn pid(data: &Path, name: &str) -> Option<u32> {
     std::fs::read_to_string(data.join(format!("{name}.pid"))).ok()?.trim().parse().ok()
 }
 
-/// Sends a process a signal.
 pub fn signal(name: &str, pid: u32) {
     let sent = Command::new("kill").args([format!("-{name}"), pid.to_string()]).status();
     assert!(sent.is_ok_and(|status| status.success()), "kill -{name} {pid}");
@@ -112,7 +109,6 @@ fn is_of(data: &Path, pid: u32) -> bool {
     String::from_utf8_lossy(&arguments).contains(&*data.to_string_lossy())
 }
 
-/// What `evenkeel partition list` says.
 pub async fn partitions(dev: &Dev) -> Vec<Value> {
     let mut command = dev.command(&["partition", "list", "--output", "json"]);
     // Writers of the test go on meanwhile.

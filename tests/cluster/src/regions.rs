@@ -10,20 +10,14 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
-/// One region's endpoint and data directory.
 #[derive(Clone)]
 pub struct Region {
-    /// The region that requests are signed for.
     pub name: &'static str,
-    /// `host:port` of its router.
     pub address: String,
-    /// Its data directory.
     pub data: PathBuf,
-    /// The key that signs requests.
     pub key: AccessKey,
 }
 
-/// Starts paired regions.
 pub async fn start<const N: usize>(
     data: &Path,
     names: [&'static str; N],
@@ -99,13 +93,11 @@ impl Region {
         });
     }
 
-    /// Gives a table its first replica.
     pub async fn replicate(&self, table: &str, to: &Region) {
         self.call("UpdateTable", &replica_update(table, "Create", to.name)).await;
         self.until_replicas(table, &[to.name]).await;
     }
 
-    /// Runs a command on this region.
     pub fn run(&self, arguments: &[&str]) -> Output {
         binary::command(arguments).arg("--cluster").arg(&self.data).output().expect("the binary starts")
     }

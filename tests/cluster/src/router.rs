@@ -8,7 +8,6 @@ use std::process::Stdio;
 
 /// A running `evenkeel router`, killed when this is dropped.
 pub struct Router {
-    /// Its process.
     pub child: ChildGuard,
     address: String,
 }
@@ -31,12 +30,10 @@ impl Router {
         Router { child, address }
     }
 
-    /// Host and port of its endpoint.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// A new HTTP/1.1 connection.
     pub async fn http(&self) -> Http {
         Http::connect(&self.address).await.expect("the endpoint takes connections")
     }

@@ -30,7 +30,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
-/// Users and their permissions.
 const USERS: [(&str, &str); 5] = [
     ("all", "all"),
     ("reader", "read:orders*,export:files"),
@@ -68,7 +67,6 @@ async fn create_table(client: &Client, name: &str) {
     client.create_table_if_missing(CreateTable::with_keys(name, ("pk", KeyType::S), None)).await.unwrap();
 }
 
-/// A transaction part that deletes one item.
 pub fn prepare(
     (partition, generation): (PartitionId, Generation),
     key: &[u8],
@@ -118,7 +116,7 @@ async fn a_detour_has_the_permissions_of_its_sender() {
     let detour = |frame: &[u8]| request(&Detour { to, frame });
     let get = detour(&request(&Get { partition, generation, consistent: false, key }));
     until!(reader.call(&get).await.header.kind == Kind::GetResponse as u16);
-    let delete = detour(&request(&Delete { partition, generation, terms: WriteOptions::default(), key }));
+    let delete = detour(&request(&Delete { partition, generation, options: WriteOptions::default(), key }));
     until!(is_denied(&reader.call(&delete).await));
     assert!(!is_denied(&admin.call(&delete).await));
     let adopt = detour(&request(&AdoptFormats {}));
@@ -231,14 +229,14 @@ async fn a_transaction_belongs_to_its_user() {
     let row = LedgerRow { id: 7, state: State::Pending, groups, time: 1, gone_at: 1 << 33 };
     let (key, item, key_item) =
         (&ledger::key(7), &encode_item(&row.to_attributes()), &encode_item(&ledger::key_attributes(7)));
-    let ((partition, generation), terms) = (ann.route(LEDGER, key).await, WriteOptions::default());
+    let ((partition, generation), options) = (ann.route(LEDGER, key).await, WriteOptions::default());
     let is_pending = Condition::equals(ledger::STATE, State::Pending.value()).encode();
     let set = |name, value| {
-        let (terms, program) =
-            (WriteOptions { condition: Some(&is_pending), ..terms }, &Program::set(name, value).encode());
-        request(&Update { partition, generation, terms, key, key_item, program })
+        let (options, program) =
+            (WriteOptions { condition: Some(&is_pending), ..options }, &Program::set(name, value).encode());
+        request(&Update { partition, generation, options, key, key_item, program })
     };
-    let put = request(&Put { partition, generation, terms, key, item });
+    let put = request(&Put { partition, generation, options, key, item });
     assert_eq!(ann.call(&put).await.header.kind, Kind::Written as u16);
     assert!(is_denied(&ann.call(&set("user", AttributeValue::S("bob".to_owned()))).await));
     let get = request(&Get { partition, generation, consistent: true, key });
@@ -246,7 +244,7 @@ async fn a_transaction_belongs_to_its_user() {
         put,
         get,
         set(ledger::STATE, State::Committed.value()),
-        request(&Delete { partition, generation, terms, key }),
+        request(&Delete { partition, generation, options, key }),
     ] {
         assert!(is_denied(&bob.call(&step).await));
         assert_ne!(ann.call(&step).await.header.kind, Kind::Refusal as u16);

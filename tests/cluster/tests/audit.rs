@@ -17,7 +17,6 @@ fn events(dev: &Dev, filter: &str) -> Vec<Value> {
     printed.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// Waits for a queued event.
 async fn event(dev: &Dev, filter: &str) {
     let mut wait = Wait::new("an event matches");
     while events(dev, filter).is_empty() {

@@ -34,7 +34,6 @@ impl Canary {
         Canary { child, admin: admin.expect("it says where its admin endpoint is") }
     }
 
-    /// The complete response of its admin endpoint.
     fn get(&self, path: &str) -> String {
         let mut stream = TcpStream::connect(&self.admin).expect("it listens");
         write!(stream, "GET {path} HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n").expect("it reads");
@@ -43,7 +42,6 @@ impl Canary {
         answer
     }
 
-    /// How many operations have ended so.
     fn count(&self, outcome: &str) -> u64 {
         let (metrics, outcome) = (self.get("/metrics"), format!("outcome=\"{outcome}\""));
         let series = metrics.lines().filter(|line| line.starts_with("evenkeel_canary_requests_total{"));
@@ -51,7 +49,6 @@ impl Canary {
         counts.map(|count| count.parse::<u64>().expect("a number")).sum()
     }
 
-    /// Stops it gracefully.
     fn stop(mut self) -> ExitStatus {
         drop(self.child.stdin.take());
         self.child.wait().expect("it is our child")
@@ -130,7 +127,7 @@ async fn an_outage_is_detected_and_recorded() {
     assert_eq!(messages.try_iter().find(is_resolution), None, "the disk is still full");
     let (mut lost, mut events) = (0, Vec::new());
     for day in [today - 1, today] {
-        let take = |told| match told {
+        let take = |record| match record {
             AvailabilityRecord::Window(row) if row.teller.kind == ReporterKind::Canary => {
                 assert_eq!((&*row.teller.name, row.teller.zone.as_deref()), ("desk", Some("a")));
                 lost += row.tables["evenkeel-canary"].iter().map(|tally| tally.lost).sum::<u64>();

@@ -17,7 +17,6 @@ struct Process {
 }
 
 impl Process {
-    /// Starts it and waits until it is ready.
     fn start(command: &str, file: &Path) -> Process {
         let mut child = ChildGuard::spawn(binary::command(&[command, "--config"]).arg(file));
         let errors = BufReader::new(child.stderr.take().expect("piped"));

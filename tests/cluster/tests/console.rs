@@ -11,7 +11,6 @@ use std::sync::Mutex;
 
 const CONSOLE: &str = "console:     http://";
 
-/// A console, as browsers reach it.
 struct Console(String);
 
 impl Console {
@@ -26,7 +25,6 @@ impl Console {
         http.request(request.expect("a well-formed request")).await.expect("an answer")
     }
 
-    /// Scans a table as the table browser does.
     async fn scan(&self, table: &str, key: Option<&AccessKey>) -> Answer {
         let mut request = Request::post("/api/Scan")
             .header("host", "localhost")
@@ -46,7 +44,6 @@ impl Console {
     }
 }
 
-/// Writes an item and waits for its trace.
 async fn follow_a_write(dev: &Dev, client: &Client) {
     let body = json!({ "TableName": "voyages", "Item": { "ship": { "S": "Aurora" } } });
     let request = followed(dev.address(), "PutItem", &body);
@@ -115,9 +112,9 @@ async fn only_the_availability_panel_lacks_data_until_it_is_recorded() {
     let teller = Reporter { kind: ReporterKind::Client, name: "orders".to_owned(), zone: None, started_s: 1 };
     client.tell_ended(&windows, &teller, now_s).await.expect("the cluster takes it");
     // A failure is kept for a moment, too.
-    let told =
+    let reported =
         until!(answer = console.fetch(Method::GET, path, "localhost").await, answer.status == 200).json();
-    assert_eq!(told["windows"][0]["applications"]["reads"], json!([7]), "{told}");
+    assert_eq!(reported["windows"][0]["applications"]["reads"], json!([7]), "{reported}");
     client.close().await;
     dev.stop();
 }

@@ -25,7 +25,6 @@ async fn put(http: &mut Http, table: &str, numbers: impl IntoIterator<Item = usi
     }
 }
 
-/// The numbers of the items that are there.
 async fn found(http: &mut Http, table: &str) -> BTreeSet<usize> {
     let (items, _) = http.pages("Scan", json!({ "TableName": table, "ConsistentRead": true })).await;
     let number = |item: &Value| item["k"]["S"].as_str()?.strip_prefix("key ")?.parse().ok();

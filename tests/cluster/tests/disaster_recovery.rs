@@ -22,7 +22,6 @@ pub async fn assert_fails(arguments: &[&str], expected: &str) {
     assert!(output.status.code() == Some(1) && error.contains(expected), "{expected}: {output:?}");
 }
 
-/// The keys in an offline export.
 async fn exported(table: &str, arguments: &[&str]) -> BTreeSet<String> {
     let lines = printed(&[&["export", "--table", table], arguments].concat()).await;
     let key = |line: &str| {

@@ -36,10 +36,10 @@ fn the_examples_run_as_documented() {
         // The second time, tables and items are there.
         assert_eq!([run(&program), run(&program)], [expected, expected], "{name}");
     }
-    let told = run(&binary::example("metrics"));
+    let printed = run(&binary::example("metrics"));
     for operation in ["get ", "update "] {
         let is_counted = |line: &str| line.starts_with(operation) && line.contains(" 500 ");
-        assert!(told.lines().any(is_counted), "{operation}: {told}");
+        assert!(printed.lines().any(is_counted), "{operation}: {printed}");
     }
 }
 

@@ -148,7 +148,6 @@ async fn shared_settings(us: &Region, eu: &Region) {
     assert_eq!(us.describe(TABLE).await["DeletionProtectionEnabled"], false, "no part was applied");
 }
 
-/// The region as a new user sees it.
 fn user(region: &Region, name: &str, permissions: &str) -> Region {
     Region {
         key: access_key(&region.json_of(&["user", "create", name, "--allow", permissions])),

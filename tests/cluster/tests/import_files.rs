@@ -54,7 +54,6 @@ fn utf16(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-/// Writes a file and returns its path.
 pub fn write(directory: &Path, name: &str, bytes: &[u8]) -> String {
     let path = directory.join(name);
     std::fs::create_dir_all(path.parent().expect("below a directory")).expect("a directory of our own");

@@ -121,7 +121,6 @@ impl Session {
         }
     }
 
-    /// The number of images in the stream.
     async fn read_stream(&self, stream: u64) -> usize {
         let ((partition, generation), mut from, mut count) = (self.route, FeedPosition::default(), 0);
         loop {
@@ -162,20 +161,20 @@ impl Session {
     async fn check_writes(&self) {
         let ((partition, generation), key, item) = (self.route, &key(SMALL), &encode_item(&item(SMALL)));
         let returning = |all| WriteOptions { return_old: all, return_new: all, ..WriteOptions::default() };
-        let (terms, absent) = (returning(ReturnContent::Item), Condition::absent("pk").encode());
-        let failing = WriteOptions { condition: Some(&absent), ..terms };
+        let (options, absent) = (returning(ReturnContent::Item), Condition::absent("pk").encode());
+        let failing = WriteOptions { condition: Some(&absent), ..options };
         let token = WriteToken { session: 7, sequence: 1, lowest: 1 };
-        let put = |terms| request(&wire::Put { partition, generation, terms, key, item });
+        let put = |options| request(&wire::Put { partition, generation, options, key, item });
         let program = &Update::set("list", AttributeValue::Null).encode();
         for (sent, count) in [
             (put(returning(ReturnContent::Nothing)), 2),
             (put(returning(ReturnContent::Size)), 2),
-            (put(WriteOptions { attempt: Attempt::First(token), ..terms }), 2),
-            (put(WriteOptions { attempt: Attempt::Again(token), ..terms }), 2),
+            (put(WriteOptions { attempt: Attempt::First(token), ..options }), 2),
+            (put(WriteOptions { attempt: Attempt::Again(token), ..options }), 2),
             (put(failing), 1),
             (put(WriteOptions { return_old_on_failure: true, ..failing }), 1),
-            (request(&wire::Update { partition, generation, terms, key, key_item: item, program }), 2),
-            (request(&wire::Delete { partition, generation, terms, key }), 1),
+            (request(&wire::Update { partition, generation, options, key, key_item: item, program }), 2),
+            (request(&wire::Delete { partition, generation, options, key }), 1),
         ] {
             assert_eq!(count_items(&self.call(&sent).await), count);
         }
@@ -214,7 +213,7 @@ async fn an_earlier_peer_gets_version_1_in_every_response_and_pages_that_fit_a_f
     let features = native::connect(&dev.client_file()).await.describe_table(TABLE).await.unwrap().duties;
     let new = Session::open(&dev, COMPACT_ITEMS_SINCE_VERSION).await;
     let old = Session::open(&dev, COMPACT_ITEMS_SINCE_VERSION - 1).await;
-    let ((partition, generation), terms) = (new.route, WriteOptions::default());
+    let ((partition, generation), options) = (new.route, WriteOptions::default());
     for sort in 0..=SMALL {
         let (key, attributes) = (&key(sort), item(sort));
         let (writer, item) = if sort % 2 == 0 {
@@ -222,7 +221,7 @@ async fn an_earlier_peer_gets_version_1_in_every_response_and_pages_that_fit_a_f
         } else {
             (&old, &encode_item(&attributes))
         };
-        let written = writer.call(&request(&wire::Put { partition, generation, terms, key, item })).await;
+        let written = writer.call(&request(&wire::Put { partition, generation, options, key, item })).await;
         assert_eq!(written.header.kind, Kind::Written as u16);
         let read = new.call(&request(&wire::Get { partition, generation, consistent: true, key })).await;
         let stored = decode::<wire::GetResponse>(&read).unwrap().item.as_deref().unwrap();

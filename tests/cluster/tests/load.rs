@@ -8,7 +8,6 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, ChildStderr};
 
-/// Items of most loads here.
 const FEW: &str = "200";
 
 /// Starts a load of so many items on this target, with more arguments.
@@ -33,7 +32,6 @@ fn read(json: &Path) -> Value {
     serde_json::from_str(&text).expect("JSON")
 }
 
-/// A figure of all kinds of operations together.
 fn sum(results: &Value, figure: &str) -> u64 {
     let operations = results["steps"][0]["operations"].as_object().expect("operations by kind");
     operations.values().map(|figures| figures[figure].as_u64().expect("a number")).sum()

@@ -15,7 +15,6 @@ const TABLE: &str = "ships";
 /// It is made a moment before the cluster is lost.
 const NEW: &str = "harbours";
 
-/// Enables or disables TTL and point-in-time recovery.
 async fn set_features(client: &Client, is_on: bool) {
     let (expiry, recovery) = if is_on {
         (ExpiryChange::On("until".to_owned()), RecoveryChange::On(None))

@@ -7,14 +7,12 @@ use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Why a command failed.
 fn refused(dev: &Dev, arguments: &[&str]) -> String {
     let output = dev.run(arguments);
     assert_eq!(output.status.code(), Some(1), "{arguments:?}: {output:?}");
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Waits until `evenkeel status` shows something.
 #[track_caller]
 fn until_status(dev: &Dev, shows: impl Fn(&Value) -> bool) {
     block_until!(status = dev.json_of(&["status"]), shows(&status));
@@ -71,6 +69,19 @@ async fn leaders_of_a_table_and_its_index_move_to_its_leader_zone() {
         partitions.as_array().expect("a list").iter().filter(is_in_b).count() == 6
     );
     assert_eq!(zone("table leader-zone orders --off"), Value::Null);
+
+    // The catalogue rejects an unknown zone and too many tags with the same code.
+    let arn = "arn:aws:dynamodb:us-east-1:000000000000:table/orders";
+    let tagging = |tags: Vec<Value>| json!({ "ResourceArn": arn, "Tags": tags });
+    let unknown = tagging(vec![json!({ "Key": "evenkeel:leader-zone", "Value": "z" })]);
+    let mut http = dev.http().await;
+    for (count, expected) in [(49, "unknown leader zone"), (50, "Number of Tags exceed")] {
+        let tags = (0..count).map(|key| json!({ "Key": format!("k{key}"), "Value": "" })).collect();
+        let answer = http.try_call("TagResource", &tagging(tags)).await.expect("an answer");
+        assert!(answer.status.is_success(), "{}", answer.text());
+        let (_, message) = http.refused("TagResource", unknown.clone()).await;
+        assert!(message.contains(expected), "{count}: {message}");
+    }
 }
 
 #[test]

@@ -48,7 +48,6 @@ async fn crash(dev: &Dev, id: &str, panics: usize) {
     });
 }
 
-/// Waits until `status` reports this many quarantined replicas.
 async fn until_quarantined(dev: &Dev, replicas: usize) {
     let is_named =
         |line: &&str| [TABLE, "quarantined", "injected flush panic"].iter().all(|word| line.contains(word));

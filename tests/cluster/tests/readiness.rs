@@ -28,7 +28,6 @@ impl Process {
         Process { child: ChildGuard(command.spawn().expect("the binary starts")), admin }
     }
 
-    /// Waits until it says that it is ready.
     fn ready(mut self) -> Process {
         let line = self.child.first_line();
         assert!(line.starts_with("ready"), "it said {line:?}");

@@ -25,7 +25,6 @@ async fn send(http: &mut Http, parts: hyper::http::request::Parts, body: Bytes) 
     http.request(Request::from_parts(parts, Full::new(body))).await.expect("an answer")
 }
 
-/// The access key that `dev` prints.
 fn printed_key(dev: &Dev) -> AccessKey {
     let logged = dev.logged();
     let value = |name: &str| {

@@ -32,7 +32,6 @@ async fn back_up(http: &mut Http, table: &str) -> String {
     created["BackupDetails"]["BackupArn"].as_str().expect("a backup has an ARN").to_owned()
 }
 
-/// Runs a command; returns its standard error.
 #[track_caller]
 fn stderr_of(dev: &Dev, arguments: &[&str], succeeds: bool) -> String {
     let output = dev.run(arguments);
@@ -40,7 +39,6 @@ fn stderr_of(dev: &Dev, arguments: &[&str], succeeds: bool) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// What a killed cluster had acknowledged.
 struct LostCluster {
     /// The ARN of a backup that has the first transaction.
     first_backup: String,

@@ -91,7 +91,6 @@ impl Assumed {
             .unwrap_or_default()
     }
 
-    /// The name of the error, if any.
     async fn call(&self, router: &Router, operation: &str, body: Value) -> String {
         let key = AccessKey {
             id: self.field("AccessKeyId").to_owned(),

@@ -20,7 +20,6 @@ use tokio::sync::oneshot;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const PAGE: &str = include_str!("../../../docs/security.md");
 
-/// All shell blocks of a runbook.
 fn runbook<const N: usize>(heading: &str) -> [&'static str; N] {
     let section = PAGE.split("\n### ").find(|section| section.starts_with(heading)).expect("it is there");
     let blocks = section.split("```sh\n").skip(1).filter_map(|block| block.split("```").next());
@@ -31,7 +30,6 @@ fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().expect("a runtime")
 }
 
-/// A running application with the native client.
 struct Native {
     runtime: Handle,
     client: Client,

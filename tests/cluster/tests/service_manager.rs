@@ -36,7 +36,6 @@ impl Service {
         Service { child: ChildGuard::spawn(&mut command), socket }
     }
 
-    /// Waits until the process says this.
     fn wait_for(&self, expected: &str) {
         let mut received = Vec::new();
         while received.len() < MESSAGES_MAX {
@@ -51,7 +50,6 @@ impl Service {
         panic!("it did not say {expected}, but {received:?}");
     }
 
-    /// Tells it to stop, as systemd does.
     fn stop(&self) {
         signal("TERM", self.child.id());
     }

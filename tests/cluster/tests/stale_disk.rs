@@ -41,7 +41,6 @@ impl Node {
         self.child.wait().expect("it is our child");
     }
 
-    /// Waits until it ends by itself.
     async fn ended(&mut self) -> ExitStatus {
         until!(self.child.try_wait().expect("it is our child").is_some());
         self.child.until_exit()

@@ -10,7 +10,6 @@ fn spawn(arguments: &[&str], path: &Path) -> ChildGuard {
     ChildGuard::spawn(binary::command(arguments).arg(path))
 }
 
-/// Reads standard error until a line says this.
 fn await_line(child: &mut ChildGuard, wanted: &str) -> String {
     let lines = BufReader::new(child.stderr.take().expect("piped")).lines();
     let mut lines = lines.map_while(Result::ok);

@@ -60,7 +60,6 @@ fn assign_free_ports(data: &Path) {
     }
 }
 
-/// Every item with its table, as text.
 fn expected(commit: &str) -> BTreeSet<String> {
     items_in(commit, "expected.jsonl.gz")
 }
@@ -87,7 +86,6 @@ async fn items_of(http: &mut Http, table: &str, called: &str) -> BTreeSet<String
     scanned(http, json!({ "TableName": table, "ConsistentRead": true }), called).await
 }
 
-/// The same for any Scan request.
 async fn scanned(http: &mut Http, scan: Value, called: &str) -> BTreeSet<String> {
     let (items, _) = http.pages("Scan", scan).await;
     let mut found = BTreeSet::new();
@@ -217,9 +215,9 @@ fn content(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     for entry in fs::read_dir(directory).expect("it is there") {
         let path = entry.expect("it can be listed").path();
         if path.is_dir() {
-            found.extend(content(&path))
+            found.extend(content(&path));
         } else {
-            drop(found.insert(path.clone(), fs::read(&path).expect("it can be read")))
+            found.insert(path.clone(), fs::read(&path).expect("it can be read"));
         }
     }
     found

@@ -28,7 +28,6 @@ const REQUESTS: u64 = 200;
 /// Far more than any command takes on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A cluster, and what must be in it.
 struct Upgraded {
     cluster: Cluster,
     stock: BTreeSet<String>,
@@ -239,5 +238,9 @@ async fn a_cluster_upgrades_and_rolls_back_under_load_until_finalized() {
     upgraded.serve_through(&former).await;
     upgraded.use_vector_index().await;
     upgraded.exchange(present).await;
-    if has_new_format { upgraded.expect_refusal_by(&former).await } else { upgraded.exchange(&former).await }
+    if has_new_format {
+        upgraded.expect_refusal_by(&former).await;
+    } else {
+        upgraded.exchange(&former).await;
+    }
 }

@@ -19,18 +19,14 @@ const SPARED: usize = 3;
 /// Most frames of a log that go bad at a time.
 const CORRUPT_MAX: usize = 4;
 
-/// A frame that is damaged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CorruptFrame {
-    /// Its number in the log.
     pub sequence: u64,
     segment: u32,
     wal: PathBuf,
 }
 
-/// The header of an intact frame.
 struct Frame {
-    /// Where it begins in its file.
     offset: usize,
     bytes: usize,
     segment: u32,
@@ -42,7 +38,6 @@ struct Frame {
     oldest_segment: u32,
 }
 
-/// The active WAL segment and its intact frames.
 struct Segment {
     path: PathBuf,
     frames: Vec<Frame>,
@@ -64,9 +59,9 @@ pub fn corrupt_frames(data: &Path) -> io::Result<Vec<CorruptFrame>> {
         let file = File::options().write(true).open(path)?;
         for (number, frame) in to_corrupt(&frames).enumerate() {
             if number.is_multiple_of(2) {
-                file.write_all_at(&[BIT], (frame.offset + FLIP_AT) as u64)?
+                file.write_all_at(&[BIT], (frame.offset + FLIP_AT) as u64)?;
             } else {
-                file.write_all_at(&[0; SECTOR_BYTES], frame.offset as u64)?
+                file.write_all_at(&[0; SECTOR_BYTES], frame.offset as u64)?;
             }
             let Frame { sequence, segment, .. } = *frame;
             corrupt.push(CorruptFrame { sequence, segment, wal: wal.clone() });

@@ -18,7 +18,6 @@ const FAILOVER_MAX: Duration = Duration::from_secs(3);
 /// Faults that ended at most this long before an operation are reported with it.
 const NEAR: Duration = Duration::from_secs(15);
 
-/// The verdict on an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// It succeeded, with a healthy quorum throughout.
@@ -29,18 +28,14 @@ pub enum Verdict {
     Violation,
 }
 
-/// Client-observed results of a run.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Summary<'a> {
-    /// How many operations there were.
     pub operations: usize,
     /// How many of them had no excuse.
     pub unexcused: usize,
-    /// The slowest of these.
     pub slowest: Option<&'a ObservedOperation>,
     /// Errors that are excused, and operations that are excused for taking long.
     pub excused: BTreeMap<Cause, (usize, usize)>,
-    /// Those that went badly without an excuse.
     pub violations: Vec<&'a ObservedOperation>,
 }
 

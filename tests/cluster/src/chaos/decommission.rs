@@ -7,17 +7,14 @@ use std::process::{Command, Output};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// Retry delay of a failed command.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// A node being decommissioned.
 pub struct Decommission {
     node: String,
     step: Step,
 }
 
 enum Step {
-    /// Its replicas move to other nodes.
     Drain(RetriedCommand),
     /// It holds nothing that is needed, and may be switched off at any time.
     ShutDown,
@@ -26,7 +23,6 @@ enum Step {
 }
 
 impl Decommission {
-    /// Nothing has been done yet.
     pub fn new(node: u32) -> Decommission {
         Decommission { node: node.to_string(), step: Step::Drain(RetriedCommand::default()) }
     }
@@ -43,8 +39,8 @@ impl Decommission {
         now: Duration,
     ) -> Result<bool, ChaosError> {
         match &mut self.step {
-            Step::Drain(errand) => {
-                if errand.is_done(now, || machines.command(&["node", "drain", &self.node, "--wait"])) {
+            Step::Drain(command) => {
+                if command.is_done(now, || machines.command(&["node", "drain", &self.node, "--wait"])) {
                     println!("{:>8.2} s  node {} is drained", now.as_secs_f64(), self.node);
                     self.step = Step::ShutDown;
                 }
@@ -57,8 +53,8 @@ impl Decommission {
                 }
                 Ok(false)
             }
-            Step::Remove(errand) => {
-                Ok(errand.is_done(now, || machines.command(&["node", "remove", &self.node])))
+            Step::Remove(command) => {
+                Ok(command.is_done(now, || machines.command(&["node", "remove", &self.node])))
             }
         }
     }

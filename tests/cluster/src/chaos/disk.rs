@@ -12,10 +12,8 @@ const WRITES_PER_SECOND: u32 = 25;
 const V1: &str = "/sys/fs/cgroup/blkio";
 const V2: &str = "/sys/fs/cgroup";
 
-/// How a disk is made slow.
 #[derive(Debug)]
 pub enum SlowDisk {
-    /// By a control group.
     Group {
         /// The group that slow processes are moved into.
         slow: PathBuf,

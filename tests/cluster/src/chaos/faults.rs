@@ -23,14 +23,11 @@ const STUTTER: Duration = Duration::from_millis(60);
 /// How long a lost node's machine stays vacant if the others cannot take over its replicas.
 const VACANT_MAX: Duration = Duration::from_secs(60);
 
-/// The record of an injected fault.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FaultEvent {
     /// When it began, since the run did.
     pub began: Duration,
-    /// When it was reverted.
     pub ended: Duration,
-    /// What.
     pub kind: Kind,
     /// The node that it hit, if it was a single one.
     pub node: u32,
@@ -38,12 +35,10 @@ pub struct FaultEvent {
     pub gone: Option<Duration>,
     /// The directions in which nothing got through.
     pub cuts: Vec<(End, End)>,
-    /// The machines that it hit, in words.
     pub text: String,
 }
 
 impl FaultEvent {
-    /// When it was, and what.
     pub fn span(&self) -> Span {
         Span { from: self.began, until: self.ended, text: self.text.clone() }
     }
@@ -59,19 +54,16 @@ impl FaultEvent {
     }
 }
 
-/// An active fault.
 struct Active {
     fault: Fault,
     mark: FaultEvent,
     until: Duration,
-    /// The node that is drained.
     leaving: Option<Decommission>,
     /// Whether the process is stopped in turns.
     stutters: bool,
     corrupt: Corruption,
 }
 
-/// What a fault has damaged on a disk.
 #[derive(Default)]
 struct Corruption {
     leaves: Vec<CorruptLeaf>,
@@ -80,7 +72,6 @@ struct Corruption {
 
 /// Injects scheduled faults until stopped, then reverts the active ones.
 pub struct Nemesis {
-    /// The machines.
     pub machines: Machines,
     /// Faults injected so far.
     pub marks: Vec<FaultEvent>,
@@ -99,7 +90,6 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
-    /// Nothing is wrong yet.
     pub fn new(machines: Machines, members: Members, schedule: Schedule, clock: Clock) -> Nemesis {
         let now = clock.now();
         Nemesis {
@@ -294,7 +284,6 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Reverts a fault.
     fn end_one(&mut self, index: usize) -> Result<(), ChaosError> {
         let Active { fault, mut mark, stutters, corrupt, .. } = self.active.swap_remove(index);
         let at = fault.machine;

@@ -42,7 +42,6 @@ const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 const SIGTERM: i32 = 15;
 const POLL_PERIOD: Duration = Duration::from_millis(10);
 
-/// A process that we started.
 struct Process {
     child: Child,
     /// Gets a message when the process has said that it is ready.
@@ -68,7 +67,6 @@ impl Machine {
     }
 }
 
-/// All machines.
 pub struct Machines {
     evenkeel: PathBuf,
     data: PathBuf,
@@ -122,22 +120,18 @@ impl Machines {
         Ok(machines)
     }
 
-    /// The configuration file of native clients.
     pub fn client_file(&self) -> PathBuf {
         self.data.join("client.toml")
     }
 
-    /// `host:port` of the HTTP API.
     pub fn http_address() -> String {
         format!("{}:{HTTP_PORT}", End::Router.address())
     }
 
-    /// How a slow disk is made slow.
     pub fn slow_disk(&self) -> &SlowDisk {
         &self.slow_disk
     }
 
-    /// The node on a machine.
     pub fn node(&self, at: usize) -> u32 {
         self.machines[at].node
     }
@@ -185,12 +179,10 @@ impl Machines {
         Ok(())
     }
 
-    /// Ends the node of a machine without warning.
     pub fn kill_node(&mut self, at: usize) {
         kill(self.machines[at].process.take());
     }
 
-    /// Ends the router without warning.
     pub fn kill_router(&mut self) {
         kill(self.router.take());
     }
@@ -314,7 +306,6 @@ impl Machines {
         (0..MACHINES).try_for_each(|at| self.await_stopped(at))
     }
 
-    /// An `evenkeel` command with these arguments.
     pub fn command(&self, words: &[&str]) -> Command {
         let mut command = network::on(End::Clients, &self.evenkeel);
         command.args(words).arg("--cluster").arg(self.client_file());
@@ -386,7 +377,6 @@ impl Machines {
         listed.collect()
     }
 
-    /// Seed addresses for clients.
     fn seeds() -> Vec<String> {
         (0..MACHINES).map(|at| format!("{}:{NODE_PORT}", End::Machine(at).address())).collect()
     }

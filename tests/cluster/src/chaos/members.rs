@@ -19,20 +19,16 @@ use tokio::time::sleep;
 
 /// Maximum lag of the catalogue's membership, even with a cut link.
 pub const LISTED_WITHIN: Duration = Duration::from_secs(15);
-/// The replication factor.
 const REPLICAS: usize = 3;
 const POLL_PERIOD: Duration = Duration::from_millis(200);
 
-/// One version of all partition rows.
 #[derive(Clone, Debug)]
 pub struct PartitionRows {
     /// When they were asked for first.
     pub since: Duration,
-    /// The rows.
     pub rows: Vec<PartitionRow>,
 }
 
-/// The members of all groups, now and before.
 #[derive(Clone, Default, Debug)]
 pub struct Listing {
     /// When they were asked for, since the run began.
@@ -46,7 +42,6 @@ pub struct Listing {
     pub probed: BTreeMap<(PartitionId, MemberId), Duration>,
 }
 
-/// A shared handle to the latest listing.
 #[derive(Clone, Default)]
 pub struct Members(Arc<Mutex<Listing>>);
 
@@ -77,7 +72,6 @@ impl Members {
         }
     }
 
-    /// Polls the state of all members.
     pub async fn probe_all(self, client: Client, clock: Clock) {
         loop {
             let at = clock.now();

@@ -21,7 +21,6 @@ const PORT: &str = "eth0";
 pub enum End {
     /// A machine with a node, counted from 0.
     Machine(usize),
-    /// The machine with the router.
     Router,
     /// The clients, which are in this process.
     Clients,

@@ -49,15 +49,11 @@ impl fmt::Display for Cause {
 /// A period in which a client may observe more than a failover.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ExpectedOutage {
-    /// When it began.
     pub from: Duration,
-    /// When everything was there again.
     pub until: Duration,
-    /// Why.
     pub cause: Cause,
 }
 
-/// The fault and membership timeline of a run.
 pub struct FaultHistory<'a> {
     listing: &'a Listing,
     /// The machine of each node, from node 1 on.

@@ -18,20 +18,15 @@ use std::time::Duration;
 /// In a run as long as this, every kind of fault must happen. Lost and damaged disks come one after the other, and that
 /// takes long.
 const ALL_KINDS_WITHIN: Duration = Duration::from_secs(300);
-/// Maximum number of unexcused operations printed.
 const SHOWN_MAX: usize = 20;
 
-/// The report when all is over.
 pub struct Report<'a> {
-    /// What was run.
     pub options: &'a Options,
-    /// What clients did and saw.
     pub record: &'a Record,
     /// The injected faults.
     pub marks: &'a [FaultEvent],
     /// Processes that exited unexpectedly.
     pub ended: &'a [String],
-    /// The members of all groups.
     pub listing: &'a Listing,
     /// The machine of each node, from node 1 on.
     pub hosts: &'a [usize],
@@ -111,7 +106,6 @@ impl Report<'_> {
         Ok(())
     }
 
-    /// How often a kind of fault happened.
     fn count(&self, kind: Kind) -> usize {
         self.marks.iter().filter(|mark| mark.kind == kind).count()
     }

@@ -24,7 +24,6 @@ use std::time::Duration;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
-/// The table that is written.
 const TABLE: &str = "chaos";
 /// HTTP timeout; longer than the router's.
 const HTTP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -38,14 +37,10 @@ const COMPARED_WITHIN: Duration = Duration::from_secs(20);
 /// The client that writes and reads when all is over.
 const LAST_CLIENT: u64 = 1_000_000;
 
-/// What to run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The binary under test.
     pub evenkeel: PathBuf,
-    /// Where the faults come from.
     pub seed: u64,
-    /// How long faults go on.
     pub lasts: Duration,
     /// Where the timeline goes, and what a failed run leaves.
     pub out: PathBuf,
@@ -165,7 +160,6 @@ async fn compare(record: Rc<Record>, client: Client) {
     }
 }
 
-/// How the replicas of a partition differ.
 fn difference(partition: &PartitionDescription, compared: &ReplicaComparison) -> Option<String> {
     let id = partition.partition;
     (!compared.differences.is_empty()).then(|| format!("replicas of partition {id} differ: {compared:?}"))
@@ -205,9 +199,9 @@ async fn recover(
             let request = Request::Put { value: record.fresh() };
             let what = format!("partition {partition} takes no write");
             if by_http {
-                retry(record, &key, request, &mut http, began, clock, &what, machines).await?
+                retry(record, &key, request, &mut http, began, clock, &what, machines).await?;
             } else {
-                retry(record, &key, request, &mut native, began, clock, &what, machines).await?
+                retry(record, &key, request, &mut native, began, clock, &what, machines).await?;
             }
         }
     }
@@ -248,7 +242,6 @@ async fn until_equal(record: &Record, client: &Client, clock: Clock) -> Result<(
     Ok(())
 }
 
-/// Retries an operation until it succeeds.
 #[expect(clippy::too_many_arguments, reason = "the parts of a run, in one private function")]
 async fn retry(
     record: &Record,

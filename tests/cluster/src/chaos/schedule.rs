@@ -19,7 +19,6 @@ const OVERLAPS_ONCE_IN: u64 = 4;
 /// Least number of rounds that fit into a run.
 const ROUNDS_MIN: u32 = 2;
 
-/// A kind of fault.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Kind {
     /// SIGKILL of a node, which starts again.
@@ -61,7 +60,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All of them.
     pub const ALL: [Kind; 18] = [
         Kind::Kill,
         Kind::KillAll,
@@ -83,7 +81,6 @@ impl Kind {
         Kind::Join,
     ];
 
-    /// Its name.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Kill => "SIGKILL",
@@ -113,22 +110,17 @@ impl Kind {
     }
 }
 
-/// A scheduled fault.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fault {
-    /// What.
     pub kind: Kind,
-    /// On which machine, if on one.
     pub machine: usize,
     /// The directions in which nothing gets through, for a cut.
     pub cuts: Vec<(End, End)>,
-    /// How long.
     pub lasts: Duration,
     /// Time from its end to the beginning of the next fault; `None` if that begins halfway through this one.
     pub pause: Option<Duration>,
 }
 
-/// The faults of a seed, one after another.
 pub struct Schedule {
     random: Random,
     round: Vec<Kind>,
@@ -210,7 +202,6 @@ mod tests {
     /// The kinds of a round.
     const KINDS: usize = Kind::ALL.len() - 1;
 
-    /// Any fault on these machines.
     fn on(machines: Range<usize>) -> Vec<(Kind, usize)> {
         let of = |kind| machines.clone().map(move |at| (kind, at));
         Kind::ALL.into_iter().flat_map(of).collect()

@@ -90,18 +90,18 @@ fn range<'a>((partition, generation): Route, lower: &'a [u8], upper: Option<&'a 
     }
 }
 
-fn writes((partition, generation): Route, key: &[u8], terms: WriteOptions<'_>) -> [Bytes; 3] {
+fn writes((partition, generation): Route, key: &[u8], options: WriteOptions<'_>) -> [Bytes; 3] {
     let program = &super::Program::set("a", super::AttributeValue::Bool(true)).encode();
     [
-        request(&wire::Put { partition, generation, terms, key, item: &[] }),
-        request(&wire::Update { partition, generation, terms, key, key_item: &[], program }),
-        request(&wire::Delete { partition, generation, terms, key }),
+        request(&wire::Put { partition, generation, options, key, item: &[] }),
+        request(&wire::Update { partition, generation, options, key, key_item: &[], program }),
+        request(&wire::Delete { partition, generation, options, key }),
     ]
 }
 
 fn item_cases(route @ (partition, generation): Route, key: &[u8]) -> Vec<Case> {
     let get = request(&wire::Get { partition, generation, consistent: true, key });
-    let (from, terms) = (FeedPosition::first_of(Slot(0)), WriteOptions::default());
+    let (from, options) = (FeedPosition::first_of(Slot(0)), WriteOptions::default());
     let changes = wire::ReadChanges {
         partition,
         generation,
@@ -130,8 +130,8 @@ fn item_cases(route @ (partition, generation): Route, key: &[u8]) -> Vec<Case> {
             request(&wire::WeighCollection { partition, generation, key }),
         ),
     ];
-    cases.extend(writes(route, key, terms).map(|write| (WRITERS, write)));
-    let returning = WriteOptions { return_old: ReturnContent::Item, ..terms };
+    cases.extend(writes(route, key, options).map(|write| (WRITERS, write)));
+    let returning = WriteOptions { return_old: ReturnContent::Item, ..options };
     cases.extend(writes(route, key, returning).map(|write| ("admin router node all", write)));
     cases
 }
@@ -180,8 +180,12 @@ fn management_cases() -> Vec<Case> {
         deletion_protection: false,
         tags: Vec::new(),
     };
-    let full =
-        || wire::CreateFullTable { table: table(), settings: settings(), duties: &[], billings: Vec::new() };
+    let full = || wire::CreateFullTable {
+        table: table(),
+        settings: settings(),
+        features: &[],
+        billings: Vec::new(),
+    };
     let change = || wire::UpdateTable { name: name(), ..wire::UpdateTable::default() };
     let setting = |name: &str| {
         request(&wire::ChangeSecurity { name: name.to_owned(), value: None, expected_revision: None })

@@ -69,7 +69,6 @@ impl Peer {
         frame::open([&header[..], &body].concat().into()).unwrap()
     }
 
-    /// The partition that owns a key.
     pub async fn route(&self, table: &str, key: &[u8]) -> (PartitionId, Generation) {
         let asked = vec![Lookup { table, sought: LookupTarget::Owner, key }];
         let response = self.call(&request(&LookUps { is_sure: true, asked })).await;

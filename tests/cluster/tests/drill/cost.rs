@@ -7,15 +7,12 @@ use evenkeel_cluster_tests::{Cluster, binary, data_directory};
 use serde_json::Value;
 use std::path::Path;
 
-/// How often both are measured.
 const ROUNDS: usize = 15;
-/// Measured time of a turn.
 const TURN: &str = "4s";
 /// Maximum CPU and latency overhead of archiving.
 const CPU_TIME_MAX: f64 = 1.03;
 const P99_MAX: f64 = 1.10;
 
-/// What one cluster needed for a turn.
 struct Round {
     ticks: u64,
     p99_us: f64,
@@ -31,7 +28,6 @@ async fn load(cluster: &Cluster, more: &[&str]) -> Value {
     serde_json::from_slice::<Value>(&figures).expect("it is JSON")["steps"][0]["operations"]["put"].take()
 }
 
-/// Starts a cluster and puts the items.
 async fn start(data: &Path, change: impl Fn(&mut toml::Table)) -> Cluster {
     let cluster = Cluster::start(binary::evenkeel(), data, change).await;
     load(&cluster, &["--duration", "1s"]).await;

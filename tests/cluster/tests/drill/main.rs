@@ -21,7 +21,6 @@ const SENT_EVERY: Duration = Duration::from_secs(5);
 const CUT_WITHIN: Duration = Duration::from_secs(180);
 const POLL_PERIOD: Duration = Duration::from_secs(1);
 
-/// The address of the S3 server.
 fn server() -> String {
     let port = std::env::var("EVENKEEL_S3_PORT").expect("`cargo xtask long archive` sets EVENKEEL_S3_PORT");
     format!("127.0.0.1:{port}")
@@ -40,12 +39,10 @@ fn archive(node: &mut Table, store: &str) {
     node.insert("archive".to_owned(), section.parse::<Table>().expect("it is TOML").into());
 }
 
-/// A path as an argument.
 fn text(path: &Path) -> &str {
     path.to_str().expect("cargo's directories have names of text")
 }
 
-/// Enables point-in-time recovery.
 async fn protect(client: &Client, table: &str) {
     client.recovery(table, Some(RecoveryChange::On(None))).await.expect("the cluster keeps an archive");
     let began = Instant::now();

@@ -17,7 +17,6 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 const TABLE: &str = "stock";
-/// The restored table.
 const COPY: &str = "stock-then";
 const ITEMS: u64 = 1_000_000;
 const CLIENTS: u64 = 8;
@@ -32,17 +31,14 @@ const NS_PER_SECOND: u64 = 1_000_000_000;
 /// The value of each item, by the item's number.
 type Content = HashMap<u64, u64>;
 
-/// A write with its start and end times.
 struct Write {
     value: u64,
     from_ns: u64,
     until_ns: u64,
 }
 
-/// All writes to each item, in their order.
 type Writes = HashMap<u64, Vec<Write>>;
 
-/// Clients that write.
 struct Load {
     is_over: Arc<AtomicBool>,
     count: Arc<AtomicU64>,
@@ -71,7 +67,6 @@ impl Load {
         Load { is_over, count, clients }
     }
 
-    /// Waits for this many more writes.
     async fn more(&self, writes: u64) {
         let wanted = self.count.load(Ordering::Relaxed) + writes;
         while self.count.load(Ordering::Relaxed) < wanted {

@@ -21,7 +21,6 @@ const MINUTES: u64 = 3;
 const FAULTS: [Fault; 5] =
     [Fault::EmptyStore, Fault::DeleteTable, Fault::KillNode, Fault::ClockJump(-3600), Fault::ClockJump(3600)];
 
-/// The cluster that is restored into.
 struct Target<'a> {
     cluster: Cluster,
     /// The flags that name the destroyed cluster's archive.

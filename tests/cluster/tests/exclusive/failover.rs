@@ -26,7 +26,6 @@ fn item(number: u64) -> Attributes {
     own.into_iter().chain([("v".to_owned(), AttributeValue::N(Number::from(number)))]).collect()
 }
 
-/// What the writers share.
 #[derive(Default)]
 struct Log {
     next: AtomicU64,
@@ -52,7 +51,6 @@ impl Log {
         }
     }
 
-    /// Waits for this many more writes.
     async fn more(&self, writes: u64) {
         let wanted = self.count() + writes as usize;
         until!(count = self.count(), count >= wanted);
@@ -110,7 +108,6 @@ async fn nodes_killed_in_turn_lose_nothing_and_writes_go_on() {
     assert_eq!(dev.stop().status.code(), Some(0));
 }
 
-/// A node that does not lead the catalogue.
 async fn follower_of_the_catalogue(dev: &Dev) -> u64 {
     let listed = partitions(dev).await;
     let catalogue = listed.iter().find(|partition| partition["partition"] == 0).expect("it is listed");

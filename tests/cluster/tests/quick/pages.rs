@@ -45,7 +45,6 @@ fn run(step: &str, directory: &Path) {
     assert!(output.status.success(), "{step}: {output:?}");
 }
 
-/// The part of a page below a heading.
 fn section<'page>(page: &'page str, heading: &str) -> &'page str {
     page.split("\n## ").find(|section| section.starts_with(heading)).expect("it is there")
 }

@@ -12,7 +12,6 @@ use evenkeel_cluster_tests::{Dev, Http, data_directory};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The commit whose cluster it was.
 const COMMIT: &str = "5e0c20e7";
 const KILLED: &str = "killed.tar.zst";
 /// The table that was split. It has indexes, a stream and the backup.

@@ -17,7 +17,6 @@ use std::time::Duration;
 
 const COMMIT: &str = "564a2dec";
 
-/// The settings of all tables and indexes.
 async fn settings(dev: &Dev) -> Vec<String> {
     let mut tables = native::connect(&dev.client_file()).await.tables().await.expect("the cluster runs");
     tables.retain(|row| !row.name.starts_with(':'));

@@ -8,10 +8,8 @@ use std::path::PathBuf;
 /// The machines that have one.
 pub const SERVERS: [usize; 2] = [0, 1];
 const PORT: u16 = 7100;
-/// The default route cache size.
 pub const CACHED_ROUTES: usize = 100_000;
 
-/// Where they listen.
 pub fn addresses() -> Vec<String> {
     SERVERS.iter().map(|&at| format!("{}:{PORT}", End::Machine(at).address())).collect()
 }
@@ -28,7 +26,6 @@ impl Machines {
         Ok(())
     }
 
-    /// Ends all metadata servers without warning.
     pub fn kill_metadata(&mut self) {
         self.metadata.iter_mut().for_each(|server| kill(server.take()));
     }

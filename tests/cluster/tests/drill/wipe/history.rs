@@ -10,7 +10,6 @@ use tokio::task::JoinSet;
 
 const CLIENTS: usize = 4;
 const PAUSE: Duration = Duration::from_millis(150);
-/// Most items of a transaction.
 const ITEMS_MAX: u64 = 5;
 /// A write during a clock jump may get a timestamp this far in the future.
 const CLOCK_TOLERANCE_MS: u64 = 2000;
@@ -33,9 +32,7 @@ struct Write {
 
 #[derive(Default)]
 pub struct History {
-    /// The tables that clients write to.
     pub tables: Vec<String>,
-    /// Whether clients write without pauses.
     pub is_burst: bool,
     writes: Vec<Write>,
 }

@@ -28,7 +28,6 @@ pub enum Fault {
     ClockJump(i32),
 }
 
-/// A request that may have created a backup.
 pub struct BackupRequest {
     /// From the request to its success, or without end.
     pub during: Range<u64>,

@@ -11,7 +11,6 @@ const SORT_KEY: &str = "Version/Architecture";
 /// Fewer stanzas than this are no package index of a Debian machine.
 const DEBIAN_STANZAS_MIN: usize = 10_000;
 
-/// The fields of one package.
 type Stanza = BTreeMap<String, String>;
 /// DynamoDB's JSON of the items by their keys.
 type Items = BTreeMap<(String, String), Value>;
@@ -153,7 +152,6 @@ async fn read(http: &mut Http, table: &str) -> Items {
     items.into_iter().map(|item| ((text(&item, "Package"), text(&item, SORT_KEY)), item)).collect()
 }
 
-/// Polls until the table has this many items.
 async fn wait_for_items(dev: &Dev, table: &str, enough: u64) {
     let client = native::connect(&dev.client_file()).await;
     // No backoff: the import must still be running afterwards.

@@ -23,7 +23,6 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// A version of a key's item, or that it is deleted.
 type State = Option<u64>;
 
-/// The writers while idle.
 pub struct Writers(Vec<Writer>);
 
 pub struct Writer {
@@ -142,7 +141,6 @@ impl Writers {
         Writers((0..WRITERS).map(writer).collect())
     }
 
-    /// Creates the table that they write to.
     pub async fn create_table(&self, dev: &Dev) {
         dev.http().await.create_table(TABLE, &[("pk", "S"), ("sk", "S")]).await;
     }

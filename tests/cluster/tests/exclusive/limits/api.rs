@@ -33,7 +33,6 @@ pub async fn send(cluster: &Cluster, operation: &str, body: String) -> Answer {
     .await
 }
 
-/// The response of a call that must succeed.
 pub async fn call(cluster: &Cluster, operation: &str, body: Value) -> Value {
     let answer = send(cluster, operation, body.to_string()).await;
     assert!(answer.status.is_success(), "{operation}: {:.1000}", answer.text());

@@ -9,9 +9,7 @@ use evenkeel_model::{AttributeValue, Attributes};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The TTL attribute.
 pub const EXPIRES: &str = "expires";
-/// The key attributes of the table.
 const TABLE_KEY: [&str; 2] = ["p", "s"];
 /// The key attributes of all global indexes. The second is also the sort key of all local ones.
 const INDEX_KEY: [&str; 2] = ["g", "h"];
@@ -59,7 +57,6 @@ pub fn index_sort_key(number: u16) -> (String, AttributeValue) {
     sort
 }
 
-/// An item with one attribute added or replaced.
 pub fn with(item: &Attributes, attribute: (String, AttributeValue)) -> Attributes {
     item.iter().map(|one| (one.name.clone(), one.value.clone())).chain([attribute]).collect()
 }
@@ -119,12 +116,10 @@ impl Table {
         names.map(|name| json!({ "AttributeName": attribute_name(name), "AttributeType": "B" })).collect()
     }
 
-    /// The definitions of all indexes.
     pub fn indexes(&self) -> impl Iterator<Item = Value> {
         (0..self.local_indexes).map(local_index).chain((0..self.global_indexes).map(global_index))
     }
 
-    /// The body of CreateTable.
     pub fn definition(&self) -> Value {
         let mut body = json!({
             "TableName": self.name,
@@ -144,7 +139,6 @@ impl Table {
         body
     }
 
-    /// Records an acknowledged put or delete.
     pub fn apply(&mut self, key: Key, item: Option<Attributes>) {
         let old = self.items.remove(&key);
         if let Some(records) = &mut self.stream_records {

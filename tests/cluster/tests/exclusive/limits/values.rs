@@ -4,7 +4,6 @@ use evenkeel_cluster_tests::data::typed_value;
 use evenkeel_model::limits::{ATTRIBUTE_NAME_BYTES_MAX, NESTING_LEVELS_MAX};
 use evenkeel_model::{AttributeValue, Attributes, Number};
 
-/// What a large value consists of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
     Binary,
@@ -22,9 +21,7 @@ pub enum Shape {
 }
 
 impl Shape {
-    /// Shapes with few elements.
     pub const FEW_ELEMENTS: [Shape; 4] = [Shape::Binary, Shape::Escaped, Shape::Nested, Shape::LongNames];
-    /// Shapes with many tiny elements.
     pub const MANY_ELEMENTS: [Shape; 3] = [Shape::NumberSet, Shape::EmptyStrings, Shape::Zeros];
 
     /// A value of at most `bytes`, and not much less.
@@ -69,7 +66,6 @@ pub fn value_json(value: &AttributeValue) -> String {
     }
 }
 
-/// DynamoDB's JSON of an item.
 pub fn item_json(item: &Attributes) -> String {
     let members: Vec<String> =
         item.iter().map(|one| format!(r#""{}":{}"#, one.name, value_json(&one.value))).collect();

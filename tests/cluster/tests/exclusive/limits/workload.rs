@@ -46,7 +46,6 @@ impl Workload {
         self.version
     }
 
-    /// The item that a write leaves.
     fn result_of(&self, write: &Write) -> Option<Attributes> {
         match &write.change {
             Change::Put(item) => Some(item.clone()),
