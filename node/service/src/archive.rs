@@ -44,8 +44,8 @@ pub enum NoArchive {
     /// No archive is configured.
     #[error("archiving is disabled on this node: its configuration has no [archive] section")]
     Never,
-    /// On-demand archiving has not started yet.
-    #[error("archiving enabled on this node")]
+    /// The archive starts on demand.
+    #[error("archiving has not started on this node")]
     NotYet,
 }
 

@@ -39,6 +39,26 @@ fn stderr_of(dev: &Dev, arguments: &[&str], succeeds: bool) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
+#[tokio::test]
+async fn a_table_restore_says_how_to_start_an_on_demand_archive() {
+    let data = data_directory();
+    let dev = Dev::start(data.path());
+    let http = &mut dev.http().await;
+    http.create_table("source", &[("id", "S")]).await;
+    http.call(
+        "PutItem",
+        json!({ "TableName": "source", "Item": { "id": { "S": "counter" }, "n": { "N": "1" } } }),
+    )
+    .await;
+    let restore = ["restore", "table", "source", "copy"];
+    let error = stderr_of(&dev, &restore, false);
+    assert!(error.contains("the archive has not started; create a backup"), "{error}");
+
+    back_up(http, "source").await;
+    stderr_of(&dev, &restore, true);
+    assert_eq!(counter(http, "copy").await, 1);
+}
+
 struct LostCluster {
     /// The ARN of a backup that has the first transaction.
     first_backup: String,

@@ -10,7 +10,7 @@ mod users;
 
 use crate::archive::{parse_moment, shown_moment};
 use crate::cluster::ClusterArguments;
-use crate::error::CommandError;
+use crate::error::{CommandError, failure};
 use crate::output::{Output, eprint, print, print_json};
 use backup::BackupRestore;
 use clap::{Args, Subcommand};
@@ -37,6 +37,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the archive may take to get the last entries of a table.
 const CUT_TIMEOUT: Duration = Duration::from_secs(120);
+/// Nodes check once per second whether an on-demand archive was started, so one poll proves nothing.
+const ARCHIVE_START_POLLS: usize = 5;
 
 #[derive(Args, Clone, Debug)]
 pub struct RestoreArguments {
@@ -98,13 +100,34 @@ async fn restore_table(
     at: Option<Timestamp>,
     output: Output,
 ) -> Result<(), CommandError> {
-    let cut = client.within(CUT_TIMEOUT).cut_table(source, at).await?;
+    let waiting_client = client.within(CUT_TIMEOUT);
+    let cut = tokio::select! {
+        cut = waiting_client.cut_table(source, at) => cut?,
+        true = is_archive_idle(client) => {
+            return Err(failure!(
+                "table {source} cannot be restored, because the archive has not started; create a backup or enable \
+                 point-in-time recovery first"
+            ));
+        }
+    };
     let (is_copy, name) = (true, target.to_owned());
     let capacity = index_tables::capacity(&cut.table, &index_tables::read(client, &cut.table).await?);
     let order = order(&TableRow { name, ..cut.table }, is_copy, cut.time, cut.parts);
     index_tables::restore(client, order, capacity).await?;
     until_active(client, target).await?;
     print_restored((source, target), cut.time, output)
+}
+
+/// Whether every shard still waits for the first use of an on-demand archive, so that no restore point can complete.
+async fn is_archive_idle(client: &Client) -> bool {
+    for _ in 0..ARCHIVE_START_POLLS {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let Ok(shards) = client.archive_states().await else { return false };
+        if !shards.iter().all(|shard| shard.state.as_ref().is_ok_and(|state| !state.is_on)) {
+            return false;
+        }
+    }
+    true
 }
 
 fn print_restored(
