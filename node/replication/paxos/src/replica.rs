@@ -293,6 +293,12 @@ impl Replica {
         self.log.end()
     }
 
+    /// Whether the log ends in an unchosen membership change, after which proposals will resume.
+    #[inline]
+    pub fn has_pending_change(&self) -> bool {
+        self.log.pending().is_some_and(|next| !next.is_last())
+    }
+
     /// The members as of the last chosen entry, for use in redirects.
     pub fn configuration(&self) -> &Configuration {
         self.log.configuration()

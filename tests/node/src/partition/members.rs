@@ -99,9 +99,7 @@ fn only_leaders_reserve_member_ids_and_unreserved_ones_are_rejected() {
     );
 }
 
-#[test]
-fn a_write_behind_an_unchosen_change_reports_it() {
-    let (mut world, leader) = World::with_leader(4);
+fn put_behind_a_change(world: &mut World, leader: usize, timeout: Duration) -> Result<(), WriteError> {
     let (partition, item) = (world.partition(leader), item("x"));
     let written = async move {
         let mut reserving = pin!(partition.membership().reserve_number());
@@ -109,8 +107,24 @@ fn a_write_behind_an_unchosen_change_reports_it() {
         let waits = poll_fn(|context| Poll::Ready(reserving.as_mut().poll(context).is_pending())).await;
         (waits, partition.put(&[11], &item).await)
     };
-    let (waits, written) = world.run(5 * SECOND, written).unwrap();
-    assert!(waits && matches!(written, Err(WriteError::Unchosen)), "{written:?}");
+    let (waits, written) = world.run(timeout, written).expect("the put ends in time");
+    assert!(waits);
+    written.map(drop)
+}
+
+#[test]
+fn a_write_waits_only_until_a_membership_change_is_chosen() {
+    let (mut world, leader) = World::with_leader(4);
+    put_behind_a_change(&mut world, leader, SECOND / 4).unwrap();
+}
+
+#[test]
+fn a_write_behind_a_change_that_stays_unchosen_reports_it() {
+    let (mut world, leader) = World::with_leader(4);
+    world.cut_off(leader, true);
+    let written = put_behind_a_change(&mut world, leader, SECOND);
+    assert!(matches!(written, Err(WriteError::Unchosen)), "{written:?}");
+    world.cut_off(leader, false);
     world.pass(SECOND);
     crate::partition::world::put(&mut world, leader, 11, "x").unwrap().unwrap();
 }

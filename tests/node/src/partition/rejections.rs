@@ -4,7 +4,7 @@ use crate::harness::{SECOND, holds_unless};
 use crate::partition::world::*;
 use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::Ballot;
-use evenkeel_partition::{Stopped, mutants};
+use evenkeel_partition::{Change, Stopped, WriteOptions, mutants};
 use evenkeel_storage::WalConfig;
 
 #[test]
@@ -44,9 +44,11 @@ fn a_rejected_write_is_not_logged_as_the_no_op_of_a_new_leader() {
         assert_eq!(engine.end(ID).slot, pending);
         while engine.end(ID).slot == pending {
             let partition = world.partition(leader);
-            world
-                .runtime
-                .spawn(async move { assert!(partition.put(&[12], &item("rejected")).await.is_err()) });
+            world.runtime.spawn(async move {
+                // This write has no time left to wait for the entry.
+                let options = WriteOptions { waited_ms: u16::MAX, ..WriteOptions::default() };
+                assert!(partition.write(&[12], Change::Put(&item("rejected")), options).await.is_err());
+            });
             world.turn();
             world.runtime.run_ready();
         }
