@@ -99,7 +99,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         self.partition.count_request();
         let rows = self.partition.check_all(&batch.rows).await?;
         self.partition.lead().await?;
-        self.partition.retention().apply_backpressure().await?;
+        self.partition.backpressure().apply().await?;
         // A partition that does not yet know it belongs to an index would lose its cursors in a split.
         let is_index = self.partition.work.newest().is_some_and(|plan| plan.table.duties.role == Role::Index);
         if !is_index {

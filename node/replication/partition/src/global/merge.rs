@@ -199,7 +199,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         rows: &[RemoteRow<'r>],
         merge: &mut Merge<'r>,
     ) -> Result<(), MergeError> {
-        self.partition.retention().apply_backpressure().await?;
+        self.partition.backpressure().apply().await?;
         let (conflicts, locked_count) = (merge.merged.conflicts, merge.locked.len());
         let bytes =
             rows.iter().map(|row| row.key.len() + row.item.map_or(0, <[u8]>::len)).sum::<usize>() as u64;

@@ -45,7 +45,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Ok(());
         }
         self.lead().await?;
-        self.retention().apply_backpressure().await?;
+        self.backpressure().apply().await?;
         let proposal = self.propose_all(&checked, term)?;
         on_proposed();
         self.committed(proposal).await

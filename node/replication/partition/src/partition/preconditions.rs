@@ -64,7 +64,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 Precondition::Leader => self.lead().await?,
                 // These two are boxed, because few writes need them.
                 Precondition::NoBackpressure => {
-                    Box::pin(self.retention().apply_backpressure_after(options.waited_ms)).await?;
+                    Box::pin(self.backpressure().apply_after(options.waited_ms)).await?;
                 }
                 Precondition::Unlocked => Box::pin(self.transactions().until_unlocked(key)).await?,
             }
@@ -81,7 +81,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 let group = self.group.borrow();
                 group.leads() && !self.awaits_clock(&group)
             }
-            Precondition::NoBackpressure => !self.retention().may_throttle(),
+            Precondition::NoBackpressure => !self.backpressure().may_throttle(),
             Precondition::Unlocked => !self.locks.holds(key),
             Precondition::FeaturesAllow => {
                 !self.work.is_any() || matches!(self.changelog().check_write(key), Ok(false))

@@ -27,8 +27,6 @@ use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-/// The longest wait of one attempt of a write for a membership change. A client's attempts together outlast a failover.
-const CHANGE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Interval between a log replica's backlog reports.
 const REPORT_INTERVAL_NS: u64 = 20_000_000;
 /// It reports earlier if the backlog has grown by 1/N of its limit. Large writes can fill it within one interval.
@@ -213,46 +211,6 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
             is_present && group.retained.upto <= report.behind
         };
         group.retained.report.filter(is_so)
-    }
-
-    /// Applies backpressure to a new write, for replicas that are catching up, log replicas and membership changes.
-    ///
-    /// # Errors
-    /// [`WriteError::CatchingUp`] or [`WriteError::LacksReplica`]; nothing was done.
-    pub(crate) async fn apply_backpressure(self) -> Result<(), WriteError> {
-        self.apply_backpressure_after(0).await
-    }
-
-    /// The same for a write that has already waited. That counts, or the delays together could use up its timeout.
-    pub(crate) async fn apply_backpressure_after(self, waited_ms: u16) -> Result<(), WriteError> {
-        let delay = async {
-            self.partition.catch_up().throttle_write(waited_ms).await?;
-            self.wait_for_log_replica().await?;
-            // A change takes one round of consensus. If a slow disk or link stretches that round, rejected writes would
-            // run out of retries, although any other entry would only have delayed them.
-            if self.is_changing_members() {
-                let timeout = CHANGE_WAIT_MAX.saturating_sub(Duration::from_millis(waited_ms.into()));
-                let chosen = self.partition.lifecycle.until(|| !self.is_changing_members());
-                self.hub().runtime.within(timeout, chosen).await;
-            }
-            Ok(())
-        };
-        self.hub().waits.during(crate::Wait::Pacing, delay).await
-    }
-
-    /// Whether [`apply_backpressure`](Self::apply_backpressure) might delay or reject a write.
-    pub(crate) fn may_throttle(self) -> bool {
-        self.partition.catch_up().has_backlog() || self.is_backlogged() || self.is_changing_members()
-    }
-
-    /// Whether this leader can propose nothing until a membership change is chosen. The catalogue is exempt: its
-    /// writers hold locks, and retry on their own.
-    fn is_changing_members(self) -> bool {
-        let group = self.group.borrow();
-        group.replica.has_pending_change()
-            && group.leads()
-            && !self.partition.is_closed()
-            && self.id() != PartitionId::CATALOGUE
     }
 
     /// Delays a write while a log replica has a large backlog, longer as it grows. The catalogue is exempt, because all

@@ -70,7 +70,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let Some(keys) = self.keys_of(asked)? else { return Ok(PrepareOutcome::Apart) };
         self.partition.lead().await?;
         let term = self.partition.lifecycle.term();
-        self.partition.retention().apply_backpressure().await?;
+        self.partition.backpressure().apply().await?;
         // Locks are in memory. A new leader must rebuild them from the prepared rows, or it would promise an item to
         // two transactions.
         self.load_locks().await.map_err(WriteError::from_read)?;
