@@ -149,6 +149,9 @@ impl From<WriteError> for Rejection {
             WriteError::CollectionFull => Cause::CollectionFull,
             WriteError::IndexKey(_) => Cause::InvalidIndexKey,
             WriteError::Behind(_) => Cause::IndexBehind,
+            WriteError::QuorumFull => Cause::QuorumFull,
+            WriteError::IndexFull(_) => Cause::IndexFull,
+            WriteError::StreamFull => Cause::StreamFull,
             WriteError::NotServing => Cause::RegionNotServing,
             WriteError::Fenced => Cause::RegionRemoved,
             WriteError::NotForClients => Cause::Invalid,
@@ -296,6 +299,23 @@ mod tests {
         for refusal in refusals {
             let cause = refusal.cause().unwrap();
             assert_eq!(legacy::cause(cause.code(), &refusal.message), cause);
+        }
+    }
+
+    #[test]
+    fn every_kind_of_full_disk_has_the_released_code_and_gives_advice() {
+        let errors = [
+            (Refused::DiskFull.into(), Cause::DiskFull, "delete items"),
+            (WriteError::QuorumFull, Cause::QuorumFull, "delete items"),
+            (WriteError::IndexFull("byPort".to_owned()), Cause::IndexFull, "index byPort"),
+            (WriteError::StreamFull, Cause::StreamFull, "evenkeel table discard-stream"),
+        ];
+        for (error, cause, advice) in errors {
+            assert!(error.is_disk_full(), "{error}");
+            let refusal = refusal(error);
+            assert_eq!((refusal.cause(), refusal.code), (Some(cause), 4));
+            let message = &refusal.message;
+            assert!(message.starts_with("the disk is full") && message.contains(advice), "{message}");
         }
     }
 

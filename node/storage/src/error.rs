@@ -37,7 +37,10 @@ pub enum Refused {
         max: u64,
     },
     /// The disk is full, although the budgets are not exhausted.
-    #[error("the disk is full: only deletes are accepted until space is freed")]
+    #[error(
+        "the disk is full: only deletes are accepted until space is freed; delete items or tables, or add disk \
+         space; `evenkeel status` names the disk"
+    )]
     DiskFull,
     #[error("the WAL queue is full")]
     QueueFull,

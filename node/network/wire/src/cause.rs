@@ -177,6 +177,12 @@ causes! {
     OtherDisk = 141, Forbidden;
     /// The cluster is encrypted, but the node is not.
     NodeNotEncrypted = 142, Forbidden;
+    /// Too few replicas of the partition have disk space to form a quorum. Deletes are still accepted.
+    QuorumFull = 143, LogFull;
+    /// The disk of one of the table's indexes is full. Deletes are still accepted.
+    IndexFull = 144, LogFull;
+    /// A delete would write a stream record that does not fit on the disk.
+    StreamFull = 145, LogFull;
 }
 
 impl From<RefusalCode> for Cause {

@@ -121,6 +121,24 @@ pub enum WriteError {
         "index {0} lags too far behind this partition; reduce the write rate or raise the index's throughput"
     )]
     Behind(String),
+    /// The replicas that still have disk space are no quorum; nothing was done.
+    #[error(
+        "the disk is full on a majority of the partition's replicas: delete items or tables, or add disk space; \
+         `evenkeel status` names the disks"
+    )]
+    QuorumFull,
+    /// The named index has no disk space for the change; nothing was done.
+    #[error(
+        "the disk is full for index {0}: delete items, tables or that index, or add disk space; `evenkeel status` \
+         names the disk"
+    )]
+    IndexFull(String),
+    /// A delete would copy its item into a stream record, for which there is no disk space; nothing was done.
+    #[error(
+        "the disk is full, and this delete would copy the item into the table's stream: discard the stream's \
+         records with `evenkeel table discard-stream`, delete a table, or add disk space"
+    )]
+    StreamFull,
     /// The partition belongs to an index, which only its base table writes.
     #[error("an index cannot be written directly; write to its table")]
     NotForClients,
@@ -188,8 +206,22 @@ impl WriteError {
         match self {
             WriteError::Refused(refused) => refused.retry_after(),
             WriteError::NotReady(_) => Some(NOT_READY_DELAY),
+            WriteError::QuorumFull | WriteError::IndexFull(_) | WriteError::StreamFull => {
+                storage::Refused::DiskFull.retry_after()
+            }
             _ => None,
         }
+    }
+
+    /// Whether the write was rejected for lack of disk space, here or downstream.
+    pub fn is_disk_full(&self) -> bool {
+        matches!(
+            self,
+            WriteError::Refused(storage::Refused::DiskFull)
+                | WriteError::QuorumFull
+                | WriteError::IndexFull(_)
+                | WriteError::StreamFull
+        )
     }
 
     /// Converts the error of a read that a write depends on.

@@ -22,7 +22,8 @@ async fn rejecting(kind: Kind, cause: Cause) -> (Cluster, Client) {
 
 #[tokio::test]
 async fn causes_tell_apart_what_one_error_covers() {
-    for cause in [Cause::DiskFull, Cause::WalFull, Cause::MemtablesFull] {
+    let downstream = [Cause::QuorumFull, Cause::IndexFull, Cause::StreamFull];
+    for cause in [Cause::DiskFull, Cause::WalFull, Cause::MemtablesFull].into_iter().chain(downstream) {
         let (_cluster, client) = rejecting(Kind::Put, cause).await;
         let overloaded = Error::Overloaded { message: "why".to_owned() };
         assert_eq!(client.items("plain").put(item("a", 1)).await.unwrap_err(), overloaded);

@@ -54,6 +54,9 @@ impl FinalError {
             | WriteError::CatchingUp
             | WriteError::Unchosen
             | WriteError::Behind(_)
+            | WriteError::QuorumFull
+            | WriteError::IndexFull(_)
+            | WriteError::StreamFull
             | WriteError::NotServing
             | WriteError::Fenced
             | WriteError::Log(_)
