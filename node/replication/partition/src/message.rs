@@ -61,6 +61,12 @@ pub trait Outbox {
         true
     }
 
+    /// Whether this core and another are both known to have adopted [`evenkeel_storage::DISK_SPACE_FROM`]. Otherwise the
+    /// messages of that version would close the link.
+    fn reads_disk_space(&self, _to: ShardAddr) -> bool {
+        true
+    }
+
     /// Whether a core is known to support compact items.
     fn reads_compact_items(&self, _to: ShardAddr) -> bool {
         true

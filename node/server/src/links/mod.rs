@@ -31,7 +31,9 @@ use evenkeel_model::{PartitionId, ShardAddr, Slot, TableId};
 use evenkeel_node_service::transport::{encoder, refusal_text};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
 use evenkeel_quic::{ANY_NODE, CloseCode, Connection, ConnectionId, Lane, Role};
-use evenkeel_storage::{COMPACT_ITEMS_FROM, FEATURES_FROM, LOG_VERSION_MIN, PACKED_ROWS_FROM, SPLITS_FROM};
+use evenkeel_storage::{
+    COMPACT_ITEMS_FROM, DISK_SPACE_FROM, FEATURES_FROM, LOG_VERSION_MIN, PACKED_ROWS_FROM, SPLITS_FROM,
+};
 use evenkeel_wire::message::NodeAddress;
 use evenkeel_wire::{Cause, Frame, Kind, Refusal, decode};
 use limits::{
@@ -400,6 +402,10 @@ impl Outbox for Links {
 
     fn reads_room(&self, to: ShardAddr) -> bool {
         self.reads(to, message::ROOM_FROM)
+    }
+
+    fn reads_disk_space(&self, to: ShardAddr) -> bool {
+        self.reads(to, DISK_SPACE_FROM)
     }
 
     fn lacks_packed_rows(&self, to: ShardAddr) -> bool {

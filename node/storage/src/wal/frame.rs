@@ -3,7 +3,7 @@
 //! ```text
 //! offset  bytes  field
 //!      0      4  magic                0x45_4B_57_46, "FWKE" on disk
-//!      4      2  format version       8; 2 to 7 are read too
+//!      4      2  format version       9; 2 to 8 are read too
 //!      6      2  flags                bit 0: first frame of a run; bit 1: the same in the middle of a segment; others 0
 //!      8      4  key id               0: plain; otherwise each block ends in a seal, with this key or a later one
 //!     12      4  shard
@@ -45,7 +45,7 @@ pub const FRAME_HEADER_BYTES: usize = 128;
 /// The first four bytes of a frame.
 pub const FRAME_MAGIC: u32 = 0x454B_5746;
 /// The latest version, used for new WALs.
-pub const FRAME_VERSION: u16 = 8;
+pub const FRAME_VERSION: u16 = 9;
 /// The earliest version that this release reads and writes.
 pub const FRAME_VERSION_MIN: u16 = 2;
 /// The first version in which a partition can be split.
@@ -62,6 +62,8 @@ pub const RUNS_FROM: u16 = 7;
 pub const PACKED_ROWS_FROM: u16 = 7;
 /// The first version with compact items.
 pub const COMPACT_ITEMS_FROM: u16 = 8;
+/// The first version with the messages and stored states that let a cluster recover from full disks. Frames are unchanged.
+pub const DISK_SPACE_FROM: u16 = 9;
 /// Flag of the first frame of a run.
 pub const FLAG_RUN_START: u16 = 1;
 /// Flag of the first frame of a run that resumes the segment of the run before.
@@ -323,6 +325,7 @@ mod tests {
             (6, "38573e743b1921ec1b546d166a18ad21"),
             (7, "d5de60f153afa2b707bbe41c717f3f6d"),
             (8, "21e21428abcdc6ac52212621c80376fb"),
+            (9, "312c28793c88884c3983c7b99ef243ac"),
         ] {
             let header = FrameHeader { version, ..header(4096) };
             let checksum = seal(&header, &mut frame);
