@@ -5,6 +5,7 @@
 
 pub(crate) mod deletion;
 pub(crate) mod features;
+mod full_shards;
 pub(crate) mod indexes;
 pub(crate) mod layout;
 pub(crate) mod ledger;
@@ -262,7 +263,9 @@ impl TableController<'_> {
         if table.deletion_protection {
             return Err(ControlError::Protected(table.name));
         }
-        if has_index_in_flight(&table) && !self.control.replicas().is_joining(&table).await? {
+        if self.control.indexes().blocks_deletions(&table).await?
+            && !self.control.replicas().is_joining(&table).await?
+        {
             return Err(ControlError::IndexInProgress(table.name));
         }
         if self.control.replicas().is_global(&table).await? {

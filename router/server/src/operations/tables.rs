@@ -7,7 +7,7 @@ use super::{Call, backups, encryption, policies, replicas, respond, restores, st
 use crate::response::{ApiResponse, after_commit, api_error};
 use evenkeel_client_core::control_tokens::Step;
 use evenkeel_client_core::{
-    Client, CreateTable, Error, FeaturesChange, IndexCapacity, IndexChange, StreamChange, TableChange,
+    Cause, Client, CreateTable, Error, FeaturesChange, IndexCapacity, IndexChange, StreamChange, TableChange,
 };
 use evenkeel_dynamodb::reply::{self, IndexStatistics, RestoreSource, TableDescription};
 use evenkeel_dynamodb::request::{self, IndexChanges, IndexSettings};
@@ -175,6 +175,9 @@ async fn change_table(
     } else {
         call.client.update_table_and_indexes(name, change, settings, features, indexes).await
     };
+    if is_of_index && matches!(changed, Err(Error::TableInUse { cause: Cause::IndexInProgress, .. })) {
+        return Err(request::index_in_flight());
+    }
     replicas::explain_busy(call, name, &changed).await?;
     changed.map_err(|error| match error {
         // The table was just ACTIVE, so a concurrent request has started an index change.

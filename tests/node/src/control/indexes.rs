@@ -8,7 +8,8 @@ use evenkeel_model::PartitionId;
 use evenkeel_model::catalogue::features::IndexStatus;
 use evenkeel_model::catalogue::{PartitionRow, TableFeatures, partition_key};
 use evenkeel_wire::message::{
-    Billing, IndexChange, ShardWishes, SplitReason, SplitRequest, UpdateFullTable, UpdateTable,
+    Billing, IndexChange, ShardLoad, ShardReport, ShardWishes, SplitReason, SplitRequest, UpdateFullTable,
+    UpdateTable,
 };
 
 fn change(index: IndexChange) -> UpdateFullTable {
@@ -40,6 +41,15 @@ impl World {
     /// A partition sends the index its last items.
     fn fill_from(&self, partition: u64) {
         self.node.groups.filled.borrow_mut().insert(PartitionId(partition));
+    }
+
+    /// Sends the heartbeats of full disks.
+    pub fn report_full_disks(&self) {
+        for shard in 0..2 {
+            let load = ShardLoad { used_bytes: 1000, ..ShardLoad::default() };
+            let report = ShardReport { place: place(shard), incarnation: 1, load, ..ShardReport::default() };
+            self.run(self.control.on_report(&report)).unwrap();
+        }
     }
 
     /// Waits slightly longer than the index polling interval.
@@ -85,6 +95,33 @@ fn a_backfilling_index_can_be_deleted() {
     world.update(deleting("byItem")).unwrap();
     world.wait();
     assert!(!world.has_index());
+}
+
+#[test]
+fn a_backfill_on_a_full_disk_does_not_block_deleting_its_table() {
+    let world = World::with_slow_index();
+    world.report_full_disks();
+    world.run(world.control.delete_table(TABLE, TIMEOUT)).unwrap();
+    world.wait();
+    assert_eq!((world.table(TABLE), world.table(HIDDEN), world.partition_counts()), (None, None, [1, 0]));
+}
+
+#[test]
+fn a_backfill_blocks_deleting_another_index_unless_the_disk_is_full() {
+    let world = World::apart();
+    world.make(&with_index());
+    world.node.groups.are_slow.set(true);
+    world.update(adding("byOther")).unwrap();
+    world.wait();
+    assert_eq!(world.index_statuses(), [IndexStatus::Active, IndexStatus::Backfilling]);
+    let refused = world.update(deleting("byItem")).map(drop);
+    assert!(refused.as_ref().is_err_and(|error| error.contains("is being created")), "{refused:?}");
+
+    world.report_full_disks();
+    world.update(deleting("byItem")).unwrap();
+    // The backfill is polled with a growing pause.
+    (0..3).for_each(|_| world.wait());
+    assert_eq!((world.index_statuses(), world.table(HIDDEN)), (vec![IndexStatus::Backfilling], None));
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! Retired streams, and the remnants of deleted tables.
 
 use crate::control::features::{TABLE, lose_control_in};
-use crate::control::world::{TIMEOUT, World, place};
+use crate::control::world::{TIMEOUT, World};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::features::{Stream, StreamView};
 use evenkeel_model::catalogue::streams::{RetiredStream, remnant_name};
 use evenkeel_model::catalogue::{TableFeatures, TableRow, security_key};
-use evenkeel_wire::message::{ShardLoad, ShardReport, StreamChange, UpdateFullTable};
+use evenkeel_wire::message::{StreamChange, UpdateFullTable};
 use std::time::Duration;
 
 fn create(world: &World) -> TableRow {
@@ -90,15 +90,7 @@ fn remnants_are_evicted_from_a_full_disk() {
     world.pass(Duration::from_millis(10));
     create(&world);
     assert!(is_retired(&world, &first));
-    for shard in 0..2 {
-        let report = ShardReport {
-            place: place(shard),
-            incarnation: 1,
-            load: ShardLoad { used_bytes: 1000, ..ShardLoad::default() },
-            ..ShardReport::default()
-        };
-        world.run(world.control.on_report(&report)).unwrap();
-    }
+    world.report_full_disks();
     delete(&world, TABLE);
     world.pass(Duration::from_secs(2));
     assert_eq!((is_retired(&world, &first), partitions(&world)), (false, 0));

@@ -66,7 +66,8 @@ impl SharedChange<'_> {
             if shared_indexes(&local) != next.template.features.global {
                 return Err(ControlError::IndexInProgress(local.name));
             }
-            change_indexes(&mut local, change, now_ms)?;
+            let blocks_deletions = has_index_in_flight(&local);
+            change_indexes(&mut local, change, blocks_deletions, now_ms)?;
             next.template.features.global = shared_indexes(&local);
         }
         self.indexes.check(&next.template)?;

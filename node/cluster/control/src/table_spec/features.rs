@@ -90,10 +90,11 @@ pub(crate) fn change_expiry(table: &mut TableRow, change: &ArchivedExpiryChange)
     Ok(())
 }
 
-/// Only one index is created or deleted at a time. An index may be deleted during its backfill.
+/// Only one index is created at a time. While `blocks_deletions`, an index may be deleted only during its backfill.
 pub(crate) fn change_indexes(
     table: &mut TableRow,
     change: &ArchivedIndexChange,
+    blocks_deletions: bool,
     now_ms: u64,
 ) -> Result<(), ControlError> {
     let is_in_flight = has_index_in_flight(table);
@@ -117,7 +118,7 @@ pub(crate) fn change_indexes(
             let Some(index) = indexes.iter_mut().find(|index| index.name == name) else {
                 return invalid(format!("table {} has no index {name}", table.name));
             };
-            if is_in_flight && index.status != IndexStatus::Backfilling {
+            if blocks_deletions && index.status != IndexStatus::Backfilling {
                 return Err(ControlError::IndexInProgress(table.name.clone()));
             }
             index.status = IndexStatus::Deleting;

@@ -150,7 +150,8 @@ impl TableController<'_> {
             change_expiry(table, change)?;
         }
         if let Some(change) = wanted.index.as_ref() {
-            change_indexes(table, change, now_ms)?;
+            let blocks_deletions = self.control.indexes().blocks_deletions(table).await?;
+            change_indexes(table, change, blocks_deletions, now_ms)?;
         }
         check_features(table)?;
         capacity.check(table)?;

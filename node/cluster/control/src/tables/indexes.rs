@@ -17,7 +17,8 @@ use crate::drop_guard::DropGuard;
 use crate::error::{ControlError, StepError, waiting};
 use crate::limits::{COMMAND_BACKOFF, COMMAND_BACKOFF_MAX, GROUPS_AT_ONCE, RETRY_PAUSE};
 use crate::table_spec::index_capacity::IndexCapacity;
-use crate::table_spec::new_table;
+use crate::table_spec::{has_index_in_flight, new_table};
+use crate::tables::full_shards::FullShards;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, Role, index_table};
 use evenkeel_model::catalogue::{FIRST_VERSION, PartitionRow, TableFeatures, TableRow, TableStatus};
@@ -71,6 +72,24 @@ impl IndexController<'_> {
             rows.extend(self.hidden(&table.name, index).await?);
         }
         Ok(rows)
+    }
+
+    /// Whether the table and its active indexes cannot be deleted yet, because another index is being created or deleted.
+    /// A backfill on a full disk blocks nothing: it may never end, unless a deletion frees space.
+    pub(crate) async fn blocks_deletions(self, table: &TableRow) -> Result<bool, ControlError> {
+        if !has_index_in_flight(table) {
+            return Ok(false);
+        }
+        let full = FullShards::of(&self.control.registry().nodes_to_place_on().await?);
+        if full.is_empty() || table.features.global.iter().any(is_created_or_deleted) {
+            return Ok(true);
+        }
+        for row in self.indexes_of(table).await?.iter().chain([table]) {
+            if full.hold_any(&self.catalogue.partitions_of(row).await?) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Applies `capacity` and the table's billing mode to its indexes. Returns the changed rows.
@@ -187,16 +206,12 @@ impl IndexController<'_> {
         if table.features.told < table.features.version {
             return Ok(Some(Action::Propagate));
         }
-        let at = table.features.global.iter().position(|index| index.status != IndexStatus::Active);
-        let Some(mut at) = at else { return Ok(None) };
-        if self.control.replicas().lacks_items(&table).await? {
-            // No backfill may end yet, but an index can be created or deleted.
-            let can_advance =
-                |index: &GlobalIndex| matches!(index.status, IndexStatus::Creating | IndexStatus::Deleting);
-            let Some(other) = table.features.global.iter().position(can_advance) else {
-                return Ok(Some(Action::Replicate));
-            };
-            at = other;
+        // Backfills come last, because they may wait for the space that a deletion frees.
+        let short_step = table.features.global.iter().position(is_created_or_deleted);
+        let in_flight = table.features.global.iter().position(|index| index.status != IndexStatus::Active);
+        let Some(at) = short_step.or(in_flight) else { return Ok(None) };
+        if short_step.is_none() && self.control.replicas().lacks_items(&table).await? {
+            return Ok(Some(Action::Replicate));
         }
         let (before, were) = (table.for_partitions(), table.features.clone());
         let index = &mut table.features.global[at];
@@ -287,6 +302,11 @@ impl IndexController<'_> {
         let feed = self.control.groups().call_leader(row, call).await?;
         Ok(feed.sent.iter().any(|sent| sent.index == index && sent.is_filled))
     }
+}
+
+/// Whether an index's hidden table is being created or deleted, which takes no disk space and little time.
+fn is_created_or_deleted(index: &GlobalIndex) -> bool {
+    matches!(index.status, IndexStatus::Creating | IndexStatus::Deleting)
 }
 
 /// The row of a new index's hidden table. Its items are keyed by the full index key, of which the schema holds only the

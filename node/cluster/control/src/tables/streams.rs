@@ -9,8 +9,9 @@ use crate::catalogue::view::Subset;
 use crate::control::{Control, controller};
 use crate::error::{ControlError, StepError};
 use crate::limits::RETRY_PAUSE;
-use crate::placement::{is_full, shard_count};
+use crate::placement::shard_count;
 use crate::state::background_task::BackgroundTask;
+use crate::tables::full_shards::FullShards;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::features::Stream;
 use evenkeel_model::catalogue::streams::{
@@ -21,8 +22,8 @@ use evenkeel_model::catalogue::{
     FIRST_VERSION, SecurityRow, TableFeatures, TableRow, TableStatus, recovery_key, security_key, table_key,
     table_security_name,
 };
+use evenkeel_model::encode_item;
 use evenkeel_model::limits::STREAM_KEPT_MS;
-use evenkeel_model::{NodeStatus, ShardAddr, encode_item};
 use evenkeel_policy::{Holder, INHERITED_POLICY, RETIRED_POLICY};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -172,20 +173,14 @@ impl StreamController<'_> {
         let mut streams: Vec<_> = rows.iter().filter_map(RetiredStream::from_row).collect();
         streams.sort_by_key(|retired| Reverse((retired.retired_ms, retired.table.id)));
         let nodes = self.control.registry().nodes_to_place_on().await?;
-        let mut full = BTreeSet::new();
-        for node in nodes.iter().filter(|node| node.status == NodeStatus::Up) {
-            let shards = node.shards.iter().enumerate().filter(|(_, load)| is_full(load));
-            full.extend(shards.map(|(shard, _)| (node.id, shard)));
-        }
-        let is_on_full = |at: ShardAddr| full.contains(&(at.node, usize::from(at.shard.0)));
+        let full = FullShards::of(&nodes);
         let mut budget = Budget::new(shard_count(&nodes));
         let (view, mut seen, mut excess) = (self.catalogue.view().await?, BTreeSet::new(), Vec::new());
         let is_remnant =
             |row: &&TableRow| row.status == TableStatus::Active && remnant_of(&row.name).is_some();
         for id in streams.iter().map(|retired| retired.table.id).filter(|id| seen.insert(*id)) {
             let Some(remnant) = view.table(id).filter(is_remnant) else { continue };
-            let mut replicas = view.rows(Subset::Table(id)).flat_map(|row| &row.replicas);
-            if !full.is_empty() && replicas.any(|replica| is_on_full(replica.place)) {
+            if full.hold_any(view.rows(Subset::Table(id))) {
                 excess.push((remnant.name.clone(), "a disk is nearly full"));
             } else if !budget.admit(view.ids(Subset::Table(id)).len()) {
                 excess.push((remnant.name.clone(), "too many tables or partitions were deleted since"));

@@ -271,8 +271,13 @@ fn one_index_is_created_or_deleted_at_a_time() {
     ] {
         assert_eq!(update(&table, &members), expected, "{members}");
     }
+    for status in [IndexStatus::Creating, IndexStatus::Deleting] {
+        table.features.global[0].status = status;
+        assert_eq!((update(&table, &create), update(&table, &updates(&delete("bySeat")))), (busy(), busy()));
+    }
     table.features.global[0].status = IndexStatus::Backfilling;
-    assert_eq!((update(&table, &create), update(&table, &updates(&delete("bySeat")))), (busy(), busy()));
+    assert_eq!(update(&table, &create), busy());
+    assert!(update(&table, &updates(&delete("bySeat"))).is_ok(), "the control plane knows the disks");
     assert!(
         update(&table, &updates(&delete("byCity"))).is_ok(),
         "who does not want it any more need not wait"

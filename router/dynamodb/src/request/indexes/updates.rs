@@ -187,8 +187,7 @@ impl Changed<'_> {
                 }
                 IndexUpdate::Delete(name) | IndexUpdate::DeleteVector(name) => {
                     let is_vector = matches!(update, IndexUpdate::DeleteVector(_));
-                    let index = &self.row.features.global[self.find(name, "delete", is_vector)?];
-                    self.check_idle(Some(index).filter(|index| index.status != IndexStatus::Deleting))?;
+                    self.check_deletion(self.find(name, "delete", is_vector)?)?;
                     changes.delete = Some(name.clone());
                 }
             }
@@ -215,10 +214,19 @@ impl Changed<'_> {
         })
     }
 
-    /// Checks that no other index is being created or deleted.
-    fn check_idle(&self, except: Option<&GlobalIndex>) -> Result<(), ApiError> {
-        let is_busy = |index: &GlobalIndex| index.status != IndexStatus::Active && Some(index) != except;
+    /// Checks that no index is being created or deleted.
+    fn check_idle(&self) -> Result<(), ApiError> {
+        let is_busy = |index: &GlobalIndex| index.status != IndexStatus::Active;
         if self.row.features.global.iter().any(is_busy) { Err(index_in_flight()) } else { Ok(()) }
+    }
+
+    /// Checks that the index at this position can be deleted. The control plane decides whether the backfill of another
+    /// index prevents that, because it does not on a full disk.
+    fn check_deletion(&self, position: usize) -> Result<(), ApiError> {
+        let is_busy = |(at, index): (usize, &GlobalIndex)| {
+            index.status == IndexStatus::Deleting || (index.status == IndexStatus::Creating && at != position)
+        };
+        if self.row.features.global.iter().enumerate().any(is_busy) { Err(index_in_flight()) } else { Ok(()) }
     }
 
     /// Checks that the table can have one more index, and that it can be this one.
@@ -227,7 +235,7 @@ impl Changed<'_> {
         if features.has_index(&index.name) {
             return Err(ApiError::validation("Attempting to create an index which already exists"));
         }
-        self.check_idle(None)?;
+        self.check_idle()?;
         let (kind, most) =
             if index.is_vector() { ("vector", VECTOR_INDEXES_MAX) } else { ("global", GLOBAL_INDEXES_MAX) };
         if features.global.iter().filter(|other| other.is_vector() == index.is_vector()).count() >= most {
