@@ -57,11 +57,13 @@ pub enum Job {
     Path,
     /// Finding memory for the codes of a vector index.
     VectorMemory,
+    /// Finding disk space for a replica that cannot catch up without it.
+    DiskSpace,
 }
 
 impl Job {
     /// All kinds, in the order of their discriminants.
-    pub const ALL: [Job; 18] = [
+    pub const ALL: [Job; 19] = [
         Job::Transaction,
         Job::IndexPropagation,
         Job::Backfill,
@@ -80,6 +82,7 @@ impl Job {
         Job::Slow,
         Job::Path,
         Job::VectorMemory,
+        Job::DiskSpace,
     ];
 
     /// Whether it reports a condition of the shard, with a metric of its own, instead of failed work.
@@ -120,6 +123,7 @@ impl Job {
             Job::Slow => "slow",
             Job::Path => "path",
             Job::VectorMemory => "vector_memory",
+            Job::DiskSpace => "disk_space",
         }
     }
 }

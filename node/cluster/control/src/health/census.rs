@@ -108,12 +108,18 @@ impl HealthController<'_> {
         });
         let mut endangered = census.endangered.clone();
         let waiting = self.waits(&mut endangered).into_iter().map(|(_, line)| line).collect();
+        let mut healing = self.counted.progress.get().state(now_ns);
+        if let Some(healing) = &mut healing
+            && self.health.is_healing_stalled()
+        {
+            healing.left_ms = None;
+        }
         ClusterState {
             nodes: nodes.collect(),
             copies_wanted: census.wanted as u8,
             partitions: census.totals.partitions,
             stand_ins: census.totals.log_replicas,
-            healing: self.counted.progress.get().state(now_ns),
+            healing,
             endangered,
             waiting,
             replace_after_ms: (self.control.replace_after)().as_millis() as u64,

@@ -3,6 +3,7 @@
 use crate::limits::NODE_DOWN_AFTER;
 use crate::slices::Slices;
 use evenkeel_model::{NodeId, PartitionId, ReplicaDescriptor, ShardAddr};
+use evenkeel_partition::Job;
 use evenkeel_wire::message::{FailingJob, Problems, ReplicaCondition, ReplicaProblem, ShardHealth};
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -126,6 +127,13 @@ impl HealthReports {
         found.map(|one| one.reason.clone()).unwrap_or_default()
     }
 
+    /// Whether a job that rebuilds replicas keeps failing. The rate so far then predicts nothing.
+    pub fn is_healing_stalled(&self) -> bool {
+        let kinds = [Job::DiskSpace, Job::Snapshot, Job::Membership].map(Job::name);
+        let shards = self.shards.borrow();
+        shards.values().flat_map(|entry| &entry.health.jobs).any(|job| kinds.contains(&job.kind.as_str()))
+    }
+
     /// Adds the failing jobs and the oldest prepared transaction.
     pub fn add_jobs(&self, problems: &mut Problems) {
         let shards = self.shards.borrow();
@@ -180,6 +188,25 @@ fn include<T: Ord>(set: &mut BTreeSet<T>, value: T, is_included: bool) -> bool {
 mod tests {
     use super::*;
     use ReplicaCondition::{Behind, Quarantined};
+
+    #[test]
+    fn healing_is_stalled_only_while_a_job_that_rebuilds_replicas_keeps_failing() {
+        let reports = HealthReports::default();
+        let is_stalled = |job: Job| {
+            let place = ShardAddr::default();
+            let job = FailingJob {
+                kind: job.name().to_owned(),
+                place,
+                partition: Some(PartitionId(4)),
+                age_ms: 10_000,
+                attempts: 10,
+                error: String::new(),
+            };
+            reports.insert(place, Some(&ShardHealth { jobs: vec![job], ..Default::default() }), 0);
+            reports.is_healing_stalled()
+        };
+        assert_eq!([Job::DiskSpace, Job::Ttl, Job::Snapshot].map(is_stalled), [true, false, true]);
+    }
 
     #[test]
     fn the_index_follows_reports_and_marks_only_what_changed() {

@@ -65,6 +65,13 @@ pub struct FailingJob {
     pub error: String,
 }
 
+impl FailingJob {
+    /// Whether the replica of `partition` on `place` is behind, and waits for disk space there to catch up.
+    pub fn waits_for_disk_space(&self) -> bool {
+        self.kind == "disk_space"
+    }
+}
+
 /// A transaction that is prepared and not finished.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PreparedTransaction {
