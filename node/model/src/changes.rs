@@ -131,6 +131,12 @@ impl FeedPosition {
         FeedPosition { slot, ordinal: 0 }
     }
 
+    /// The next position in the same entry.
+    #[must_use]
+    pub fn successor(self) -> FeedPosition {
+        FeedPosition { ordinal: self.ordinal.saturating_add(1), ..self }
+    }
+
     /// The order-preserving key suffix of its row.
     pub fn to_bytes(self) -> [u8; 10] {
         let mut bytes = [0; 10];

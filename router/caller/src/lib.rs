@@ -60,7 +60,7 @@ pub use retry::{Caller, CallerState};
 pub use route::Route;
 pub use stages::{Stage, StageTimes, TimedCall};
 pub use statistics::{ClientStatistics, Counters};
-pub use streams::{DescribeFeed, FeedPage, FeedShard};
+pub use streams::{DescribeFeed, DiscardRecords, FeedPage, FeedShard};
 pub use tokens::Tokens;
 pub use transaction::{Step, StepOutcome, Transaction, Verdict};
 pub use transport::{Deadline, Failure, Hint, LookupMode, Transport};

@@ -13,7 +13,8 @@ use evenkeel_model::changes::FeedPosition;
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_wire::message::{
-    ArchivedRow, AskFeed, Changes, FeedState, ListStreamShards, ReadChanges, ShardState,
+    ArchivedRow, AskFeed, Changes, DiscardStream, FeedState, ListStreamShards, ReadChanges, ShardState,
+    StreamDiscarded,
 };
 use evenkeel_wire::{DecodeError, Frame, decode};
 
@@ -172,6 +173,36 @@ impl Request for DescribeFeed<'_> {
 
     fn read(&self, route: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
         Ok(((route.lower.clone(), route.upper.clone()), decode::<FeedState>(frame)?.into()))
+    }
+}
+
+/// Discards the stream records of the partition that owns a key, or polls their deletion.
+pub struct DiscardRecords<'a> {
+    pub table: &'a TableRow,
+    /// An encoded key. To poll, it must be the lower bound in the first answer.
+    pub key: &'a [u8],
+    /// The trim point in the first answer.
+    pub poll: Option<FeedPosition>,
+}
+
+impl Request for DiscardRecords<'_> {
+    type Answer = (Bounds, StreamDiscarded);
+
+    fn effect(&self) -> Effect {
+        if self.poll.is_some() { Effect::Read } else { Effect::RepeatableWrite }
+    }
+
+    fn destination(&self) -> Destination<'_> {
+        Destination::owner(self.table, self.key)
+    }
+
+    fn encode(&self, route: &Route, out: RequestWriter<'_>) {
+        let Route { partition, generation, .. } = *route;
+        out.write(&DiscardStream { partition, generation, table: self.table.name.clone(), poll: self.poll });
+    }
+
+    fn read(&self, route: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
+        Ok(((route.lower.clone(), route.upper.clone()), decode::<StreamDiscarded>(frame)?.into()))
     }
 }
 

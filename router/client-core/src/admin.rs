@@ -14,6 +14,7 @@ pub(crate) mod partitions;
 pub(crate) mod secrets;
 pub(crate) mod security;
 pub(crate) mod shares;
+pub(crate) mod streams;
 pub(crate) mod tables;
 pub(crate) mod user_cache;
 pub(crate) mod users;

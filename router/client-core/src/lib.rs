@@ -40,6 +40,7 @@ pub use admin::metadata::MetadataReport;
 pub use admin::partitions::{
     PartitionDescription, ReplicaComparison, ReplicaDescription, ReplicaDifference, ReplicaReport,
 };
+pub use admin::streams::DiscardedRecords;
 pub use admin::tables::{CreateTable, TableChange};
 pub use admin::users::{KnownKey, KnownUser, NewAccessKey, UserAction, UserSettings};
 pub use admin::verification::{KeyDifference, RegionComparison, VerifyOptions};

@@ -2,6 +2,7 @@
 //!
 //! They use the native client with `client.toml`, and have full permissions.
 
+mod discard_stream;
 pub mod display;
 mod export;
 mod features;

@@ -59,6 +59,14 @@ pub fn eprint(text: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{}", without_controls(&text.to_string()));
 }
 
+/// Asks a question on stderr, and returns whether the next line of input is "yes".
+pub async fn confirm(question: &str) -> io::Result<bool> {
+    eprint(question);
+    // The client's connections must stay alive meanwhile.
+    let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
+    Ok(answer.unwrap_or_default().trim().eq_ignore_ascii_case("yes"))
+}
+
 /// JSON-escapes control characters other than newline and tab, so that data cannot control the terminal.
 fn without_controls(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());

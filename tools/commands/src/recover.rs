@@ -23,7 +23,7 @@ use crate::archive::{Archive, optional_section_of};
 use crate::cluster::{ClusterArguments, client_file};
 use crate::encryption::RootKeyOptions;
 use crate::error::{CommandError, Context, failure};
-use crate::output::{Output, eprint, print, print_json};
+use crate::output::{Output, confirm, eprint, print, print_json};
 use crate::restore::{
     TargetArguments, UserArguments, restore_cluster_settings, restore_table_policies, restore_user,
 };
@@ -35,7 +35,6 @@ use evenkeel_model::ClusterId;
 use load::Loader;
 use progress::ProgressFile;
 use serde_json::{Value, json};
-use std::io;
 use std::path::{Path, PathBuf};
 
 pub use losses::Losses;
@@ -194,14 +193,11 @@ impl RecoverArguments {
         if self.yes {
             return Ok(());
         }
-        eprint(format_args!(
+        let question = format!(
             "\nCluster {new} replaces cluster {old}.\nOld nodes that return can form a majority, and accept writes that \
              the new cluster never sees.\nAre all old nodes and routers off, and will they stay off? Type yes to recover:"
-        ));
-        // The client's connections must stay alive meanwhile.
-        let line = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await;
-        let answer = line.map_err(io::Error::from)?.transpose()?.unwrap_or_default();
-        if !answer.trim().eq_ignore_ascii_case("yes") {
+        );
+        if !confirm(&question).await? {
             return Err(failure!("not confirmed, so nothing was changed; answer yes, or give --yes"));
         }
         Ok(())

@@ -213,6 +213,7 @@ kinds! {
         ExpelReplica = 0x0221, Admin;
         FormCluster = 0x0291, Admin;
         DrainNodes = 0x02C0, Admin;
+        DiscardStream = 0x0340, Admin;
     }
     /// Reports to the control plane, or queries it.
     requests Control(ControlKind) {
@@ -361,6 +362,7 @@ kinds! {
         Neighbours<'_> = 0x82B0;
         Waits = 0x82C1;
         RecordedSteps = 0x82E0;
+        StreamDiscarded = 0x8340;
         Redirect = 0xFFFE;
         Refusal = 0xFFFF;
     }

@@ -1,4 +1,5 @@
-//! Trims changes from the feed once every index and region has them and no stream retains them.
+//! Trims changes from the feed once every index and region has them and no stream retains them. A stream retains a
+//! record for a day, unless an operator discards it by moving the trim point past it.
 //!
 //! Trimming runs in batches, or when the feed is briefly idle. The index cursors are then also saved in the feed head,
 //! where a new leader resumes. The log of an idle partition ends with one such entry.
@@ -7,6 +8,7 @@ use crate::mutants;
 use crate::progress::{Progress, until};
 use crate::rate_limit::Backoff;
 use crate::shared::Shared;
+use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
 use evenkeel_model::changes::{Change, FeedPosition};
@@ -32,16 +34,14 @@ pub(crate) struct Trimmer<'a, D: Disk, R: Runtime, W> {
     progress: &'a Progress,
     /// When stream retention of the oldest remaining change ends, in milliseconds since the Unix epoch.
     expires_ms: Option<u64>,
+    /// The slot of the last discard that was acted on.
+    last_discard: Slot,
 }
 
 /// When retention of a change ends, in milliseconds since the Unix epoch, if it is a stream record.
 fn expires_ms(image: &[u8]) -> Option<u64> {
     let (header, change) = Change::parse(image)?;
     (change.stream != 0).then(|| header.timestamp.0 / 1_000_000 + STREAM_KEPT_MS)
-}
-
-fn successor(position: FeedPosition) -> FeedPosition {
-    FeedPosition { ordinal: position.ordinal.saturating_add(1), ..position }
 }
 
 impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
@@ -51,7 +51,7 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
         shared: &'a Shared<R, W>,
         progress: &'a Progress,
     ) -> Self {
-        Trimmer { partition, term, shared, progress, expires_ms: None }
+        Trimmer { partition, term, shared, progress, expires_ms: None, last_discard: Slot(0) }
     }
 
     /// Trims the feed for as long as this is polled.
@@ -59,21 +59,21 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
         let (mut seen, mut noted_ns, mut pause) = (Slot(0), 0, Backoff::new(self.partition, Job::Trim));
         let mut has_news = false;
         loop {
-            let is_quiet = match self.remaining() {
-                Some(remaining) => {
-                    self.shared.runtime.within(remaining, self.until_sent(seen)).await.unwrap_or(true)
-                }
-                None => self.until_sent(seen).await,
-            };
+            let is_quiet = self.until_due(seen).await;
+            let last_discard = self.partition.changelog().last_discard();
+            if last_discard > self.last_discard {
+                self.last_discard = last_discard;
+                self.expires_ms = None;
+            }
             let upto = self.sent();
             if self.remaining().is_none_or(|remaining| remaining.is_zero()) {
-                match self.trim(upto).await {
-                    Ok(is_any) => has_news |= is_any,
-                    Err(error) => {
-                        pause.wait(&self.shared.runtime, error).await;
-                        continue;
+                // A full or idle partition gets no new change that would prompt another attempt.
+                has_news |= loop {
+                    match self.trim(upto).await {
+                        Ok(is_any) => break is_any,
+                        Err(error) => pause.wait(&self.shared.runtime, error).await,
                     }
-                }
+                };
             }
             pause.end();
             seen = upto;
@@ -84,6 +84,16 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
                 let _ = self.save_cursors().await;
                 (has_news, noted_ns) = (false, now_ns);
             }
+        }
+    }
+
+    /// Waits until changes may have become unneeded. Returns whether the feed is idle.
+    async fn until_due(&self, seen: Slot) -> bool {
+        let discarded = until(|| self.partition.changelog().last_discard() > self.last_discard);
+        let sent = async { unless(discarded, self.until_sent(seen)).await.unwrap_or(false) };
+        match self.remaining() {
+            Some(remaining) => self.shared.runtime.within(remaining, sent).await.unwrap_or(true),
+            None => sent.await,
         }
     }
 
@@ -130,30 +140,37 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
                 .changes(self.partition.changelog().changes_start(), TRIM_BATCH_MAX, PAGE_BYTES)
                 .await?;
             let now_ms = self.partition.wall_ns() / 1_000_000;
-            let kept = |image: &[u8]| expires_ms(image).filter(|until| *until > now_ms);
+            let is_record = |image: &[u8]| expires_ms(image).is_some();
+            let trim_point = if page.rows.iter().any(|(_, image)| is_record(image)) {
+                self.partition.changelog().trim_point().await?
+            } else {
+                FeedPosition::default()
+            };
+            let kept = |position: FeedPosition, image: &[u8]| {
+                if position < trim_point { None } else { expires_ms(image).filter(|until| *until > now_ms) }
+            };
             let gone = page
                 .rows
                 .iter()
-                .take_while(|(position, image)| position.slot <= upto && kept(image).is_none());
+                .take_while(|(position, image)| position.slot <= upto && kept(*position, image).is_none());
             let gone: Vec<FeedPosition> = gone.map(|(position, _)| *position).collect();
             let first = page.rows.get(gone.len());
-            self.expires_ms = first.and_then(|(_, image)| kept(image));
+            self.expires_ms = first.and_then(|(position, image)| kept(*position, image));
             let Some(&last) = gone.last() else { return Ok(is_any) };
             assert!(last.slot <= self.partition.applied(), "only applied changes are trimmed");
             let is_full = gone.len() == page.rows.len();
             // Stream readers do not miss changes that were only for an index.
-            let is_record = |image: &[u8]| expires_ms(image).is_some();
             let record = page.rows[..gone.len()].iter().rfind(|(_, image)| is_record(image));
-            let records = record.map_or(FeedPosition::default(), |(position, _)| successor(*position));
-            if record.is_some() {
+            let records = record.map_or(FeedPosition::default(), |(position, _)| position.successor());
+            if records > trim_point {
                 match self.partition.changelog().save_trim_point(self.term, records).await {
-                    // A full disk admits only deletes, which must go on.
+                    // The deletes must go on, because they make room.
                     Ok(()) | Err(WriteError::Refused(_) | WriteError::NotReady(_)) => {}
                     Err(error) => return Err(error.into()),
                 }
             }
             self.partition.changelog().trim(self.term, gone).await?;
-            self.partition.changelog().record_trim(successor(last), records);
+            self.partition.changelog().record_trim(last.successor(), records);
             is_any = true;
             if !is_full {
                 return Ok(true);

@@ -2,10 +2,11 @@
 
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
+use evenkeel_model::catalogue::features::GlobalIndex;
 use evenkeel_model::changes::{Change, FeedPosition};
 use evenkeel_model::system_rows::SystemRow;
 use evenkeel_partition::{Batch, ChangePage, Partition, ReadError, WriteError};
-use evenkeel_wire::message::{ArchivedTakeChanges, Changes, ChangesAck, ReadChanges, Row};
+use evenkeel_wire::message::{ArchivedTakeChanges, Changes, ChangesAck, ReadChanges, Row, StreamDiscarded};
 use std::rc::Rc;
 
 const RECORDS_MAX: usize = 1000;
@@ -50,16 +51,55 @@ pub async fn read_changes<D: Disk, R: Runtime>(
     }
     let records_max = (request.records_max as usize).min(RECORDS_MAX);
     let bytes_max = (request.bytes_max as usize).min(RECORDS_BYTES_MAX);
-    let page = partition.changelog().changes(request.from, records_max, bytes_max).await?;
+    let mut from = request.from;
+    let (page, oldest) = loop {
+        let page = partition.changelog().changes(from, records_max, bytes_max).await?;
+        // The trim point is read second, so that it covers every record that is missing from the page.
+        let oldest = partition.changelog().trim_point().await?;
+        // Discarded records stay in the feed until every index and region has them.
+        if page.rows.first().is_none_or(|(first, _)| *first >= oldest) {
+            break (page, oldest);
+        }
+        from = oldest;
+    };
     let (next, records) = records_of(request, &page, records_max);
     let row = |(position, image): &Record| {
         (partition.system().key(SystemRow::Change, &position.to_bytes()), image.clone())
     };
-    Ok(Records {
-        next,
-        oldest: partition.changelog().trim_point().await?,
-        rows: records.into_iter().map(row).collect(),
-    })
+    Ok(Records { next, oldest, rows: records.into_iter().map(row).collect() })
+}
+
+/// How far the leader has got with deleting the changes before a trim point.
+pub async fn discard_progress<D: Disk, R: Runtime>(
+    partition: &Partition<D, R>,
+    trim_point: FeedPosition,
+) -> Result<StreamDiscarded, ReadError> {
+    if partition.term().is_none() {
+        return Err(partition.redirect().into());
+    }
+    let log = partition.changelog();
+    let page = log.stored_changes(log.changes_start(), 1, 0).await?;
+    let remaining = page.rows.first().map(|(first, _)| *first).filter(|first| *first < trim_point);
+    let needed_by = match remaining {
+        Some(first) => needed_by(partition, first.slot)?,
+        None => None,
+    };
+    Ok(StreamDiscarded { trim_point, remaining, needed_by })
+}
+
+/// Names an index or a region that has not received the changes of a slot.
+fn needed_by<D: Disk, R: Runtime>(
+    partition: &Partition<D, R>,
+    slot: Slot,
+) -> Result<Option<String>, ReadError> {
+    let cursors = partition.changelog().feed_report()?.unwrap_or_default().sent;
+    let Some(plan) = partition.table() else { return Ok(None) };
+    let lags = |index: &&GlobalIndex| cursors.iter().any(|(id, upto, _)| *id == index.table && *upto < slot);
+    if let Some(index) = plan.table.features.followed().find(lags) {
+        return Ok(Some(format!("index {}", index.name)));
+    }
+    let region_lags = partition.global().trim_limit().is_some_and(|limit| limit < slot);
+    Ok(region_lags.then(|| "another region".to_owned()))
 }
 
 /// A change's feed position and encoding.

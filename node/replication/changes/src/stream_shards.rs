@@ -1,6 +1,6 @@
 //! Rotates a partition's stream shard every few hours, and unlists closed shards once their records have expired.
 //!
-//! An open shard thus has no trimmed records, which matters to consumers that take a trimmed shard for a finished one.
+//! An open shard thus has no expired records, which matters to consumers that take a trimmed shard for a finished one.
 
 use crate::progress::until;
 use crate::rate_limit::Backoff;

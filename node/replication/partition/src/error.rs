@@ -135,8 +135,9 @@ pub enum WriteError {
     IndexFull(String),
     /// A delete would copy its item into a stream record, for which there is no disk space; nothing was done.
     #[error(
-        "the disk is full, and this delete would copy the item into the table's stream: discard the stream's \
-         records with `evenkeel table discard-stream`, delete a table, or add disk space"
+        "the disk is full, and this delete would copy the item into the table's stream: disable the stream and \
+         discard its records (`evenkeel table stream TABLE off`, `evenkeel table discard-stream TABLE`), delete a \
+         table, or add disk space"
     )]
     StreamFull,
     /// The partition belongs to an index, which only its base table writes.

@@ -151,6 +151,9 @@ pub(super) fn recording(frame: &Frame, shard: ShardId) -> Recording {
             AdminKind::VerifyReplicas => queued_if(
                 decode::<wire::VerifyReplicas>(frame).is_ok_and(|request| request.repair_from.is_some()),
             ),
+            AdminKind::DiscardStream => {
+                queued_if(decode::<wire::DiscardStream>(frame).is_ok_and(|request| request.poll.is_none()))
+            }
             // Every shard of a node gets one.
             AdminKind::AdoptFormats => queued_if(shard == ShardId(0)),
             AdminKind::ReadAudit
@@ -291,6 +294,12 @@ fn describe_administration(
             let request = decode::<wire::ExpelReplica>(frame)?;
             event.add_parameter("regionName", format!("{:.64}", request.region.as_str()));
             name_table_action(event, "RemoveTableReplica", &request.table);
+            return Ok(());
+        }
+        AdminKind::DiscardStream => {
+            let request = decode::<wire::DiscardStream>(frame)?;
+            event.add_parameter("partition", PartitionId::from(&request.partition).to_string());
+            name_table_action(event, "DiscardStreamRecords", &request.table);
             return Ok(());
         }
         AdminKind::VerifyReplicas => {

@@ -4,7 +4,7 @@ use crate::admission::Admission;
 use crate::context::ShardContext;
 use crate::item_request::leader_timeout;
 use crate::mutants::{BATCH_FORWARDED, STREAM_READ_FORWARDED};
-use crate::response::{Response, reply};
+use crate::response::{Rejection, Response, reply};
 use crate::session::Session;
 use evenkeel_changes::handlers;
 use evenkeel_control::commands;
@@ -13,9 +13,10 @@ use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::write_units;
 use evenkeel_partition::Partition;
 use evenkeel_wire::message::{
-    AskClock, AskFeed, Changes, Clock, FeedState, ListStreamShards, ReadChanges, SeekStream, TakeChanges,
+    AskClock, AskFeed, Changes, Clock, DiscardStream, FeedState, ListStreamShards, ReadChanges, SeekStream,
+    TakeChanges,
 };
-use evenkeel_wire::{Frame, decode};
+use evenkeel_wire::{Cause, Frame, decode};
 
 pub(super) async fn apply_changes<D: Disk, R: Runtime>(
     admission: &Admission<D, R>,
@@ -79,6 +80,24 @@ pub(super) async fn seek_stream<D: Disk, R: Runtime>(
     let next = Some(partition.changelog().seek(request.at_ms.into()).await?);
     let oldest = partition.changelog().trim_point().await?;
     Ok(reply(&frame.header, &Changes { next, oldest, rows: Vec::new() }))
+}
+
+pub(super) async fn discard_stream<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    frame: &Frame,
+) -> Response {
+    let request = DiscardStream::from(decode::<DiscardStream>(frame)?);
+    let partition = context.partition(request.partition, request.generation)?;
+    // The audit event names the table as the request does.
+    if partition.table().is_some_and(|plan| plan.table.name != request.table) {
+        let message = format!("partition {} is not in table {}", request.partition, request.table);
+        return Err(Rejection::new(Cause::TableNotFound, message));
+    }
+    let trim_point = match request.poll {
+        Some(trim_point) => trim_point,
+        None => partition.changelog().discard_records().await?,
+    };
+    Ok(reply(&frame.header, &handlers::discard_progress(&partition, trim_point).await?))
 }
 
 pub(super) fn clock<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {

@@ -1,7 +1,7 @@
 //! Management requests, about tables, users and nodes. The control plane serves most of them.
 
 use super::control::{table_timeout, unknown_kind};
-use super::{archive, comparison, data_loss, encryption, secrets, versions};
+use super::{archive, changes, comparison, data_loss, encryption, secrets, versions};
 use crate::response::{Rejection, Response, reply};
 use crate::service::Service;
 use evenkeel_control::Once;
@@ -109,6 +109,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 return Err(Rejection::new(Cause::Invalid, "the cluster already exists"));
             }
             AdminKind::ComparePartition => comparison::compare_partition(context, frame)?,
+            AdminKind::DiscardStream => changes::discard_stream(context, frame).await?,
             AdminKind::AcceptLoss => data_loss::accept_loss(&self.control, frame).await?,
             AdminKind::CompareReference => archive::compare_reference(context, frame)?,
             AdminKind::VerifyReplicas => self.region_router.route_verification(frame).await?,

@@ -195,8 +195,8 @@ async fn start_in(
             || ApiError::validation("AT_TIMESTAMP is not available until all nodes are upgraded");
         return Ok((seek(at_ms).await?.ok_or_else(unsupported)?.0.max(from), false));
     }
-    // Consumers take this error for the end of the shard. An open one has trimmed records only until an upgrade is
-    // finished, and GetRecords reports those.
+    // Consumers take this error for the end of the shard. An open one has trimmed records only after a discard or
+    // during an upgrade, and GetRecords reports those.
     if is_exact && shard.ends.is_some() && seek(0).await?.is_some_and(|(_, oldest)| from < oldest) {
         return Err(trimmed());
     }

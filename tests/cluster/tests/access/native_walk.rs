@@ -39,7 +39,8 @@ const BY_ROLE: [(&str, &str); 10] = [
     (
         "admin",
         "ChangeUser SetUser ChangeSecurity ChangeNode AcceptLoss AdoptFormats ComparePartition CompareReference \
-         VerifyReplicas ReadAudit ExpelReplica ChangeKeys ListCredentials ResealSecret FormCluster DrainNodes",
+         VerifyReplicas ReadAudit ExpelReplica ChangeKeys ListCredentials ResealSecret FormCluster DrainNodes \
+         DiscardStream",
     ),
     (
         "node",

@@ -1,5 +1,6 @@
 //! `evenkeel table`: creates, lists, describes, updates and deletes tables, and shows their hot keys.
 
+use super::discard_stream::{self, DiscardArguments};
 use super::features::{self, IndexCommand};
 use super::hot;
 use crate::cluster::ClusterArguments;
@@ -73,6 +74,11 @@ pub enum TableCommand {
         #[command(flatten)]
         cluster: ClusterArguments,
     },
+    /// Permanently discard the table's stream records, to free disk space.
+    ///
+    /// This covers its enabled, disabled and replaced streams. Readers that have missed records get
+    /// TrimmedDataAccessException. Items, indexes, backups and other regions are unaffected.
+    DiscardStream(DiscardArguments),
     /// Set, show or clear the preferred zone for the leaders of a table and its indexes.
     ///
     /// Writes and consistent reads from that zone then save a round trip between zones. Failover is unaffected.
@@ -179,6 +185,7 @@ pub fn run(command: &TableCommand) -> Result<(), CommandError> {
         TableCommand::Stream { name, stream, cluster } => cluster.ask(async |client| {
             print_one(&features::stream(client, name, *stream).await?, None, cluster.output)
         }),
+        TableCommand::DiscardStream(arguments) => discard_stream::run(arguments),
         TableCommand::LeaderZone { name, zone, off, cluster } => cluster.ask(async |client| {
             let row = if zone.is_some() || *off {
                 client.set_leader_zone(name, zone.as_deref()).await?

@@ -3,14 +3,13 @@
 use super::global_tables;
 use crate::cluster::ClusterArguments;
 use crate::error::CommandError;
-use crate::output::{Output, eprint, print, print_json};
+use crate::output::{Output, confirm, eprint, print, print_json};
 use clap::Args;
 use evenkeel_client_core::Client;
 use evenkeel_client_core::global_tables::{FaultKind, GlobalTableRow, Link};
 use evenkeel_console::regions::unix_ms;
 use evenkeel_model::text::{date, duration};
 use serde_json::{Value, json};
-use std::io;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -122,12 +121,9 @@ impl RemoveArguments {
         if self.yes {
             return Ok(());
         }
-        eprint(format_args!(
-            "Region {region} can return only with new, empty replicas. Type yes to remove it:"
-        ));
-        // The client's connections must stay alive meanwhile.
-        let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
-        if answer.unwrap_or_default().trim().eq_ignore_ascii_case("yes") {
+        let question =
+            format!("Region {region} can return only with new, empty replicas. Type yes to remove it:");
+        if confirm(&question).await? {
             Ok(())
         } else {
             Err("not confirmed, so nothing was changed; --yes skips the question".into())

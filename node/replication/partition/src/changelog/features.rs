@@ -55,6 +55,8 @@ struct Feed {
     head: Option<Head>,
     /// No entry after this slot has changes.
     end: Slot,
+    /// The slot of the last entry of this term that discards stream records.
+    last_discard: Slot,
     lag: Lag,
 }
 
@@ -201,6 +203,14 @@ impl ActiveFeatures {
     /// The slot of the last changes.
     pub(super) fn feed_end(&self) -> Slot {
         self.feed.borrow().as_ref().map_or(Slot(0), |feed| feed.end)
+    }
+
+    pub(super) fn last_discard(&self) -> Slot {
+        self.feed.borrow().as_ref().map_or(Slot(0), |feed| feed.last_discard)
+    }
+
+    pub(super) fn record_discard(&self, slot: Slot) {
+        self.with_feed(|feed| feed.last_discard = slot);
     }
 
     /// Records a proposed entry with `bytes` of changes.

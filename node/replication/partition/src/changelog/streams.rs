@@ -5,7 +5,7 @@
 //! | key suffix | content |
 //! |---|---|
 //! | `stream`, then the stream, u64 big-endian | a [`Head`] with only the shards of that replaced stream |
-//! | `trimmed` | the [`FeedPosition`] after the last expired record |
+//! | `trimmed` | the [`FeedPosition`] after the last expired or discarded record |
 
 use super::ChangeLog;
 use super::derived_rows::system_put;
@@ -15,7 +15,7 @@ use crate::partition::multi_write::ExtraRows;
 use crate::partition::write::Proposal;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::TableFeatures;
-use evenkeel_model::changes::{FeedPosition, Head, StreamShard};
+use evenkeel_model::changes::{Change, FeedPosition, Head, StreamShard};
 use evenkeel_model::item::{HEADER_BYTES, system_row_image};
 use evenkeel_model::system_rows::SystemRow;
 use evenkeel_model::{ItemError, Slot, StoredHeader};
@@ -26,6 +26,8 @@ const REPLACED_SUFFIX: &[u8] = b"stream";
 const TRIMMED_SUFFIX: &[u8] = b"trimmed";
 /// Maximum rows deleted per entry.
 const DELETES_MAX: usize = 256;
+/// Maximum changes that are read to find a feed's last stream record.
+const SEARCHED_MAX: usize = 16;
 
 fn written_ms(image: &[u8]) -> Result<u64, ItemError> {
     Ok(StoredHeader::read(image)?.timestamp.0 / 1_000_000)
@@ -110,15 +112,74 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
 
     /// Records that the stream records before this position are about to be trimmed, so that later leaders know it.
     pub async fn save_trim_point(self, term: u64, point: FeedPosition) -> Result<(), WriteError> {
-        let key = self.partition.system.key(SystemRow::Head, TRIMMED_SUFFIX);
-        let put = vec![(key, system_row_image(&point.to_bytes()))];
-        self.commit_rows(term, ExtraRows { put, ..ExtraRows::default() }).await
+        let proposal = self.propose_trim_point(term, point).await?;
+        self.partition.lifecycle.chosen(proposal).await
+    }
+
+    async fn propose_trim_point(self, term: u64, point: FeedPosition) -> Result<Proposal, WriteError> {
+        let key = self.trim_point_key();
+        // Expiry and a discard may both move the point. If it moved back, discarded records would reappear.
+        let _latch = self.partition.latches.hold(&key).await;
+        let point = point.max(self.trim_point().await.map_err(WriteError::from_read)?);
+        let put = vec![(key.to_vec(), system_row_image(&point.to_bytes()))];
+        self.partition.propose_many(&[], ExtraRows { put, ..ExtraRows::default() }, term)
+    }
+
+    /// Discards the applied records of all streams by moving the trim point past them, and returns that point. Chosen
+    /// on return. The trimmer of this or a later leader deletes the records once every index and region has them.
+    pub async fn discard_records(self) -> Result<FeedPosition, WriteError> {
+        let term = self.partition.readable().await.map_err(WriteError::from_read)?;
+        if self.work.newest().is_none_or(|plan| plan.is_index()) {
+            return Ok(FeedPosition::default());
+        }
+        let Some(point) = self.records_end(term).await.map_err(WriteError::from_read)? else {
+            return Ok(FeedPosition::default());
+        };
+        let proposal = self.propose_trim_point(term, point).await?;
+        self.work.record_discard(proposal.slot);
+        self.partition.lifecycle.chosen(proposal).await?;
+        Ok(point)
+    }
+
+    /// The slot of this term's last [discard](Self::discard_records), or 0.
+    pub fn last_discard(self) -> Slot {
+        self.work.last_discard()
+    }
+
+    /// The position after the last applied stream record, if there is one. A later position would tell the readers that
+    /// have every record that they missed some.
+    async fn records_end(self, term: u64) -> Result<Option<FeedPosition>, ReadError> {
+        let Some(head) = self.head(term).await? else { return Ok(None) };
+        // Changes that are only for indexes pile up behind the records of a disabled stream.
+        let last_slot = head.shards.last().and_then(|shard| shard.ends).unwrap_or(self.partition.applied());
+        let key = |position: FeedPosition| self.partition.system.key(SystemRow::Change, &position.to_bytes());
+        let query = RangeQuery {
+            lower: key(FeedPosition::default()),
+            upper: Some(key(FeedPosition::first_of(last_slot.next()))),
+            reverse: true,
+            items_max: SEARCHED_MAX,
+            bytes_max: usize::MAX,
+        };
+        let page = self.partition.read_rows(query).await?;
+        self.partition.still_readable(term).await?;
+        let is_record = |image: &[u8]| Change::parse(image).is_some_and(|(_, change)| change.stream != 0);
+        if let Some((key, _)) = page.items.iter().find(|(_, image)| is_record(image)) {
+            return Ok(Some(self.position_of(key)?.successor()));
+        }
+        // The rest of a long run of other changes, as from a backfill, is not searched.
+        match page.items.last() {
+            Some((key, _)) if page.more => Ok(Some(self.position_of(key)?)),
+            _ => Ok(None),
+        }
+    }
+
+    fn trim_point_key(self) -> Rc<[u8]> {
+        Rc::from(self.partition.system.key(SystemRow::Head, TRIMMED_SUFFIX))
     }
 
     /// A stream reader that has reached this position has missed no records.
     pub async fn trim_point(self) -> Result<FeedPosition, ReadError> {
-        let key = Rc::from(self.partition.system.key(SystemRow::Head, TRIMMED_SUFFIX));
-        let image = self.partition.newest(&key).await?.image;
+        let image = self.partition.newest(&self.trim_point_key()).await?.image;
         let saved = image.and_then(|image| FeedPosition::from_bytes(image.get(HEADER_BYTES..)?));
         Ok(saved.unwrap_or_default().max(self.records_start()))
     }
