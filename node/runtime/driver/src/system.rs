@@ -14,6 +14,8 @@ use std::{
 const SKEW_TICKS_MAX: u64 = 20_000;
 /// Maximum attempts at a simultaneous read.
 const READINGS_MAX: usize = 4;
+/// The initial size of the descriptor table, which takes 8 bytes per entry. Eight times a router's default connections.
+const DESCRIPTORS_RESERVED: u64 = 65_536;
 
 /// The resource limits that a node depends on, after [`raise_limits`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,10 +26,27 @@ pub struct Limits {
     pub files: u64,
 }
 
-/// Raises the soft limits for locked memory and open files to the hard ones. Call it once, when a process starts.
-/// Limits that cannot be raised stay as they are; the result has the limits that now hold.
+/// Raises the soft limits for locked memory and open files to the hard ones, and grows the descriptor table. Call it
+/// once, when a process starts. Limits that cannot be raised stay as they are; the result has the limits that now hold.
 pub fn raise_limits() -> Limits {
-    Limits { memlock_bytes: raise(libc::RLIMIT_MEMLOCK), files: raise(libc::RLIMIT_NOFILE) }
+    let limits = Limits { memlock_bytes: raise(libc::RLIMIT_MEMLOCK), files: raise(libc::RLIMIT_NOFILE) };
+    reserve_descriptors(limits.files.min(DESCRIPTORS_RESERVED));
+    limits
+}
+
+/// Grows the descriptor table to `count` entries; it never shrinks. A failure is harmless, and ignored.
+///
+/// The kernel doubles the table on demand. In a process with threads it then waits for an RCU grace period, which blocks
+/// every thread that needs a descriptor for about 10 ms. A new router would stall several times while its clients connect.
+fn reserve_descriptors(count: u64) {
+    let Ok(source) = event() else { return };
+    let last = count.saturating_sub(1) as libc::c_int;
+    // SAFETY: the descriptor is open and nothing else is passed but integers.
+    let duplicate = unsafe { libc::fcntl(source.as_raw_fd(), libc::F_DUPFD_CLOEXEC, last) };
+    if duplicate >= 0 {
+        // SAFETY: the descriptor was just created and has no other owner.
+        drop(unsafe { File::from_raw_fd(duplicate) });
+    }
 }
 
 fn raise(resource: libc::__rlimit_resource_t) -> u64 {
@@ -267,5 +286,13 @@ mod tests {
         let raised = raise_limits();
         assert_eq!(raised, limits());
         assert_eq!(raised, raise_limits());
+    }
+
+    #[test]
+    fn the_descriptor_table_is_grown_in_advance() {
+        let expected = raise_limits().files.min(DESCRIPTORS_RESERVED);
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let entries = status.lines().find_map(|line| line.strip_prefix("FDSize:")).unwrap();
+        assert!(entries.trim().parse::<u64>().unwrap() >= expected, "{entries} of {expected}");
     }
 }
