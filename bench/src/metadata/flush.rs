@@ -89,7 +89,7 @@ pub fn measure(data: &Path, is_quick: bool) -> Result<ScenarioResult, BenchError
 fn measure_with(cluster: &LocalCluster, data: &Path, is_quick: bool) -> Result<ScenarioResult, BenchError> {
     let (partitions, lasts) =
         if is_quick { (QUICK_PARTITIONS, QUICK_PHASE_TIME) } else { (PARTITIONS, PHASE_TIME) };
-    // Each request in flight has a connection of its own.
+    // Growing the descriptor table later would stall the generator.
     evenkeel_driver::raise_limits();
     let config = native::config(&cluster.client_file())?;
     let began = Instant::now();

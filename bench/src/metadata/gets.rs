@@ -14,12 +14,16 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Concurrency and duration for measuring peak throughput.
 const SATURATING: u32 = 64;
 const SATURATION_TIME: Duration = Duration::from_secs(5);
+/// The size of the connection pool. A connection costs both sides more than a request, so opening one for every waiting
+/// request would turn a short stall into overload. The wait for a connection counts as latency.
+const CONNECTIONS_MAX: usize = 2 * SATURATING as usize;
 
 /// Request templates and idle connections.
 pub struct Gets {
@@ -27,13 +31,20 @@ pub struct Gets {
     /// One per table, with a key placeholder.
     requests: Vec<Template>,
     idle: RefCell<Vec<TcpStream>>,
+    /// One permit per connection that may be in use.
+    permits: Semaphore,
 }
 
 impl Gets {
     /// Creates a workload over `tables` tables with this name prefix.
     pub fn new(router: SocketAddr, prefix: &str, tables: u32) -> Gets {
         let request = |number| http::post(router, "GetItem", &items::get_body(&tables::name(prefix, number)));
-        Gets { router, requests: (0..tables).map(request).collect(), idle: RefCell::default() }
+        Gets {
+            router,
+            requests: (0..tables).map(request).collect(),
+            idle: RefCell::default(),
+            permits: Semaphore::new(CONNECTIONS_MAX),
+        }
     }
 
     /// Gets of random keys in all tables.
@@ -46,9 +57,11 @@ impl Gets {
     /// # Errors
     /// If the request fails or is rejected.
     pub async fn get(&self, item: u64) -> Result<(), Fault> {
+        let _permit = self.permits.acquire().await.expect("it is never closed");
         let request = self.requests[item as usize % self.requests.len()].filled((item, 0), 0);
         let fault = |kind, code: &str, message| Err(Fault { kind, code: code.to_owned(), message });
-        let (idle, mut answer) = (self.idle.borrow_mut().pop(), Vec::new());
+        let idle = self.idle.borrow_mut().pop();
+        let mut answer = Vec::new();
         let exchange = async {
             if let Some(mut stream) = idle {
                 match http::exchange(&mut stream, &request, &mut answer).await {
@@ -99,5 +112,38 @@ impl Session for Gets {
     async fn execute(&self, operation: &Operation) -> Result<(), Fault> {
         let Operation::Get { item, .. } = *operation else { unreachable!("the experiment has only gets") };
         self.get(item).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::future::join_all;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    async fn respond(mut stream: TcpStream) {
+        let mut request = Vec::new();
+        while stream.read_buf(&mut request).await.is_ok_and(|bytes| bytes > 0) {
+            if request.ends_with(b"true}") {
+                request.clear();
+                stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_backlog_of_requests_waits_for_the_pool_instead_of_connecting() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let gets = Gets::new(listener.local_addr().unwrap(), "table", 1);
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(respond(stream));
+            }
+        });
+        let results = join_all((0..3 * CONNECTIONS_MAX as u64).map(|item| gets.get(item))).await;
+        assert_eq!(results.into_iter().find_map(Result::err), None);
+        let connections = gets.idle.borrow().len();
+        assert!((1..=CONNECTIONS_MAX).contains(&connections), "{connections}");
     }
 }

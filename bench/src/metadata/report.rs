@@ -16,6 +16,9 @@ use std::path::Path;
 const DEVIATION_MAX: f64 = 0.01;
 /// p99 after the cache flush, relative to before.
 const P99_RATIO_MAX: f64 = 1.1;
+/// p99 of a router that has just started, relative to a warm one.
+const COLD_P99_RATIO_MAX: f64 = 2.0;
+const COLD: &str = "cold";
 const WARM: &str = "warm";
 const FLUSHED: &str = "flushed";
 
@@ -25,6 +28,8 @@ pub struct Report {
     lookups_per_request: LookupsPerRequest,
     /// p99 after the cache flush, relative to before.
     p99_ratio: f64,
+    /// p99 in the first phase after the router's start.
+    cold_p99_ms: f64,
     map: Vec<Figures>,
     quic_lookups_per_second: f64,
     news_ms: PropagationTimes,
@@ -69,6 +74,8 @@ impl Report {
         let mut aims: Vec<Goal> = PHASES.iter().map(|phase| near_one(phase, lookups(phase))).collect();
         let name = "p99 of requests after everything was forgotten, as a multiple of that before, at most";
         aims.push(Goal::at_most(name.to_owned(), p99_ratio, P99_RATIO_MAX));
+        let name = "p99 of a router that has just started, as a multiple of a warm one's, at most";
+        aims.push(Goal::at_most(name, p99(COLD) / p99(WARM), COLD_P99_RATIO_MAX));
         aims.extend(map::aims(&maps));
         aims.push(quic::aim(quic));
         aims.extend(price.map(overhead::aim));
@@ -76,11 +83,12 @@ impl Report {
             processors: std::thread::available_parallelism().map_or(1, usize::from),
             lookups_per_request: LookupsPerRequest {
                 warm: lookups(WARM),
-                cold: lookups("cold"),
+                cold: lookups(COLD),
                 flushed: lookups(FLUSHED),
                 off: lookups("off"),
             },
             p99_ratio,
+            cold_p99_ms: p99(COLD),
             map: maps,
             quic_lookups_per_second: quic.of_one_table.per_second,
             news_ms: news,
@@ -148,7 +156,7 @@ impl Report {
 
 fn described(phase: &str) -> &'static str {
     match phase {
-        "cold" => "the router has just started",
+        COLD => "the router has just started",
         WARM => "route cache warm",
         FLUSHED => "route cache cleared",
         _ => "route cache disabled",
@@ -179,7 +187,11 @@ mod tests {
             phase,
             from_seconds: at as f64,
             lookups_per_request: if *phase == FLUSHED { flushed } else { 1.0 },
-            figures: figures(if *phase == FLUSHED { 2.1 } else { 2.0 }),
+            figures: figures(match *phase {
+                COLD => 3.0,
+                FLUSHED => 2.1,
+                _ => 2.0,
+            }),
         };
         let second = |at: usize| Second { at_seconds: at as f64, figures: figures(2.0) };
         Report::new(Measurements {
@@ -213,6 +225,7 @@ mod tests {
         let json = serde_json::to_value(&report).unwrap();
         assert_eq!(json["lookups_per_request"]["flushed"], 1.0);
         assert_eq!(json["p99_ratio"], 1.05);
+        assert_eq!(json["cold_p99_ms"], 3.0);
         assert_eq!(json["news_ms"]["leader"], 400.0);
         let file = directory.path().join("metadata.svg");
         report.draw(&file).unwrap();
