@@ -5,22 +5,26 @@
 use crate::decode::{BATCH_TAG, Flag, TOO_DEEP, VALIDATION_TAG, VERBATIM_TAG};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use evenkeel_model::limits::{ATTRIBUTE_NAME_BYTES_MAX, NESTING_LEVELS_MAX, NESTING_LEVELS_READ_MAX};
+use evenkeel_model::limits::{
+    ATTRIBUTE_NAME_BYTES_MAX, ITEM_BYTES_MAX, NESTING_LEVELS_MAX, NESTING_LEVELS_READ_MAX,
+};
 use evenkeel_model::{Attribute, AttributeValue, Attributes, Number};
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fmt;
 
 const EMPTY: &str = "Supplied AttributeValue is empty, must contain exactly one of the supported datatypes";
 const SEVERAL: &str = "Supplied AttributeValue has more than one datatypes set, must contain exactly one of the supported datatypes";
 const INVALID_VALUES: &str = "One or more parameter values were invalid: ";
+pub(crate) const ITEM_TOO_LARGE: &str = "Item size has exceeded the maximum allowed size";
 
 fn invalid<E: Error>(text: impl fmt::Display) -> E {
     E::custom(format_args!("{VALIDATION_TAG}{text}"))
 }
 
-/// DynamoDB reports a value without exactly one type, or an empty set, in the same form for every operation.
+/// DynamoDB reports a value without exactly one type, an empty set or an oversized item in one form for every operation.
 fn malformed<E: Error>(text: impl fmt::Display) -> E {
     invalid(format_args!("{VERBATIM_TAG}{text}"))
 }
@@ -84,9 +88,42 @@ pub struct JsonAttributes(pub Attributes);
 
 impl<'de> Deserialize<'de> for JsonAttributes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer
-            .deserialize_map(EntriesVisitor { levels: NESTING_LEVELS_MAX })
-            .map(|a| JsonAttributes(Attributes::new(a)))
+        attributes(deserializer, usize::MAX).map(JsonAttributes)
+    }
+}
+
+/// An item to be written. Decoding fails at the first value that follows the size limit. It may still be too large.
+pub(crate) struct JsonItem(pub Attributes);
+
+impl<'de> Deserialize<'de> for JsonItem {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        attributes(deserializer, ITEM_BYTES_MAX).map(JsonItem)
+    }
+}
+
+fn attributes<'de, D: Deserializer<'de>>(deserializer: D, bytes_max: usize) -> Result<Attributes, D::Error> {
+    let size = DecodedSize::up_to(bytes_max);
+    let values = ValueSeed { levels: NESTING_LEVELS_MAX, size: &size };
+    deserializer.deserialize_map(EntriesVisitor(values)).map(Attributes::new)
+}
+
+/// A lower bound on the size of what has been decoded. Of the overhead of containers, it counts a byte per list element.
+struct DecodedSize {
+    bytes: Cell<usize>,
+    bytes_max: usize,
+}
+
+impl DecodedSize {
+    fn up_to(bytes_max: usize) -> DecodedSize {
+        DecodedSize { bytes: Cell::new(0), bytes_max }
+    }
+
+    fn add(&self, bytes: usize) {
+        self.bytes.set(self.bytes.get() + bytes);
+    }
+
+    fn is_exceeded(&self) -> bool {
+        self.bytes.get() > self.bytes_max
     }
 }
 
@@ -96,7 +133,8 @@ pub struct JsonValue(pub AttributeValue);
 
 impl<'de> Deserialize<'de> for JsonValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        ValueSeed { levels: NESTING_LEVELS_READ_MAX }.deserialize(deserializer).map(JsonValue)
+        let size = DecodedSize::up_to(usize::MAX);
+        ValueSeed { levels: NESTING_LEVELS_READ_MAX, size: &size }.deserialize(deserializer).map(JsonValue)
     }
 }
 
@@ -107,20 +145,24 @@ pub fn decode_value(json: &str) -> Option<AttributeValue> {
 
 /// Decodes a value in which lists and maps may nest `levels` deep.
 #[derive(Clone, Copy)]
-struct ValueSeed {
+struct ValueSeed<'a> {
     levels: usize,
+    size: &'a DecodedSize,
 }
 
-impl<'de> DeserializeSeed<'de> for ValueSeed {
+impl<'de> DeserializeSeed<'de> for ValueSeed<'_> {
     type Value = AttributeValue;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<AttributeValue, D::Error> {
+        if self.size.is_exceeded() {
+            return Err(malformed(ITEM_TOO_LARGE));
+        }
         // Accept any JSON type, because DynamoDB has specific messages for non-maps.
         deserializer.deserialize_any(self)
     }
 }
 
-impl<'de> Visitor<'de> for ValueSeed {
+impl<'de> Visitor<'de> for ValueSeed<'_> {
     type Value = AttributeValue;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -167,23 +209,30 @@ impl<'de> Visitor<'de> for ValueSeed {
             }
             value = found.or(value);
         }
-        value.ok_or_else(|| malformed(EMPTY))
+        let Some(value) = value else { return Err(malformed(EMPTY)) };
+        // The members of a container have counted themselves.
+        if !matches!(value, AttributeValue::M(_) | AttributeValue::L(_)) {
+            self.size.add(value.size_bytes());
+        }
+        Ok(value)
     }
 }
 
-impl ValueSeed {
-    fn inner<E: Error>(self) -> Result<usize, E> {
-        self.levels.checked_sub(1).ok_or_else(|| invalid(TOO_DEEP))
+impl ValueSeed<'_> {
+    /// The seed for the members of a container.
+    fn inner<E: Error>(self) -> Result<Self, E> {
+        let Some(levels) = self.levels.checked_sub(1) else { return Err(invalid(TOO_DEEP)) };
+        Ok(ValueSeed { levels, ..self })
     }
 }
 
 /// Decodes the member `M` or `L` of a value. It counts as a level of nesting only if it is not null.
-struct ContainerSeed {
-    outer: ValueSeed,
+struct ContainerSeed<'a> {
+    outer: ValueSeed<'a>,
     is_map: bool,
 }
 
-impl<'de> DeserializeSeed<'de> for ContainerSeed {
+impl<'de> DeserializeSeed<'de> for ContainerSeed<'_> {
     type Value = Option<AttributeValue>;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
@@ -191,7 +240,7 @@ impl<'de> DeserializeSeed<'de> for ContainerSeed {
     }
 }
 
-impl<'de> Visitor<'de> for ContainerSeed {
+impl<'de> Visitor<'de> for ContainerSeed<'_> {
     type Value = Option<AttributeValue>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -203,20 +252,18 @@ impl<'de> Visitor<'de> for ContainerSeed {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Option<AttributeValue>, D::Error> {
-        let levels = self.outer.inner::<D::Error>()?;
+        let members = self.outer.inner::<D::Error>()?;
         if !self.is_map {
-            return deserializer.deserialize_seq(ElementsVisitor { levels }).map(Some);
+            return deserializer.deserialize_seq(ElementsVisitor(members)).map(Some);
         }
-        let entries = deserializer.deserialize_map(EntriesVisitor { levels })?;
+        let entries = deserializer.deserialize_map(EntriesVisitor(members))?;
         Ok(Some(AttributeValue::M(evenkeel_model::value::sorted_by_name(entries))))
     }
 }
 
-struct EntriesVisitor {
-    levels: usize,
-}
+struct EntriesVisitor<'a>(ValueSeed<'a>);
 
-impl<'de> Visitor<'de> for EntriesVisitor {
+impl<'de> Visitor<'de> for EntriesVisitor<'_> {
     type Value = Vec<Attribute>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -227,18 +274,17 @@ impl<'de> Visitor<'de> for EntriesVisitor {
         let mut entries = Vec::new();
         while let Some(name) = map.next_key::<String>()? {
             check_name(&name).map_err(invalid)?;
-            let value = map.next_value_seed(ValueSeed { levels: self.levels })?;
+            self.0.size.add(name.len());
+            let value = map.next_value_seed(self.0)?;
             entries.push(Attribute { name, value });
         }
         Ok(entries)
     }
 }
 
-struct ElementsVisitor {
-    levels: usize,
-}
+struct ElementsVisitor<'a>(ValueSeed<'a>);
 
-impl<'de> Visitor<'de> for ElementsVisitor {
+impl<'de> Visitor<'de> for ElementsVisitor<'_> {
     type Value = AttributeValue;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -247,7 +293,8 @@ impl<'de> Visitor<'de> for ElementsVisitor {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<AttributeValue, A::Error> {
         let mut elements = Vec::new();
-        while let Some(element) = list.next_element_seed(ValueSeed { levels: self.levels })? {
+        while let Some(element) = list.next_element_seed(self.0)? {
+            self.0.size.add(1);
             elements.push(element);
         }
         Ok(AttributeValue::L(elements))
@@ -328,4 +375,51 @@ fn error_order<T: Ord>(sent: &[T]) -> Vec<&T> {
 
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::request::{BatchWriteItem, PutItem, TransactWriteItems};
+
+    /// A list that takes 3 bytes per member, and 3 more.
+    fn numbers(count: usize) -> String {
+        format!(r#"{{"L":[{}]}}"#, vec![r#"{"N":"7"}"#; count].join(","))
+    }
+
+    fn text(bytes: usize) -> String {
+        format!(r#"{{"S":"{}"}}"#, "x".repeat(bytes))
+    }
+
+    #[test]
+    fn decoding_stops_once_an_item_is_too_large() {
+        let long = text(ITEM_BYTES_MAX - 1000);
+        let short = numbers(100);
+        let lists = format!(r#""lists":{{"L":[{}"#, [short.as_str(); 4].join(","));
+        let names = Vec::from_iter((0..200).map(|name| format!(r#""name{name}":{{"S":""}}"#))).join(",");
+        let set = format!(r#""set":{{"SS":["{}"]}},"next":{short}"#, "x".repeat(1000));
+        for rest in [lists, names, set] {
+            // The body ends here, so a decoder that went on would report malformed JSON.
+            let item = format!(r#"{{"Item":{{"long":{long},{rest}"#);
+            let batch = format!(r#"{{"RequestItems":{{"ships":[{{"PutRequest":{item}"#);
+            let transaction = format!(r#"{{"TransactItems":[{{"Put":{item}"#);
+            let errors = [
+                PutItem::parse(item.as_bytes()).unwrap_err(),
+                BatchWriteItem::parse(batch.as_bytes()).unwrap_err(),
+                TransactWriteItems::parse(transaction.as_bytes()).unwrap_err(),
+            ];
+            assert_eq!(errors.map(|error| error.message), [ITEM_TOO_LARGE; 3], "{rest}");
+        }
+    }
+
+    #[test]
+    fn each_item_may_have_exactly_the_maximum_size() {
+        // The last value is empty, so all that counts has been decoded before it.
+        let item = format!(r#"{{"a":{},"b":{},"c":{}}}"#, numbers(100), text(ITEM_BYTES_MAX - 306), text(0));
+        let put = format!(r#"{{"PutRequest":{{"Item":{item}}}}}"#);
+        let body = format!(r#"{{"RequestItems":{{"ships":[{put},{put}]}}}}"#);
+        let request = BatchWriteItem::parse(body.as_bytes()).unwrap();
+        let sizes = Vec::from_iter(request.writes[0].1.iter().map(|write| write.attributes().size_bytes()));
+        assert_eq!(sizes, [ITEM_BYTES_MAX; 2]);
+    }
 }

@@ -4,6 +4,7 @@ mod indexed;
 mod range;
 mod source;
 
+use crate::attribute::ITEM_TOO_LARGE;
 use crate::error::{ApiError, ValidationKind};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::key::encode_key;
@@ -50,7 +51,7 @@ fn checked_item_key(
         return Err(item_limit("1 validation error detected: Empty attribute name"));
     }
     if item.size_bytes() > ITEM_BYTES_MAX {
-        return Err(item_limit("Item size has exceeded the maximum allowed size"));
+        return Err(item_limit(ITEM_TOO_LARGE));
     }
     debug_assert!(
         item.iter().all(|a| a.value.nesting_is_allowed()),

@@ -11,6 +11,7 @@
 //! knows nothing of sockets or routing.
 
 mod attribute;
+mod bounded;
 mod constraint;
 mod decode;
 mod error;

@@ -3,7 +3,8 @@
 //! A request's own limits are checked after decoding, in DynamoDB's order and words. But three bytes of JSON can decode
 //! to over a kilobyte, so a list that is far beyond any limit must not get that far.
 
-use crate::error::ApiError;
+use crate::attribute::ITEM_TOO_LARGE;
+use crate::error::{ApiError, ValidationKind};
 use evenkeel_model::limits::{ITEM_BYTES_MAX, VECTOR_DIMENSIONS_MAX};
 
 /// The limit for lists of actions, keys, parameters and the like.
@@ -64,7 +65,7 @@ fn split_string(text: &[u8]) -> (&[u8], &[u8]) {
 
 fn too_long(members_max: usize) -> ApiError {
     match members_max {
-        VALUES_MAX => ApiError::validation("Item size has exceeded the maximum allowed size"),
+        VALUES_MAX => ApiError::validation(ITEM_TOO_LARGE).classified(ValidationKind::ItemLimit),
         _ => ApiError::validation(format!("A list in the request has more than {members_max} members")),
     }
 }

@@ -4,6 +4,7 @@ use super::next_token::{Position, hash};
 use super::plan::StatementOptions;
 use super::statement::Statement;
 use crate::attribute::JsonValue;
+use crate::bounded::BoundedList;
 use crate::constraint::Constraints;
 use crate::decode::{decode, flag, whole};
 use crate::error::ApiError;
@@ -32,8 +33,8 @@ struct StatementJson {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct ListJson {
-    statements: Option<Vec<StatementJson>>,
-    transact_statements: Option<Vec<StatementJson>>,
+    statements: Option<BoundedList<StatementJson, BATCH_WRITE_ITEMS_MAX>>,
+    transact_statements: Option<BoundedList<StatementJson, TRANSACTION_ITEMS_MAX>>,
     return_consumed_capacity: Option<String>,
     client_request_token: Option<String>,
 }
@@ -143,7 +144,7 @@ impl BatchExecuteStatement {
         let json: ListJson = decode(body)?;
         let mut constraints = Constraints::default();
         let capacity = Capacity::parse(&mut constraints, json.return_consumed_capacity.as_deref());
-        let statements = listed(&mut constraints, "statements", json.statements, BATCH_WRITE_ITEMS_MAX);
+        let statements = listed(&mut constraints, "statements", json.statements);
         constraints.check()?;
         let read = |json: StatementJson| json.read(capacity).map(|(subject, _)| subject);
         Ok(BatchExecuteStatement { statements: statements.into_iter().map(read).collect(), capacity })
@@ -167,7 +168,7 @@ impl ExecuteTransaction {
         let mut constraints = Constraints::default();
         let capacity = Capacity::parse(&mut constraints, json.return_consumed_capacity.as_deref());
         let path = "transactStatements";
-        let statements = listed(&mut constraints, path, json.transact_statements, TRANSACTION_ITEMS_MAX);
+        let statements = listed(&mut constraints, path, json.transact_statements);
         constraints.token(json.client_request_token.as_deref());
         constraints.check()?;
         let mut read = Vec::with_capacity(statements.len());
@@ -198,20 +199,20 @@ pub fn in_transaction(number: usize, mut error: ApiError) -> ApiError {
     error
 }
 
-/// A list of statements that may not be empty, nor longer than `most`.
-fn listed(
+/// A list of statements that may not be empty, nor longer than `MAX`.
+fn listed<const MAX: usize>(
     constraints: &mut Constraints,
     path: &str,
-    list: Option<Vec<StatementJson>>,
-    most: usize,
+    list: Option<BoundedList<StatementJson, MAX>>,
 ) -> Vec<StatementJson> {
     let list = constraints.required(path, list);
     if let Some(list) = &list {
         // DynamoDB prints all statements; this prints only their count.
-        let printed = if list.is_empty() { "[]".to_owned() } else { format!("[{} statements]", list.len()) };
-        check_length(constraints, path, &printed, list.len(), most);
+        let printed =
+            if list.length == 0 { "[]".to_owned() } else { format!("[{} statements]", list.length) };
+        check_length(constraints, path, &printed, list.length, MAX);
     }
-    let list = list.unwrap_or_default();
+    let list = list.map(|list| list.members).unwrap_or_default();
     for (number, json) in list.iter().enumerate() {
         json.check(constraints, &format!("{path}.{}.member.", number + 1));
     }

@@ -1,7 +1,8 @@
 //! Requests for many items, each handled on its own.
 
 use super::Capacity;
-use crate::attribute::JsonAttributes;
+use crate::attribute::{JsonAttributes, JsonItem};
+use crate::bounded::{BatchTables, BoundedList, TableEntries};
 use crate::constraint::Constraints;
 use crate::decode::{decode, decode_batch, flag};
 use crate::error::ApiError;
@@ -16,9 +17,19 @@ use std::collections::BTreeMap;
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct BatchJson {
-    request_items: Option<BTreeMap<String, Vec<BatchEntryJson>>>,
+    request_items: Option<BatchTables<TableWritesJson>>,
     return_consumed_capacity: Option<String>,
     return_item_collection_metrics: Option<String>,
+}
+
+type TableWritesJson = BoundedList<BatchEntryJson, BATCH_WRITE_ITEMS_MAX>;
+
+impl TableEntries for TableWritesJson {
+    const BATCH_MAX: usize = BATCH_WRITE_ITEMS_MAX;
+
+    fn count(&self) -> usize {
+        self.length
+    }
 }
 
 #[derive(Deserialize)]
@@ -31,7 +42,7 @@ struct BatchEntryJson {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct PutRequestJson {
-    item: Option<JsonAttributes>,
+    item: Option<JsonItem>,
 }
 
 #[derive(Deserialize)]
@@ -76,17 +87,20 @@ impl BatchWriteItem {
         let metrics = json.return_item_collection_metrics.as_deref();
         constraints.one_of("returnItemCollectionMetrics", metrics, &["SIZE", "NONE"]);
         let metrics = metrics == Some("SIZE");
-        let items = constraints.required("requestItems", json.request_items).unwrap_or_default();
-        let items: Vec<_> =
-            items.into_iter().map(|(name, writes)| (constraints.batch_key(name), writes)).collect();
+        let items = constraints.required("requestItems", json.request_items);
+        let items: Vec<_> = items
+            .into_iter()
+            .flat_map(|tables| tables.0)
+            .map(|(name, writes)| (constraints.batch_key(name), writes))
+            .collect();
         constraints.check()?;
-        let count: usize = items.iter().map(|(_, writes)| writes.len()).sum();
+        let count: usize = items.iter().map(|(_, writes)| writes.length).sum();
         if items.is_empty() {
             return Err(ApiError::validation("The requestItems parameter is required for BatchWriteItem"));
         }
-        if items.iter().any(|(_, writes)| !(1..=BATCH_WRITE_ITEMS_MAX).contains(&writes.len())) {
+        if items.iter().any(|(_, writes)| !(1..=BATCH_WRITE_ITEMS_MAX).contains(&writes.length)) {
             return Err(write_count_error(
-                items.iter().map(|(table, writes)| (table.as_given(), writes.len())),
+                items.iter().map(|(table, writes)| (table.as_given(), writes.length)),
             ));
         }
         if count > BATCH_WRITE_ITEMS_MAX {
@@ -94,7 +108,8 @@ impl BatchWriteItem {
         }
         let mut writes = Vec::with_capacity(items.len());
         for (table, entries) in items {
-            let each: Result<Vec<BatchWrite>, ApiError> = entries.into_iter().map(batch_write).collect();
+            let each: Result<Vec<BatchWrite>, ApiError> =
+                entries.members.into_iter().map(batch_write).collect();
             writes.push((table, each?));
         }
         Ok(BatchWriteItem { writes, capacity, metrics })
@@ -135,19 +150,27 @@ fn batch_write(entry: BatchEntryJson) -> Result<BatchWrite, ApiError> {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct BatchGetJson {
-    request_items: Option<BTreeMap<String, KeysJson>>,
+    request_items: Option<BatchTables<KeysJson>>,
     return_consumed_capacity: Option<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct KeysJson {
-    keys: Option<Vec<JsonAttributes>>,
+    keys: Option<BoundedList<JsonAttributes, BATCH_GET_KEYS_MAX>>,
     #[serde(default, deserialize_with = "flag")]
     consistent_read: Option<bool>,
     projection_expression: Option<String>,
     expression_attribute_names: Option<BTreeMap<String, String>>,
     attributes_to_get: Option<Vec<String>>,
+}
+
+impl TableEntries for KeysJson {
+    const BATCH_MAX: usize = BATCH_GET_KEYS_MAX;
+
+    fn count(&self) -> usize {
+        self.keys.as_ref().map_or(0, |keys| keys.length)
+    }
 }
 
 impl KeysJson {
@@ -196,9 +219,12 @@ impl BatchGetItem {
         let json: BatchGetJson = decode(body)?;
         let mut constraints = Constraints::default();
         let capacity = Capacity::parse(&mut constraints, json.return_consumed_capacity.as_deref());
-        let items = constraints.required("requestItems", json.request_items).unwrap_or_default();
-        let items: Vec<(TableName, KeysJson)> =
-            items.into_iter().map(|(name, keys)| (constraints.batch_key(name), keys)).collect();
+        let items = constraints.required("requestItems", json.request_items);
+        let items: Vec<(TableName, KeysJson)> = items
+            .into_iter()
+            .flat_map(|tables| tables.0)
+            .map(|(name, keys)| (constraints.batch_key(name), keys))
+            .collect();
         constraints.check()?;
         let violation = |path: &str, constraint: &str| {
             ApiError::violation(format!("Value at '{path}' failed to satisfy constraint: {constraint}"))
@@ -209,7 +235,7 @@ impl BatchGetItem {
         let mut count = 0;
         for (table, json) in &items {
             let path = format!("RequestItems.{}.member.Keys", table.as_given());
-            let keys = json.keys.as_ref().map_or(0, Vec::len);
+            let keys = json.count();
             count += keys;
             if keys == 0 {
                 return Err(violation(&path, "Member must have length greater than or equal to 1"));
@@ -228,7 +254,7 @@ impl BatchGetItem {
         let mut tables = Vec::with_capacity(items.len());
         for (table, json) in items {
             let projection = json.projection()?;
-            let keys = json.keys.unwrap_or_default();
+            let keys = json.keys.map(|keys| keys.members).unwrap_or_default();
             tables.push(BatchKeys {
                 table,
                 keys: keys.into_iter().map(|key| key.0).collect(),

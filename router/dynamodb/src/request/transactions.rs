@@ -5,6 +5,7 @@ use super::writes::WriteJson;
 use super::{
     Capacity, DeleteItem, GetItem, Outcome, PutItem, ReturnValues, TableAccess, UpdateItem, WriteRequest,
 };
+use crate::bounded::BoundedList;
 use crate::constraint::Constraints;
 use crate::decode::decode;
 use crate::error::{ApiError, ValidationKind};
@@ -54,7 +55,7 @@ const EXPRESSIONS_BYTES_MAX: usize = 16 * TRANSACTION_BYTES_MAX;
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct WritesJson {
-    transact_items: Option<Vec<WriteActionJson>>,
+    transact_items: Option<BoundedList<WriteActionJson, TRANSACTION_ITEMS_MAX>>,
     client_request_token: Option<String>,
     return_consumed_capacity: Option<String>,
     return_item_collection_metrics: Option<String>,
@@ -73,7 +74,7 @@ struct WriteActionJson {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct ReadsJson {
-    transact_items: Option<Vec<ReadActionJson>>,
+    transact_items: Option<BoundedList<ReadActionJson, TRANSACTION_ITEMS_MAX>>,
     return_consumed_capacity: Option<String>,
 }
 
@@ -91,9 +92,9 @@ impl Constraints {
     }
 
     /// Checks the action list. If it is too long, DynamoDB prints all actions; this prints only their count.
-    fn actions<T>(&mut self, actions: Option<Vec<T>>) -> Vec<T> {
+    fn actions<T>(&mut self, actions: Option<BoundedList<T, TRANSACTION_ITEMS_MAX>>) -> Vec<T> {
         let actions = self.required("transactItems", actions);
-        match actions.as_ref().map(Vec::len) {
+        match actions.as_ref().map(|actions| actions.length) {
             Some(0) => {
                 self.violation("'[]'", "transactItems", "Member must have length greater than or equal to 1");
             }
@@ -104,7 +105,7 @@ impl Constraints {
             }
             _ => {}
         }
-        actions.unwrap_or_default()
+        actions.map(|actions| actions.members).unwrap_or_default()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Requests that write one item: PutItem, DeleteItem, UpdateItem.
 
 use super::{Capacity, Outcome};
-use crate::attribute::{JsonAttributes, JsonValue};
+use crate::attribute::{JsonAttributes, JsonItem, JsonValue};
 use crate::constraint::Constraints;
 use crate::decode::decode;
 use crate::error::ApiError;
@@ -48,7 +48,7 @@ impl ReturnValues {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct WriteJson {
     table_name: Option<String>,
-    item: Option<JsonAttributes>,
+    item: Option<JsonItem>,
     key: Option<JsonAttributes>,
     return_values: Option<String>,
     return_consumed_capacity: Option<String>,
@@ -177,7 +177,7 @@ impl PutItem {
     }
 
     pub(super) fn of(mut json: WriteJson) -> Outcome<PutItem> {
-        let item = json.item.take();
+        let item = json.item.take().map(|item| JsonAttributes(item.0));
         let (request, item) = json.check("item", item)?;
         Ok(PutItem { write: json.plain(request)?, item })
     }
