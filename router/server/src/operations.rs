@@ -8,6 +8,7 @@ mod batch_retry;
 mod control_retries;
 mod encryption;
 mod forwarding;
+mod index_checks;
 mod items;
 mod partiql;
 mod policies;
@@ -158,8 +159,7 @@ impl Call<'_> {
         ApiError::throttled(exceeded, operation, self.region, table).with_cause(error.to_string())
     }
 
-    /// Whether an earlier attempt may have applied the request. A retry leaves the check of index keys to the leader, which
-    /// looks up the token first: the index may be newer than that attempt.
+    /// Whether an earlier attempt may have applied the request.
     fn is_retry(&self) -> bool {
         self.invocation.is_some_and(|invocation| invocation.is_repeated())
     }

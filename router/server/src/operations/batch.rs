@@ -1,6 +1,6 @@
 //! Batch operations. Items are processed independently and concurrently.
 
-use super::items::{collection_size, item_bytes, selection, wanted_for, write_capacity};
+use super::items::{collection_size, item_bytes, selection, send_write, wanted_for, write_capacity};
 use super::{Call, OpenTable, RESPONSE_BYTES, batch_retry, consistency, respond};
 use crate::offload::{json_bytes, sized};
 use crate::response::{ApiResponse, api_error, caused_by, error_text, malformed};
@@ -287,13 +287,7 @@ async fn write_one(
         let cancelled = Error::Conflict { message: "the write was cancelled".to_owned() };
         Box::pin(batch_retry::cancel(client, table, &write.key, options, cancelled)).await
     } else {
-        let writing = client.write_encoded(table, &write.key, change, options);
-        match call.throughput.write(table, call.began, new_bytes, options.attempt, writing).await {
-            Err(error) if call.is_batch_retry() => {
-                Box::pin(batch_retry::conclude(client, table, &write.key, options, error)).await
-            }
-            result => result,
-        }
+        send_write(call, client, table, (&write.key, change), new_bytes, options).await
     };
     let old = result?.old;
     let bytes = new_bytes.max(item_bytes(&old));

@@ -9,12 +9,9 @@ use crate::offload::{Shared, json_bytes, sized};
 use crate::response::{ApiResponse, malformed};
 use bytes::Bytes;
 use evenkeel_client_core::expression::{Path, Selection, Step};
-use evenkeel_client_core::{Change, Error, ItemPage, KeyHint, StoredItem, WriteOptions};
+use evenkeel_client_core::{Change, Client, Error, ItemPage, KeyHint, StoredItem, WriteOptions};
 use evenkeel_dynamodb::expression::Projection;
-use evenkeel_dynamodb::key::{
-    Source, check_index_keys, check_not_vector, check_updated_types, check_updated_values, exact_key,
-    item_key, query_range, scan_range,
-};
+use evenkeel_dynamodb::key::{Source, check_not_vector, exact_key, item_key, query_range, scan_range};
 use evenkeel_dynamodb::reply::{self, CapacityParts, CollectionSize, WriteResult};
 use evenkeel_dynamodb::request::{self, Capacity, ReturnValues, WriteRequest};
 use evenkeel_dynamodb::{ApiError, Condition, Operation};
@@ -139,9 +136,7 @@ pub async fn run_put(
 ) -> Result<Written, ApiError> {
     let opened = call.open(&request.write.table, || KeyHint::among(&request.item)).await?;
     let key = item_key(&opened.table.schema, &request.item)?;
-    if !call.is_retry() {
-        check_index_keys(&opened.table, item)?;
-    }
+    call.index_checks().item(&opened.table, item)?;
     write(call, &opened, &request.write, (&key, Change::Put(item)), condition.as_deref()).await
 }
 
@@ -169,10 +164,8 @@ pub async fn run_update(call: &Call<'_>, request: &Shared<request::UpdateItem>) 
     let opened = call.open(&request.write.table, || KeyHint::among(&request.key)).await?;
     let key = exact_key(&opened.table.schema, &request.key)?;
     request.check_key(&opened.table.schema)?;
-    if !call.is_retry() {
-        check_updated_types(&opened.table, &request.update)?;
-        check_updated_values(&opened.table, &request.update)?;
-    }
+    call.index_checks().updated_types(&opened.table, &request.update)?;
+    call.index_checks().updated_values(&opened.table, &request.update)?;
     let (program, condition) =
         request.with(|request| (request.update.encode(), encode_condition(&request.write))).await;
     let key_item = compact::encode(&request.key);
@@ -216,14 +209,7 @@ async fn write(
         condition,
         attempt: call.writes().attempt(0),
     };
-    let writing = pin!(client.write_encoded(table, key, change, options));
-    let result = match call.throughput.write(table, call.began, new_bytes, options.attempt, writing).await {
-        Err(error) if call.is_batch_retry() => {
-            Box::pin(batch_retry::conclude(client, table, key, options, error)).await
-        }
-        result => result,
-    };
-    let done = match result {
+    let done = match send_write(call, client, table, (key, change), new_bytes, options).await {
         Ok(done) => done,
         Err(Error::ConditionFailed { old, .. }) => {
             let old = old.map(StoredItem::into_received);
@@ -240,6 +226,27 @@ async fn write(
     };
     let used = write_capacity(table, charged, bytes, [old.as_deref(), written]).await;
     Ok(Written { old, new, used })
+}
+
+/// Charges and sends the write of one item. In the retry of a batch, the result holds for all attempts.
+///
+/// The throttling of a single write describes only this attempt. Making it final would log a marker for each throttled
+/// retry, and fail the SDK's next attempt.
+pub(super) async fn send_write(
+    call: &Call<'_>,
+    client: &Client,
+    table: &Arc<TableRow>,
+    (key, change): (&[u8], Change<'_>),
+    new_bytes: u64,
+    options: WriteOptions<'_>,
+) -> Result<evenkeel_client_core::Written, Error> {
+    let writing = pin!(client.write_encoded(table, key, change, options));
+    match call.throughput.write(table, call.began, new_bytes, options.attempt, writing).await {
+        Err(error) if call.is_batch_retry() => {
+            Box::pin(batch_retry::conclude(client, table, key, options, error)).await
+        }
+        result => result,
+    }
 }
 
 /// The capacity to report for a write of this size, from its old and new item. `charged` comes from [`wanted_for`].

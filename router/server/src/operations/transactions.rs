@@ -3,6 +3,7 @@
 mod indexes;
 
 use super::batch::{all, open_all};
+use super::index_checks::IndexChecks;
 use super::items::collection_size;
 use super::{Call, OpenTable, RESPONSE_BYTES};
 use crate::offload::{Shared, json_bytes, request_bytes, sized};
@@ -13,9 +14,7 @@ use evenkeel_client_core::{
     Attempt, Client, Error, ReasonCode, StoredItem, Transact, TransactCall, TransactGetOutcome, TransactKind,
     TransactName, TransactOutcome, TransactReason, legacy,
 };
-use evenkeel_dynamodb::key::{
-    check_index_keys, check_updated_types, check_updated_values, exact_key, item_key,
-};
+use evenkeel_dynamodb::key::{exact_key, item_key};
 use evenkeel_dynamodb::reply::{
     self, Cancellation, CapacityParts, CollectionSize, ItemFormat, read_half_units, write_half_units,
 };
@@ -61,7 +60,7 @@ pub struct TransactResult {
 pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.share(call.read(TransactWriteItems::parse).await?);
     let tables = Tables::of_writes(call, &request).await?;
-    let actions = encoded(&request, &tables, call.is_retry()).await?;
+    let actions = encoded(&request, &tables, call.index_checks()).await?;
     let TransactResult { is_replay, used } = pin!(transact(call, &tables, &request, &actions)).await?;
     let collections =
         if request.metrics { Box::pin(tables.collections(&request, &actions)).await } else { Vec::new() };
@@ -73,27 +72,27 @@ pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 pub async fn run_writes(call: &Call<'_>, request: TransactWriteItems) -> Result<TransactResult, ApiError> {
     let request = call.share(request);
     let tables = Tables::of_writes(call, &request).await?;
-    let actions = encoded(&request, &tables, call.is_retry()).await?;
+    let actions = encoded(&request, &tables, call.index_checks()).await?;
     transact(call, &tables, &request, &actions).await
 }
 
 async fn encoded(
     request: &Shared<TransactWriteItems>,
     tables: &Tables,
-    is_retry: bool,
+    checks: IndexChecks,
 ) -> Result<Arc<[Transact]>, ApiError> {
     let per_item = tables.per_item();
     let encode_all = move |request: &TransactWriteItems| {
         let each = request.actions.iter().zip(&per_item).enumerate();
         let encoded = each.map(|(index, (action, table))| {
-            encode(action, table, request.capacity, is_retry)
+            encode(action, table, request.capacity, checks)
                 .map_err(|error| mismatch(error, index, per_item.len()))
         });
         let actions = encoded.collect::<Result<Arc<[Transact]>, ApiError>>()?;
         // The errors above take precedence, regardless of action order.
         for (action, table) in request.actions.iter().zip(&per_item) {
-            if !is_retry && let TransactWrite::Update(update) = action {
-                check_updated_values(table, &update.update)?;
+            if let TransactWrite::Update(update) = action {
+                checks.updated_values(table, &update.update)?;
             }
         }
         check_distinct(actions.iter().map(|action| (action.table.id, action.key.as_slice())))?;
@@ -106,24 +105,20 @@ fn encode(
     action: &TransactWrite,
     table: &Arc<TableRow>,
     capacity: Capacity,
-    is_retry: bool,
+    checks: IndexChecks,
 ) -> Result<Transact, ApiError> {
     let schema = &table.schema;
     let (key, kind) = match action {
         TransactWrite::Check(ConditionCheck { key, .. }) => (exact_key(schema, key)?, TransactKind::Check),
         TransactWrite::Put(PutItem { item, .. }) => {
             let (key, item) = (item_key(schema, item)?, compact::encode(item));
-            if !is_retry {
-                check_index_keys(table, &item)?;
-            }
+            checks.item(table, &item)?;
             (key, TransactKind::Put(item))
         }
         TransactWrite::Update(update) => {
             let key = exact_key(schema, &update.key)?;
             update.check_key(schema)?;
-            if !is_retry {
-                check_updated_types(table, &update.update)?;
-            }
+            checks.updated_types(table, &update.update)?;
             let (program, key_item) = (update.update.encode(), compact::encode(&update.key));
             (key, TransactKind::Update { program, key_item })
         }

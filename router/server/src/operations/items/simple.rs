@@ -5,7 +5,6 @@ use crate::operations::Call;
 use crate::response::{ApiResponse, malformed};
 use crate::scratch::SendBuffer;
 use evenkeel_client_core::{Change, KeyHint};
-use evenkeel_dynamodb::key::check_index_keys;
 use evenkeel_dynamodb::reply::{CapacityParts, write_simple};
 use evenkeel_dynamodb::request::{GetItem, ReturnValues, SimpleRequest, WriteRequest};
 use evenkeel_dynamodb::{ApiError, TableName};
@@ -44,9 +43,7 @@ pub async fn put(
     call.caller.check(call.operation, call.region, request)?;
     let opened = call.open(request.table, || KeyHint::among(&request.to_attributes())).await?;
     request.encode_key(&opened.table.schema, key)?;
-    if !call.is_retry() {
-        check_index_keys(&opened.table, request.item)?;
-    }
+    call.index_checks().item(&opened.table, request.item)?;
     let defaults = WriteRequest {
         // Unused, since the table is open.
         table: TableName::default(),
