@@ -250,6 +250,14 @@ impl Client {
         self.inner().state.counters.snapshot()
     }
 
+    /// Datagrams that the kernel has dropped at the client's socket, usually because its receive buffer was full.
+    ///
+    /// This reads `/proc`, so call it to collect metrics, not per request. `None` on other systems than Linux, and once
+    /// the socket is closed.
+    pub fn udp_receive_drops(&self) -> Option<u64> {
+        self.inner().links.dialer().endpoint().receive_drops()
+    }
+
     /// Item operation latencies by kind, omitting unused kinds.
     pub fn latencies(&self) -> Vec<OperationLatencies> {
         self.inner().timing.latencies()

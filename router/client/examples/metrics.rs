@@ -28,6 +28,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for (name, count) in client.statistics().by_name().filter(|(_, count)| *count > 0) {
         println!("{name}: {count}");
     }
+    if let Some(drops) = client.udp_receive_drops() {
+        println!("udp_receive_drops: {drops}");
+    }
     client.finish().await;
     Ok(())
 }

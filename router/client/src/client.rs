@@ -69,6 +69,14 @@ impl Client {
         self.core.statistics()
     }
 
+    /// Datagrams that the kernel has dropped at the client's socket, usually because its receive buffer was full.
+    ///
+    /// This reads `/proc`, so call it to collect metrics, not per request. `None` on other systems than Linux, and once
+    /// the socket is closed.
+    pub fn udp_receive_drops(&self) -> Option<u64> {
+        self.core.udp_receive_drops()
+    }
+
     /// Item operation latencies by kind, omitting unused kinds.
     pub fn latencies(&self) -> Vec<OperationLatencies> {
         self.core.latencies()

@@ -18,7 +18,7 @@ pub use adaptive::LongPath;
 pub use class::ConnectionClass;
 pub use deadlines::Deadlines;
 pub use dns::DnsCache;
-pub use socket::{SOCKET_BUFFER_BYTES, enlarge_socket_buffers};
+pub use socket::{SOCKET_BUFFER_BYTES, enlarge_socket_buffers, receive_drops_by_inode};
 pub use wide_area::WIDE_AREA_WINDOW_BYTES_MAX;
 
 use quinn_proto::{AckFrequencyConfig, TransportConfig, VarInt};

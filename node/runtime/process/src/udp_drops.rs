@@ -2,25 +2,13 @@
 //!
 //! The kernel counts them per socket, so the request path does nothing for this.
 
-use std::collections::HashMap;
+use evenkeel_congestion::receive_drops_by_inode;
 use std::fs;
-
-/// Columns of the kernel's tables of UDP sockets, from 0.
-const INODE_COLUMN: usize = 9;
-const DROPS_COLUMN: usize = 12;
 
 /// The sum over all open sockets; `None` without `/proc`.
 pub(crate) fn count() -> Option<u64> {
-    let ipv4 = fs::read_to_string("/proc/self/net/udp").ok()?;
-    // This file is absent without IPv6.
-    let ipv6 = fs::read_to_string("/proc/self/net/udp6").unwrap_or_default();
-    let mut drops: HashMap<u64, u64> = ipv4
-        .lines()
-        .chain(ipv6.lines())
-        .filter_map(inode_and_drops)
-        .filter(|(_, drops)| *drops > 0)
-        .collect();
-    // The tables also list the sockets of other processes.
+    let mut drops = receive_drops_by_inode()?;
+    drops.retain(|_, count| *count > 0);
     let mut total = 0;
     for file in fs::read_dir("/proc/self/fd").ok()?.flatten() {
         if drops.is_empty() {
@@ -29,11 +17,6 @@ pub(crate) fn count() -> Option<u64> {
         total += socket_inode(&file).and_then(|inode| drops.remove(&inode)).unwrap_or(0);
     }
     Some(total)
-}
-
-fn inode_and_drops(line: &str) -> Option<(u64, u64)> {
-    let column = |index| line.split_whitespace().nth(index)?.parse::<u64>().ok();
-    Some((column(INODE_COLUMN)?, column(DROPS_COLUMN)?))
 }
 
 fn socket_inode(file: &fs::DirEntry) -> Option<u64> {

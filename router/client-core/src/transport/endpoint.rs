@@ -26,7 +26,7 @@ pub(crate) use handle::{Lane, SharedConnection, UNNEEDED};
 use commands::{Command, CommandQueue, Dial};
 use driver::{CLOSED, Driver};
 use evenkeel_caller::Counters;
-use evenkeel_congestion::enlarge_socket_buffers;
+use evenkeel_congestion::{enlarge_socket_buffers, receive_drops_by_inode};
 use outlet::SendBatch;
 use quinn::{AsyncUdpSocket, ClientConfig};
 use socket2::{Domain, Protocol, Socket, Type};
@@ -41,6 +41,8 @@ pub(crate) struct Endpoint {
     commands: Arc<CommandQueue>,
     counters: Arc<Counters>,
     is_ipv6: bool,
+    /// Identifies the socket in the kernel's statistics, where there are any.
+    inode: Option<u64>,
     /// Its sender lives as long as the task.
     task: watch::Receiver<()>,
 }
@@ -49,11 +51,14 @@ impl Endpoint {
     /// An endpoint at `source`, or else for both families where there is IPv6. Must be called in a runtime.
     pub(crate) fn bind(counters: Arc<Counters>, source: Option<IpAddr>) -> io::Result<Endpoint> {
         let socket = socket(source)?;
+        let inode = inode(&socket);
         #[cfg(target_os = "linux")]
         let batches = Some(Arc::new(sendmmsg::BatchSender::new(socket.clone())) as _);
         #[cfg(not(target_os = "linux"))]
         let batches = None;
-        Endpoint::on(socket, batches, counters)
+        let mut endpoint = Endpoint::on(socket, batches, counters)?;
+        endpoint.inode = inode;
+        Ok(endpoint)
     }
 
     fn on(
@@ -69,7 +74,7 @@ impl Endpoint {
             poll_fn(|context| turns.take(context)).await;
             drop((turns, is_running));
         });
-        Ok(Endpoint { commands, counters, is_ipv6, task })
+        Ok(Endpoint { commands, counters, is_ipv6, inode: None, task })
     }
 
     /// Starts connecting to a peer with this certificate name. Frames are queued until the handshake completes. If it
@@ -94,6 +99,12 @@ impl Endpoint {
             line.end(CLOSED);
         }
         line
+    }
+
+    /// The datagrams that the kernel has dropped at the socket; `None` if unknown.
+    pub(crate) fn receive_drops(&self) -> Option<u64> {
+        let inode = self.inode?;
+        receive_drops_by_inode()?.remove(&inode)
     }
 
     /// Closes all connections. No more are made.
@@ -129,6 +140,19 @@ fn socket(source: Option<IpAddr>) -> io::Result<Arc<PlatformSocket>> {
     #[cfg(not(unix))]
     let socket = quinn::Runtime::wrap_udp_socket(&quinn::TokioRuntime, bound.into())?;
     Ok(socket)
+}
+
+#[cfg(target_os = "linux")]
+fn inode(socket: &Arc<PlatformSocket>) -> Option<u64> {
+    use std::os::fd::AsFd;
+    use std::os::unix::fs::MetadataExt;
+    let file = std::fs::File::from(socket.as_fd().try_clone_to_owned().ok()?);
+    Some(file.metadata().ok()?.ino())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn inode(_: &Arc<PlatformSocket>) -> Option<u64> {
+    None
 }
 
 fn bind(address: SocketAddr) -> io::Result<Socket> {

@@ -246,3 +246,23 @@ fn the_socket_has_the_largest_buffers_that_the_system_allows() {
         assert!(reported.unwrap() >= 2 * allowed);
     }
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn an_endpoint_counts_the_drops_of_its_own_socket() {
+    let flooded = endpoint();
+    let quiet = endpoint();
+    let peer = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    // The handshake's first datagram reveals the endpoint's address.
+    let _connection = flooded.connect(Server::start().trusted.clone(), peer.local_addr().unwrap(), NAME);
+    let (_, address) = peer.recv_from(&mut [0; 2048]).await.unwrap();
+    // This blocks the runtime, so the endpoint reads nothing meanwhile.
+    let sender = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let sent = 500;
+    for _ in 0..sent {
+        sender.send_to(&[0; 60_000], address).unwrap();
+    }
+    let dropped = flooded.receive_drops().unwrap();
+    assert!(dropped > 0 && dropped < sent, "{dropped}");
+    assert_eq!(quiet.receive_drops(), Some(0));
+}
