@@ -311,7 +311,7 @@ mod tests {
             (WriteError::StreamFull, Cause::StreamFull, "evenkeel table discard-stream"),
         ];
         for (error, cause, advice) in errors {
-            assert!(error.is_disk_full(), "{error}");
+            assert!(error.is_disk_full() && cause.is_disk_full(), "{error}");
             let refusal = refusal(error);
             assert_eq!((refusal.cause(), refusal.code), (Some(cause), 4));
             let message = &refusal.message;

@@ -185,6 +185,13 @@ causes! {
     StreamFull = 145, LogFull;
 }
 
+impl Cause {
+    /// Whether a write was rejected for lack of disk space. Retrying does not help until space is freed.
+    pub const fn is_disk_full(self) -> bool {
+        matches!(self, Cause::DiskFull | Cause::QuorumFull | Cause::IndexFull | Cause::StreamFull)
+    }
+}
+
 impl From<RefusalCode> for Cause {
     /// The code's general cause.
     fn from(code: RefusalCode) -> Cause {

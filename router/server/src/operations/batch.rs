@@ -1,5 +1,6 @@
 //! Batch operations. Items are processed independently and concurrently.
 
+use super::batch_retry::is_disk_full;
 use super::items::{collection_size, item_bytes, selection, send_write, wanted_for, write_capacity};
 use super::{Call, OpenTable, RESPONSE_BYTES, batch_retry, consistency, respond};
 use crate::offload::{json_bytes, sized};
@@ -89,23 +90,39 @@ impl<'a> Progress<'a> {
             (None, Some((table, error))) => Err(throttle(table, error)),
             (Some(error @ Error::Damaged { .. }), _) => Err(api_error(error)),
             (Some(error), _) if self.may_fail_over => Err(api_error(error)),
-            (Some(error), _) => {
-                let text =
-                    format!("None of the items could be processed, try again later: {}", error_text(&error));
-                Err(caused_by(ApiError::new(ErrorKind::ServiceUnavailable, text), &error))
-            }
+            (Some(error), _) => Err(none_processed(&error)),
         }
     }
 }
 
 pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    match write_all(call).await {
-        Err(error) if call.is_batch_retry() && error.status() >= 500 => Err(batch_retry::unknown(&error)),
-        result => result,
+    write_all(call).await.map_err(|error| match error {
+        BatchError::Other(error) if call.is_batch_retry() && error.status() >= 500 => {
+            batch_retry::unknown(&error)
+        }
+        BatchError::DiskFull(error) | BatchError::Other(error) => error,
+    })
+}
+
+/// Why a batch of writes failed as a whole.
+enum BatchError {
+    /// Every item was rejected for lack of disk space, and no earlier attempt had been applied.
+    DiskFull(ApiError),
+    Other(ApiError),
+}
+
+impl From<ApiError> for BatchError {
+    fn from(error: ApiError) -> BatchError {
+        BatchError::Other(error)
     }
 }
 
-async fn write_all(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
+fn none_processed(error: &Error) -> ApiError {
+    let text = format!("None of the items could be processed, try again later: {}", error_text(error));
+    caused_by(ApiError::new(ErrorKind::ServiceUnavailable, text), error)
+}
+
+async fn write_all(call: &Call<'_>) -> Result<ApiResponse, BatchError> {
     let request = call.share(call.read(BatchWriteItem::parse).await?);
     let writes = call.writes();
     let input =
@@ -117,17 +134,22 @@ async fn write_all(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let ReadyBatch { tables, encoded, invalid } =
         request.with(move |request| encode_all(request, tables, is_retry)).await?;
     let capacity = request.capacity;
-    let of_tables = clients.iter().zip(&tables).zip(&encoded);
-    let sent = of_tables.flat_map(|(at, writes)| writes.iter().map(move |write| (at, write)));
-    let sent = sent.enumerate().map(|(number, (at, write))| {
-        let options = WriteOptions {
-            return_old: wanted_for(capacity, at.1),
-            attempt: writes.attempt(number),
-            ..WriteOptions::default()
-        };
-        write_one(call, at, write, options, invalid.is_some())
-    });
-    let mut outcomes = all(sent).await.into_iter();
+    let mut items = Vec::with_capacity(encoded.iter().map(Vec::len).sum());
+    for ((client, table), of_table) in clients.iter().zip(&tables).zip(&encoded) {
+        for write in of_table {
+            let options = WriteOptions {
+                return_old: wanted_for(capacity, table),
+                attempt: writes.attempt(items.len()),
+                ..WriteOptions::default()
+            };
+            items.push(ItemWrite { client, table, write, options });
+        }
+    }
+    let mut outcomes = all(items.iter().map(|item| item.send(call, invalid.is_some()))).await;
+    if call.is_batch_retry() {
+        outcomes = Box::pin(conclude_full_disks(&items, outcomes)).await?;
+    }
+    let mut outcomes = outcomes.into_iter();
     let mut progress = Progress {
         is_idempotent: writes.has_tokens(),
         may_fail_over: call.is_embedded,
@@ -147,7 +169,7 @@ async fn write_all(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     if let Some(error) = invalid
         && progress.done == 0
     {
-        return Err(error);
+        return Err(error.into());
     }
     // A retry has cancelled its unprocessed items, so only a new call can write them. The SDK would retry an error.
     if !call.is_batch_retry() {
@@ -273,26 +295,71 @@ fn encode_write(table: &TableRow, write: &BatchWrite) -> Result<EncodedWrite, Ap
     })
 }
 
-/// Writes one item of a batch and returns its consumed capacity. An invalid retry only finds out whether it was written.
-async fn write_one(
-    call: &Call<'_>,
-    (client, table): (&Client, &Arc<TableRow>),
-    write: &EncodedWrite,
-    options: WriteOptions<'_>,
-    is_invalid: bool,
-) -> Result<CapacityParts, Error> {
-    let change = write.item.as_deref().map_or(Change::Delete, Change::Put);
-    let new_bytes = write.item.as_deref().map_or(0, stored_item_bytes);
-    let result = if is_invalid {
-        let cancelled = Error::Conflict { message: "the write was cancelled".to_owned() };
-        Box::pin(batch_retry::cancel(client, table, &write.key, options, cancelled)).await
-    } else {
-        send_write(call, client, table, (&write.key, change), new_bytes, options).await
-    };
-    let old = result?.old;
-    let bytes = new_bytes.max(item_bytes(&old));
-    let items = [old.as_ref().map(StoredItem::received), write.item.as_deref()];
-    Ok(write_capacity(table, options.return_old, bytes, items).await)
+/// One item of a batch, with its table.
+struct ItemWrite<'a> {
+    client: &'a Client,
+    table: &'a Arc<TableRow>,
+    write: &'a EncodedWrite,
+    options: WriteOptions<'a>,
+}
+
+/// An item's consumed capacity, if it was written.
+type ItemOutcome = Result<CapacityParts, Error>;
+
+impl ItemWrite<'_> {
+    /// Writes the item. An invalid retry only finds out whether it was written.
+    async fn send(&self, call: &Call<'_>, is_invalid: bool) -> ItemOutcome {
+        if is_invalid {
+            let cancelled = Error::Conflict { message: "the write was cancelled".to_owned() };
+            return Box::pin(self.cancel(cancelled)).await;
+        }
+        let ItemWrite { client, table, write, options } = *self;
+        let change = write.item.as_deref().map_or(Change::Delete, Change::Put);
+        let written =
+            send_write(call, client, table, (&write.key, change), self.new_bytes(), options).await?;
+        Ok(self.capacity(written.old).await)
+    }
+
+    async fn cancel(&self, rejection: Error) -> ItemOutcome {
+        let ItemWrite { client, table, write, options } = *self;
+        let written = batch_retry::cancel(client, table, &write.key, options, rejection).await?;
+        Ok(self.capacity(written.old).await)
+    }
+
+    async fn cancel_if_disk_full(&self, outcome: ItemOutcome) -> ItemOutcome {
+        match outcome {
+            Err(error) if is_disk_full(&error) => self.cancel(error).await,
+            outcome => outcome,
+        }
+    }
+
+    fn new_bytes(&self) -> u64 {
+        self.write.item.as_deref().map_or(0, stored_item_bytes)
+    }
+
+    async fn capacity(&self, old: Option<StoredItem>) -> CapacityParts {
+        let bytes = self.new_bytes().max(item_bytes(&old));
+        let items = [old.as_ref().map(StoredItem::received), self.write.item.as_deref()];
+        write_capacity(self.table, self.options.return_old, bytes, items).await
+    }
+}
+
+/// Cancels the items of a retry that found a full disk, unless all did. Unprocessed items carry no reason, so the
+/// application would repeat such a batch for ever. It fails instead, and like a single write is retried with its tokens.
+async fn conclude_full_disks(
+    items: &[ItemWrite<'_>],
+    outcomes: Vec<ItemOutcome>,
+) -> Result<Vec<ItemOutcome>, BatchError> {
+    if outcomes.iter().all(|outcome| outcome.as_ref().is_err_and(is_disk_full))
+        && let Some(Err(error)) = outcomes.first()
+    {
+        return Err(BatchError::DiskFull(none_processed(error)));
+    }
+    let mut concluding = Vec::with_capacity(items.len());
+    for (item, outcome) in items.iter().zip(outcomes) {
+        concluding.push(item.cancel_if_disk_full(outcome));
+    }
+    Ok(all(concluding.into_iter()).await)
 }
 
 pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {

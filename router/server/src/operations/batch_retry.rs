@@ -19,6 +19,17 @@ impl Call<'_> {
         matches!(self.operation, Operation::BatchWriteItem | Operation::BatchExecuteStatement)
             && self.is_retry()
     }
+
+    /// Whether an item that has failed with `error` must be [concluded](conclude) at once. After a full disk,
+    /// BatchWriteItem first waits for its other items.
+    pub(super) fn must_conclude(&self, error: &Error) -> bool {
+        let is_deferred = matches!(self.operation, Operation::BatchWriteItem) && is_disk_full(error);
+        self.is_batch_retry() && !is_deferred
+    }
+}
+
+pub(super) fn is_disk_full(error: &Error) -> bool {
+    matches!(error, Error::Overloaded { cause, .. } if cause.is_disk_full())
 }
 
 /// The final result of an item whose retry has failed with `error`, or else [`Error::OutcomeUnknown`].

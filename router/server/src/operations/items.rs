@@ -228,7 +228,8 @@ async fn write(
     Ok(Written { old, new, used })
 }
 
-/// Charges and sends the write of one item. In the retry of a batch, the result holds for all attempts.
+/// Charges and sends the write of one item. In the retry of a batch, the result holds for all attempts, unless
+/// [`Call::must_conclude`] leaves that to the caller.
 ///
 /// The throttling of a single write describes only this attempt. Making it final would log a marker for each throttled
 /// retry, and fail the SDK's next attempt.
@@ -242,7 +243,7 @@ pub(super) async fn send_write(
 ) -> Result<evenkeel_client_core::Written, Error> {
     let writing = pin!(client.write_encoded(table, key, change, options));
     match call.throughput.write(table, call.began, new_bytes, options.attempt, writing).await {
-        Err(error) if call.is_batch_retry() => {
+        Err(error) if call.must_conclude(&error) => {
             Box::pin(batch_retry::conclude(client, table, key, options, error)).await
         }
         result => result,
