@@ -27,7 +27,7 @@ use evenkeel_model::{NodeId, ShardAddr, ShardId};
 use evenkeel_node_service::archive::{Archive, ShardArchive};
 use evenkeel_node_service::enrollment::discover;
 use evenkeel_node_service::{Halt, NodeState, Relay, bootstrap_catalogue, catalogue_members, damage_message};
-use evenkeel_partition::{CoreConfig, CreateError, OUTCOME_TTL_NS, Shard, Stopped};
+use evenkeel_partition::{CoreConfig, CreateError, Job, OUTCOME_TTL_NS, Shard, Stopped};
 use evenkeel_quic::limits::CLIENT_CONNECTIONS_MIN;
 use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits};
 use evenkeel_storage::{
@@ -214,6 +214,7 @@ async fn work(
     let mut reporter = Reporter::new(core, plan.config.node.id, plan.shard, plan.config.stall_threshold());
     let mut sampler = Sampler::new(plan.measurements.clone());
     let (mut stop, mut phase) = (plan.stop.clone(), PhaseTracker::default());
+    let disk_report = service.context.shard.health().retry(Job::DiskFull, None);
     let on_round = async |has_joined: bool| {
         if plan.shard == ShardId(0) {
             revocations::copy_from_catalogue(service);
@@ -238,6 +239,11 @@ async fn work(
             ready.take().into_iter().for_each(|ready| ready());
         }
         let is_full = service.context.shard.is_disk_full();
+        if is_full {
+            disk_report.failed(plan.storage().directory.display());
+        } else {
+            disk_report.succeeded();
+        }
         if is_full != was_full {
             log_disk(plan, is_full);
             was_full = is_full;

@@ -5,13 +5,17 @@ use evenkeel_client_core::health::{
 };
 use evenkeel_model::PartitionId;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The job kind under which nodes report clock problems.
 pub(crate) const CLOCK: &str = "clock";
 /// The same for a slow shard, and for one that a client cannot reach.
 pub(crate) const SLOW: &str = "slow";
 pub(crate) const PATH: &str = "path";
+/// The same for a replica that cannot catch up.
+const DISK_SPACE: &str = "disk_space";
+const FULL_DISK_REMEDY: &str = "to free disk space, delete items, indexes or tables, discard stream records with \
+    `evenkeel table discard-stream`, enlarge the disk, or add a node to its zone; see docs/health.md#a-full-disk";
 /// A transaction that is prepared for this long is stuck: an abandoned one is finished after about five seconds.
 const STUCK_AFTER_MS: u64 = 15_000;
 
@@ -21,6 +25,31 @@ pub fn stuck_transaction(problems: &Problems) -> Option<PreparedTransaction> {
 
 /// One line per problem.
 pub fn lines(problems: &Problems) -> Vec<String> {
+    [full_disk_lines(problems), other_lines(problems)].concat()
+}
+
+/// One line per node with a full disk, and then the remedy.
+pub fn full_disk_lines(problems: &Problems) -> Vec<String> {
+    let mut nodes: BTreeMap<u32, BTreeMap<_, &str>> = BTreeMap::new();
+    for job in &problems.jobs {
+        if let Some(directory) = job.full_directory() {
+            nodes.entry(job.place.node.0).or_default().insert(job.place.shard.0, directory);
+        }
+    }
+    let mut lines = Vec::new();
+    for (node, shards) in nodes {
+        let shards: Vec<String> =
+            shards.iter().map(|(shard, directory)| format!("shard {shard} ({directory})")).collect();
+        lines.push(format!("node {node}: the disk is full for {}", shards.join(", ")));
+    }
+    if !lines.is_empty() {
+        lines.push(FULL_DISK_REMEDY.to_owned());
+    }
+    lines
+}
+
+/// One line per problem other than a full disk.
+pub fn other_lines(problems: &Problems) -> Vec<String> {
     let name = |id: PartitionId| match problems.table(id) {
         Some(table) => format!("partition {id} of table {table}"),
         None => format!("partition {id}"),
@@ -46,6 +75,10 @@ pub fn lines(problems: &Problems) -> Vec<String> {
                 format!("node {node}, shard {} is slow and hands over its leaders: {error}", place.shard)
             }
             (PATH, _) => format!("node {node}, shard {}: {error}", place.shard),
+            (DISK_SPACE, Some(_)) => format!(
+                "{subject}the replica on node {node}, shard {} has waited {seconds} s for disk space: {error}",
+                place.shard
+            ),
             (CLOCK, Some(_)) => format!("{subject}{error}"),
             _ => format!(
                 "{subject}{kind} job on node {node} failing for {seconds} s ({attempts} attempts): {error}"
@@ -68,7 +101,8 @@ pub fn lines(problems: &Problems) -> Vec<String> {
     let mut nodes = BTreeSet::new();
     let is_new =
         |job: &&FailingJob| job.kind != CLOCK || job.partition.is_some() || nodes.insert(job.place.node);
-    lines.extend(problems.jobs.iter().filter(is_new).map(job));
+    let others = problems.jobs.iter().filter(|job| job.full_directory().is_none());
+    lines.extend(others.filter(is_new).map(job));
     lines.extend(more(problems.job_count, problems.jobs.len(), "failing jobs"));
     lines
 }
@@ -96,12 +130,19 @@ pub fn as_json(problems: &Problems) -> Value {
             "error": job.error,
         })
     };
+    let full_disk = |job: &FailingJob| {
+        let path = job.full_directory()?;
+        Some(
+            json!({ "node": job.place.node.0, "shard": job.place.shard.0, "path": path, "age_ms": job.age_ms }),
+        )
+    };
     let prepared = |PreparedTransaction { partition, age_ms }| json!({ "partition": partition.0, "table": problems.table(partition), "age_ms": age_ms });
     json!({
         "replicas": problems.replicas.iter().map(replica).collect::<Vec<_>>(),
         "replica_count": problems.replica_count,
         "jobs": problems.jobs.iter().map(job).collect::<Vec<_>>(),
         "job_count": problems.job_count,
+        "full_disks": problems.jobs.iter().filter_map(full_disk).collect::<Vec<_>>(),
         "oldest_prepared": problems.oldest_prepared.map(prepared),
     })
 }
@@ -121,6 +162,37 @@ mod tests {
         };
         let problems = Problems { jobs: vec![job(0), job(1)], job_count: 2, ..Problems::default() };
         assert_eq!(lines(&problems), ["node 3: its clock is 900 ms behind"]);
+    }
+
+    #[test]
+    fn full_disks_are_named_with_the_remedy() {
+        let full = |shard| FailingJob {
+            kind: "disk_full".to_owned(),
+            place: ShardAddr { node: NodeId(3), shard: ShardId(shard) },
+            partition: None,
+            age_ms: 12_000,
+            attempts: 12,
+            error: format!("/data/{shard}"),
+        };
+        let waiting = FailingJob {
+            kind: DISK_SPACE.to_owned(),
+            partition: Some(PartitionId(7)),
+            error: "why".to_owned(),
+            ..full(1)
+        };
+        let problems =
+            Problems { jobs: vec![full(1), full(0), waiting], job_count: 3, ..Problems::default() };
+        let expected = [
+            "node 3: the disk is full for shard 0 (/data/0), shard 1 (/data/1)",
+            FULL_DISK_REMEDY,
+            "partition 7: the replica on node 3, shard 1 has waited 12 s for disk space: why",
+        ];
+        assert_eq!(lines(&problems), expected);
+        let first = json!({ "node": 3, "shard": 1, "path": "/data/1", "age_ms": 12_000 });
+        assert_eq!(as_json(&problems)["full_disks"][0], first);
+        let verdict =
+            Verdict { urgency: Urgency::Soon, says: String::new(), todo: Vec::new() }.with(&problems);
+        assert_eq!((verdict.urgency, verdict.says.as_str()), (Urgency::Now, "A disk is full."));
     }
 
     #[test]

@@ -38,6 +38,9 @@ impl Verdict {
         let (urgency, says) = match self.urgency {
             Urgency::Now => return self,
             _ if is_quarantined => (Urgency::Now, "A partition is quarantined."),
+            _ if problems.jobs.iter().any(|job| job.full_directory().is_some()) => {
+                (Urgency::Now, "A disk is full.")
+            }
             _ if stuck_transaction(problems).is_some() => {
                 (Urgency::Now, "A stuck transaction keeps keys locked.")
             }

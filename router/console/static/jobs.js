@@ -32,8 +32,8 @@ export function clusterJobs({ healing, nodes, problems }) {
   const drain = ({ node, copies }) => ({ text: `Drain of node ${nodeLabel(node)}: ${several(copies, 'replica')} left` });
   const snapshot = ({ partition, table, node }) => ({ text: `Snapshot transfer of partition ${partition}${of(table)} to node ${nodeLabel(node)}` });
   return [
-    // The verdict describes slow nodes and broken paths.
-    ...problems.jobs.filter(({ kind }) => kind !== 'slow' && kind !== 'path').map(failing),
+    // The verdict describes slow nodes, broken paths and full disks.
+    ...problems.jobs.filter(({ kind }) => !['slow', 'path', 'disk_full'].includes(kind)).map(failing),
     ...(healing ? [repair(healing)] : []),
     ...nodes.filter(({ life, copies }) => life === 'draining' && copies > 0).map(drain),
     ...problems.replicas.filter(({ condition }) => condition === 'snapshot').map(snapshot),

@@ -59,11 +59,13 @@ pub enum Job {
     VectorMemory,
     /// Finding disk space for a replica that cannot catch up without it.
     DiskSpace,
+    /// Checking that the shard has disk space for puts. The text of a failure is only its data directory.
+    DiskFull,
 }
 
 impl Job {
     /// All kinds, in the order of their discriminants.
-    pub const ALL: [Job; 19] = [
+    pub const ALL: [Job; 20] = [
         Job::Transaction,
         Job::IndexPropagation,
         Job::Backfill,
@@ -83,16 +85,17 @@ impl Job {
         Job::Path,
         Job::VectorMemory,
         Job::DiskSpace,
+        Job::DiskFull,
     ];
 
     /// Whether it reports a condition of the shard, with a metric of its own, instead of failed work.
     pub fn is_condition(self) -> bool {
-        matches!(self, Job::Slow | Job::Path | Job::VectorMemory)
+        matches!(self, Job::Slow | Job::Path | Job::VectorMemory | Job::DiskFull)
     }
 
     fn reported_after(self) -> Duration {
         match self {
-            Job::Slow => Duration::ZERO,
+            Job::Slow | Job::DiskFull => Duration::ZERO,
             Job::Path => PATH_REPORTED_AFTER,
             _ => REPORTED_AFTER,
         }
@@ -124,6 +127,7 @@ impl Job {
             Job::Path => "path",
             Job::VectorMemory => "vector_memory",
             Job::DiskSpace => "disk_space",
+            Job::DiskFull => "disk_full",
         }
     }
 }
@@ -199,7 +203,8 @@ impl Health {
         }
     }
 
-    /// The jobs that keep failing, the oldest failure first.
+    /// The jobs that keep failing, the oldest failure first. A full disk precedes them, because it makes many fail, and
+    /// reports list only a few.
     pub fn failing_jobs(&self) -> Vec<JobFailure> {
         let (now_ns, mut streaks) = ((self.now_ns)(), self.streaks.borrow_mut());
         let span = |from_ns: u64, to_ns: u64| Duration::from_nanos(to_ns.saturating_sub(from_ns));
@@ -217,7 +222,7 @@ impl Health {
                 error: Rc::clone(&streak.error),
             })
             .collect();
-        failing.sort_by_key(|failure| std::cmp::Reverse(failure.age));
+        failing.sort_by_key(|failure| (failure.job != Job::DiskFull, std::cmp::Reverse(failure.age)));
         failing
     }
 

@@ -99,8 +99,9 @@ pub const ALARMS: &[Alarm] = &[
         severity: Critical,
         shown: DisplayUnit::Number,
         summary: "The disk of node {node} is full",
-        remedy: "The node serves only reads and deletes. Free disk space, or add nodes to take over some replicas.",
-        page: "operations.md#add-a-machine",
+        remedy: "Puts may be rejected. `evenkeel status` names the shard and its directory. Delete items or tables, \
+             discard stream records, enlarge the disk, or add a node to its zone.",
+        page: "health.md#a-full-disk",
     },
     Alarm {
         name: "EvenkeelCertificateEndsNow",

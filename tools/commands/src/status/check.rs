@@ -38,7 +38,8 @@ pub fn reasons(report: &Report) -> Vec<Reason> {
     if state.stand_ins > 0 {
         add("replication", &format!("log replicas replace full replicas of {}", partitions(state.stand_ins)));
     }
-    problems::lines(problems).iter().for_each(|line| add("problem", line));
+    problems::full_disk_lines(problems).iter().for_each(|line| add("capacity", line));
+    problems::other_lines(problems).iter().for_each(|line| add("problem", line));
     for (cause, line) in &report.waits {
         match cause {
             // A restore is planned work, and an empty node is not a member yet.

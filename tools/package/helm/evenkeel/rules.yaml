@@ -62,8 +62,8 @@ groups:
           severity: critical
         annotations:
           summary: "The disk of node {{ $labels.node }} is full"
-          description: "The node serves only reads and deletes. Free disk space, or add nodes to take over some replicas."
-          manual: "docs/operations.md#add-a-machine"
+          description: "Puts may be rejected. `evenkeel status` names the shard and its directory. Delete items or tables, discard stream records, enlarge the disk, or add a node to its zone."
+          manual: "docs/health.md#a-full-disk"
       - alert: EvenkeelCertificateEndsNow
         expr: "evenkeel_certificate_urgency > 2"
         for: 1h

@@ -188,6 +188,7 @@ impl Monitor {
                 let subject = match job {
                     Job::Slow => "this shard is slow, and hands its work to others",
                     Job::Path => "a path to this shard is broken",
+                    Job::DiskFull => "this shard's disk is full",
                     _ => "a background job keeps failing",
                 };
                 tracing::warn!(

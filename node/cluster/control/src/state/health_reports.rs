@@ -139,7 +139,10 @@ impl HealthReports {
         let shards = self.shards.borrow();
         let reports = || shards.values().map(|entry| &entry.health);
         let mut jobs: Vec<&FailingJob> = reports().flat_map(|health| &health.jobs).collect();
-        jobs.sort_by_key(|job| (Reverse(job.age_ms), job.place.node, job.place.shard));
+        // Full disks come first, so that the jobs that fail because of them cannot displace them.
+        jobs.sort_by_key(|job| {
+            (job.full_directory().is_none(), Reverse(job.age_ms), job.place.node, job.place.shard)
+        });
         problems.jobs = jobs.into_iter().take(Problems::LISTED_MAX).cloned().collect();
         problems.job_count = reports().map(|health| health.job_count).fold(0, u64::saturating_add);
         problems.oldest_prepared =

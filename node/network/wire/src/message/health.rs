@@ -70,6 +70,11 @@ impl FailingJob {
     pub fn waits_for_disk_space(&self) -> bool {
         self.kind == "disk_space"
     }
+
+    /// The data directory of the shard, if this reports that its disk is full.
+    pub fn full_directory(&self) -> Option<&str> {
+        (self.kind == "disk_full").then_some(self.error.as_str())
+    }
 }
 
 /// A transaction that is prepared and not finished.
