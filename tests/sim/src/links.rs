@@ -9,7 +9,9 @@ use crate::replicas::transport::open_frame;
 use bytes::Bytes;
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::TestRuntime;
-use evenkeel_link::{Batcher, Offer, Part, decode_frame, encode_group, encode_support, encode_wal_report};
+use evenkeel_link::{
+    Batcher, Offer, Part, decode_frame, encode_disk_space, encode_group, encode_support, encode_wal_report,
+};
 use evenkeel_model::{PartitionId, ShardAddr, Slot, TableId};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage};
 use evenkeel_storage::wal::record::payload_bytes;
@@ -63,6 +65,7 @@ impl FramedLinks {
         match message {
             CoreMessage::Group(message) => self.offer(table, to, &message),
             CoreMessage::Log(report) => self.transmit(to, Some(encode_wal_report(report))),
+            CoreMessage::DiskSpace { is_full } => self.transmit(to, Some(encode_disk_space(is_full))),
             CoreMessage::Support { support, chosen } => {
                 let (frame, rest) = encode_support(&support, chosen, DATAGRAM_BYTES);
                 self.transmit(to, Some(frame));

@@ -377,6 +377,7 @@ kinds! {
         WalReport = 0x0046, Node, one_way;
         NoRoom = 0x0047, Node, one_way;
         Records = 0x0048, Node, one_way;
+        DiskSpace = 0x0049, Node, one_way;
         Joined = 0x8040, Never;
     }
 }

@@ -159,6 +159,10 @@ pub fn encode_wal_report(report: WalReport) -> Bytes {
     encode(&report, 0, 0)
 }
 
+pub fn encode_disk_space(is_full: bool) -> Bytes {
+    encode(&wire::DiskSpace { is_full }, 0, 0)
+}
+
 fn read_wal_report(report: &wire::ArchivedWalReport) -> WalReport {
     let end = |end: &wire::ArchivedLogEnd| LogEnd { run: end.run.into(), frame: end.frame.into() };
     match report {
@@ -191,6 +195,9 @@ pub fn decode_message(frame: &Frame) -> Result<CoreMessage, CodecError> {
         Some(Kind::CoreSupport) => Ok(read_support(decode::<wire::CoreSupport>(frame)?)),
         Some(Kind::Group) => Ok(CoreMessage::Group(read_group(decode::<wire::Group>(frame)?)?)),
         Some(Kind::WalReport) => Ok(CoreMessage::Log(read_wal_report(decode::<wire::WalReport>(frame)?))),
+        Some(Kind::DiskSpace) => {
+            Ok(CoreMessage::DiskSpace { is_full: decode::<wire::DiskSpace>(frame)?.is_full })
+        }
         Some(Kind::Inspection) => {
             let inspection = decode::<wire::Inspection>(frame)?;
             let body = inspection::read(&inspection.finding).ok_or(CodecError::Size)?;

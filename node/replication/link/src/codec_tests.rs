@@ -182,6 +182,14 @@ fn wal_reports_round_trip() {
 }
 
 #[test]
+fn disk_reports_round_trip() {
+    for sent in [false, true] {
+        let found = decode_message(&frame::open(encode_disk_space(sent)).unwrap()).unwrap();
+        assert!(matches!(found, CoreMessage::DiskSpace { is_full } if is_full == sent), "{found:?}");
+    }
+}
+
+#[test]
 fn support_round_trips_with_the_announcements_that_fit() {
     for (count, bytes_max, fitting) in [(0, 1200, 0), (3, 1200, 3), (100, 1200, 20), (3, 0, 0)] {
         let chosen: Vec<GroupMessage> = (1..=count).map(commit).collect();

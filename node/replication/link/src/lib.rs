@@ -18,5 +18,7 @@ pub mod record;
 mod scheduler;
 
 pub use batcher::Batcher;
-pub use codec::{CodecError, decode_frame, encode_group, encode_support, encode_wal_report};
+pub use codec::{
+    CodecError, decode_frame, encode_disk_space, encode_group, encode_support, encode_wal_report,
+};
 pub use scheduler::{Offer, Part, Scheduler};

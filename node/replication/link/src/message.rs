@@ -238,8 +238,15 @@ pub struct ChunksTaken {
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct NoRoom {}
 
+/// Whether the sender's disk is full, apart from its reserve. Sent only to cores with WAL version
+/// [`DISK_SPACE_FROM`](evenkeel_storage::DISK_SPACE_FROM).
+#[derive(Archive, Serialize, Clone, Copy, Debug)]
+pub struct DiskSpace {
+    pub is_full: bool,
+}
+
 evenkeel_wire::messages! {
-    Join, Joined, CoreSupport, Group<'_>, Inspection, WalReport, Chunk<'_>, ChunksTaken, NoRoom,
+    Join, Joined, CoreSupport, Group<'_>, Inspection, WalReport, Chunk<'_>, ChunksTaken, NoRoom, DiskSpace,
 }
 
 // A larger variant would change the layout of all group messages.

@@ -6,6 +6,7 @@ pub(crate) mod clocks;
 pub(crate) mod conditions;
 pub(crate) mod elections;
 pub(crate) mod failure_detector;
+pub(crate) mod full_disks;
 mod peers;
 pub(crate) mod registry;
 pub(crate) mod semaphore;

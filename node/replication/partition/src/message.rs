@@ -99,6 +99,10 @@ pub enum CoreMessage {
     Group(GroupMessage),
     /// A message of the stale-disk check.
     Log(WalReport),
+    /// Whether the sender's disk is full, apart from its reserve. Requires [`Outbox::reads_disk_space`].
+    DiskSpace {
+        is_full: bool,
+    },
 }
 
 /// A message from one member of a group to another.

@@ -184,6 +184,8 @@ pub const COSTLY_STEPS_NOT_SPACED: Mutant = Mutant("partition: costly items hold
 pub const STALENESS_NOT_REPORTED: Mutant = Mutant("partition: a stale replica does not say so");
 /// A leader paces its writers only by its own memtables.
 pub const FOLLOWER_ROOM_IGNORED: Mutant = Mutant("partition: a leader ignores its followers' room");
+/// A leader admits puts that only its own disk can take, as up to release 0.3.0.
+pub const FULL_FOLLOWERS_IGNORED: Mutant = Mutant("partition: a leader ignores its followers' full disks");
 /// A leader paces its writers for a follower that its quorum does not need.
 pub const PACED_BY_ANY_FOLLOWER: Mutant = Mutant("partition: one slow follower slows the writers");
 /// The resend timer runs while an entry waits for its link, as up to release 0.2.0.

@@ -273,11 +273,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Hands leadership to a member, if this one has it and the other one could lead at once; returns whether it did.
-    /// It declines while that would restart a snapshot transfer.
+    /// It declines while that would restart a snapshot transfer, or the other one alone has a full disk.
     pub fn pass_lead(&self, to: MemberId) -> bool {
         let may_lead = !self.catch_up().is_transferring() && {
             let group = self.group.borrow();
             group.replica.is_successor(to, self.hub.now(), &self.environment(&group.places))
+                && !self.is_too_full_to_lead(&group, to)
         };
         if may_lead {
             self.transfer(Some(to));

@@ -17,6 +17,7 @@ pub(crate) mod membership;
 pub(crate) mod messages;
 pub(crate) mod parking;
 pub(crate) mod progress;
+mod quorum_space;
 mod reachability;
 pub(crate) mod retention;
 pub(crate) mod status;

@@ -395,6 +395,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         match message {
             CoreMessage::Group(message) => self.deliver(from, message),
             CoreMessage::Log(report) => self.handle_wal_report(from, report),
+            CoreMessage::DiskSpace { is_full } => self.hub.peers.handle_disk_report(from, is_full),
             CoreMessage::Support { support, chosen } => {
                 let began = self.hub.peers.supported(from, &support);
                 began.into_iter().for_each(|core| self.liveness_changed(core));
@@ -453,6 +454,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             let partition = self.partitions.borrow().get(&id).cloned();
             partition.into_iter().for_each(|partition| partition.scrub().write_point());
         }
+        if self.hub.peers.support_due().is_some_and(|due| due <= self.hub.now()) {
+            self.check_disk();
+        }
         let sent = self.hub.peers.send_support(
             || self.wal_is_live(),
             |core| {
@@ -471,6 +475,16 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             self.hub.peers.send_wal_reports(self.wal_position());
             let memo = self.hub.peers.witness.borrow_mut().memo(self.hub.now());
             memo.into_iter().for_each(|memo| self.engine.write_memo(&memo));
+        }
+    }
+
+    /// Updates the disk state that the next heartbeats report, and moves leaders off a full disk.
+    fn check_disk(&self) {
+        let is_full = self.engine.is_disk_full();
+        self.hub.peers.set_disk_full(is_full);
+        self.hub.peers.full_disks.borrow_mut().expire(self.hub.now());
+        if is_full {
+            self.listed(|registry| &registry.led).iter().for_each(|partition| partition.leave_full_disk());
         }
     }
 

@@ -25,8 +25,8 @@ use active::{ActiveLink, add};
 use evenkeel_control::{CallError, Nodes};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
-use evenkeel_link::encode_wal_report;
 use evenkeel_link::message::{self, Join, Joined};
+use evenkeel_link::{encode_disk_space, encode_wal_report};
 use evenkeel_model::{PartitionId, ShardAddr, Slot, TableId};
 use evenkeel_node_service::transport::{encoder, refusal_text};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
@@ -470,6 +470,7 @@ impl Outbox for Links {
                 }
             }
             CoreMessage::Log(report) => up.send_frame(encode_wal_report(report)),
+            CoreMessage::DiskSpace { is_full } => up.send_frame(encode_disk_space(is_full)),
             CoreMessage::Support { support, chosen } => {
                 link.used_ns.set(Some(self.core.runtime().now_ns()));
                 up.send_support(&support, chosen);

@@ -154,6 +154,10 @@ impl Outbox for Link {
         self.reads_splits(to)
     }
 
+    fn reads_disk_space(&self, to: ShardAddr) -> bool {
+        self.reads_splits(to) && self.reads_splits(self.from)
+    }
+
     fn lacks_packed_rows(&self, _: ShardAddr) -> bool {
         self.network.lacks_packed_rows.get()
     }

@@ -10,6 +10,7 @@ use super::NullOutbox;
 use super::timers::Timers;
 use crate::hub::clocks::Clocks;
 use crate::hub::failure_detector::FailureDetector;
+use crate::hub::full_disks::FullDisks;
 use crate::hub::registry::GroupRegistry;
 use crate::hub::witness::{WalReport, Witness};
 use crate::message::{CoreMessage, GroupMessage, Outbox};
@@ -61,6 +62,7 @@ pub(crate) struct Peers<R> {
     pub votes_from: Time,
     pub witness: RefCell<Witness>,
     pub detector: RefCell<FailureDetector>,
+    pub full_disks: RefCell<FullDisks>,
 }
 
 /// Another core.
@@ -105,6 +107,7 @@ impl<R: Runtime> Peers<R> {
             is_slow: Cell::new(false),
             witness: RefCell::new(witness),
             detector: RefCell::new(FailureDetector::new(now, config.support.period_ns)),
+            full_disks: RefCell::default(),
             votes_from,
             runtime,
             config,
@@ -323,6 +326,7 @@ impl<R: Runtime> Peers<R> {
         if support.request.is_some() {
             let credit = &mut self.cores.borrow_mut()[core].credit;
             *credit = (*credit + CREDIT_EARNED).min(CREDIT_MAX);
+            self.full_disks.borrow_mut().heartbeat(core, now);
         }
         let began = self.supports.borrow_mut().receive(now, core, support);
         if support.request.is_some() && self.supports.borrow().received(core).live(now) {
@@ -342,6 +346,7 @@ impl<R: Runtime> Peers<R> {
     /// reply.
     fn respond_now(&self, now: Time, core: usize, to: ShardAddr) {
         if self.witness.borrow().may_send_to(core) {
+            self.repeat_disk_report(to);
             let support = self.supports.borrow_mut().message(now, core, false);
             self.config.outbox.send(to, CoreMessage::Support { support, chosen: Vec::new() });
         }
@@ -387,10 +392,39 @@ impl<R: Runtime> Peers<R> {
             if let PeerCore { since: None, credit, .. } = &mut self.cores.borrow_mut()[core] {
                 *credit -= CREDIT_SPENT;
             }
+            self.repeat_disk_report(place);
             let support = self.supports.borrow_mut().message(now, core, wal_is_live);
             self.config.outbox.send(place, CoreMessage::Support { support, chosen: chosen(core) });
         }
         true
+    }
+
+    /// Records whether this core's disk is full, and reports a change to all peers.
+    pub fn set_disk_full(&self, is_full: bool) {
+        if is_full == self.full_disks.borrow().is_full(None) {
+            return;
+        }
+        self.full_disks.borrow_mut().record(None, is_full, self.now());
+        self.recipients().into_iter().for_each(|(_, place)| self.send_disk_report(place, is_full));
+    }
+
+    /// Precedes each heartbeat, so that a peer that has just started knows of a full disk before it can lead.
+    fn repeat_disk_report(&self, to: ShardAddr) {
+        if self.full_disks.borrow().is_full(None) {
+            self.send_disk_report(to, true);
+        }
+    }
+
+    fn send_disk_report(&self, to: ShardAddr, is_full: bool) {
+        if self.config.outbox.reads_disk_space(to) {
+            self.config.outbox.send(to, CoreMessage::DiskSpace { is_full });
+        }
+    }
+
+    pub fn handle_disk_report(&self, from: ShardAddr, is_full: bool) {
+        if let Some(core) = self.sender(from) {
+            self.full_disks.borrow_mut().record(Some(core), is_full, self.now());
+        }
     }
 
     /// The peers that are due a heartbeat.
