@@ -54,7 +54,7 @@ class Server:
     def get(self, path: str) -> str | None:
         """A page of the admin endpoint, or None if the request fails."""
         try:
-            return run("ip", "netns", "exec", self.host, *CURL, f"http://127.0.0.1:9100{path}")
+            return run(*self.bed.enter(self.host), *CURL, f"http://{self.settings['admin.listen']}{path}")
         except StepError:
             return None
 
@@ -74,12 +74,14 @@ class Server:
 class Cluster:
     """Runs inside a `with` block, at whose end the metrics are saved and no server may have crashed."""
 
-    def __init__(self, bed: Testbed, settings: dict[str, object] | None = None, region: str = "us-east-1") -> None:
+    def __init__(
+        self, bed: Testbed, settings: dict[str, object] | None = None, region: str = "us-east-1", encrypt: bool = False
+    ) -> None:
         self.bed, self.region = bed, region
         directory, router = bed.data / region, f"{region[:2]}-router.test"
         hosts = {number: f"{region[:2]}-node{number}.test" for number in (1, 2, 3)}
         machines = [*(f"{host}=z{number}" for number, host in hosts.items()), f"--router={router}=z{FAULTY_NODE}"]
-        run(BINARY, "init", *machines, "--cores-per-node=1", "--dir", directory)
+        run(BINARY, "init", *machines, "--cores-per-node=1", "--dir", directory, *(["--encrypt"] if encrypt else []))
         settings = {"node.pin": "false", "node.memory_bytes": MEMORY_MIB * MIB} | (settings or {})
         self.nodes = [Server(bed, "node", directory / host, settings) for host in hosts.values()]
         self.router = Server(bed, "router", directory / router, {"authentication.mode": "off", "http.region": region})

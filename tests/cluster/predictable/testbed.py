@@ -109,10 +109,14 @@ class Testbed:
     def heal(self) -> None:
         run("nft", "flush chain bridge faults drops")
 
+    def enter(self, host: str) -> list[str]:
+        """The prefix that runs a command on a machine."""
+        return ["ip", "netns", "exec", host]
+
     def spawn(self, log: Path, command: list[str], host: str | None) -> subprocess.Popen[bytes]:
         if host:
             script = f'mount --bind /run/hosts-{host} /etc/hosts && exec "$@"'
-            command = ["ip", "netns", "exec", host, "sh", "-c", script, host, *command]
+            command = [*self.enter(host), "sh", "-c", script, host, *command]
         if host in self.cgroups:
             command = ["sh", "-c", 'echo 0 >"$0/cgroup.procs" && exec "$@"', str(self.cgroups[host]), *command]
         with log.open("a") as output:

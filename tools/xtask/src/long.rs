@@ -67,6 +67,8 @@ enum Part {
     Predictable,
     /// Every item operation at five times capacity, with each process capped at its configured memory; needs root
     Overload,
+    /// Three unequal ext4 or XFS disks are filled, and then freed as the errors advise, with kills; needs root
+    FullDisk,
     /// Global tables: 2,000 simulator seeds, then an outage of one of three regions in network namespaces
     Regions,
     /// Real clients of the HTTP API, installed into a temporary directory
@@ -190,6 +192,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
         }
         Part::Predictable => on_program(Call::new("bash tests/cluster/predictable/run.sh")),
         Part::Overload => on_program(Call::new("bash tests/cluster/overload/run.sh")),
+        Part::FullDisk => on_program(Call::new("bash tests/cluster/full_disk/run.sh")),
         Part::Clients => on_program(Call::new("bash tests/cluster/clients/run.sh")),
         Part::Proxies => on_program(Call::new("bash tests/cluster/proxies/run.sh")),
         Part::Retries => on_program(Call::new("bash tests/cluster/retries/run.sh")),
@@ -271,8 +274,8 @@ impl Arguments {
 }
 
 /// A part or a test, as it is typed.
-fn name(choice: impl std::fmt::Debug) -> String {
-    format!("{choice:?}").to_lowercase()
+fn name(choice: impl clap::ValueEnum) -> String {
+    choice.to_possible_value().expect("no choice is skipped").get_name().to_owned()
 }
 
 fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
@@ -380,6 +383,7 @@ mod tests {
                 "chaos",
                 "predictable",
                 "overload",
+                "full-disk",
                 "regions",
                 "clients",
                 "proxies",
