@@ -8,6 +8,7 @@ pub(crate) mod cursors;
 pub(crate) mod derived_rows;
 pub(crate) mod features;
 pub(crate) mod head;
+mod index_space;
 pub(crate) mod lag;
 mod streams;
 pub(crate) mod workers;

@@ -83,6 +83,9 @@ pub const FEATURES_AS_APPLIED: Mutant =
 pub const UNCHOSEN_CHANGE_READ: Mutant = Mutant("partition: a feed shows changes that are not chosen");
 /// An index applies changes regardless of its cursor.
 pub const CURSOR_IGNORED: Mutant = Mutant("partition: an index takes changes that do not follow what it has");
+/// An index applies deletes that were sent ahead, although its cursor has moved since.
+pub const LATE_DELETES_APPLIED: Mutant =
+    Mutant("partition: an index applies early deletes after its cursor has moved");
 /// An index writes its cursor and its rows in separate entries.
 pub const CURSOR_APART: Mutant = Mutant("partition: the cursor of a feed is not written with the rows");
 /// A new index leader reads its cursors before its adopted entries are applied.

@@ -7,7 +7,7 @@ use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::catalogue::{PlannedSplit, TableFeatures};
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_partition::mutants::{
-    CURSOR_APART, CURSORS_LOST_IN_SPLIT, CURSORS_READ_EARLY, FEATURES_AS_APPLIED,
+    CURSOR_APART, CURSORS_LOST_IN_SPLIT, CURSORS_READ_EARLY, FEATURES_AS_APPLIED, LATE_DELETES_APPLIED,
 };
 use evenkeel_partition::{Batch, WriteError};
 
@@ -104,5 +104,31 @@ fn both_children_of_a_split_have_the_cursors() {
                 world.run(5 * SECOND, async move { child.index_writer().apply_changes(&late).await });
             cursor.unwrap().unwrap() == Slot(5)
         })
+    });
+}
+
+#[test]
+fn deletes_that_were_sent_ahead_apply_only_while_the_cursor_stays() {
+    holds_unless(&[LATE_DELETES_APPLIED], |mutants| {
+        let (mut world, leader) = World::with_leader(3);
+        world.runtime.set_mutants(mutants);
+        renew(&mut world, leader, 5, index()).unwrap();
+        let delete_ahead = |world: &mut World| {
+            let partition = world.partition(leader);
+            let delete = async move {
+                let key = [11_u8];
+                let batch = Batch { feed: 7, after: Slot(5), upto: Slot(5), rows: vec![(&key[..], None)] };
+                partition.index_writer().apply_changes(&batch).await
+            };
+            world.run(5 * SECOND, delete).unwrap().unwrap()
+        };
+        let partition = world.partition(leader);
+        world.run(5 * SECOND, async move { take(&partition, (0, 5), "old").await }).unwrap().unwrap();
+        assert_eq!(delete_ahead(&mut world), Slot(5));
+        assert_eq!(get(&mut world, leader, 11).unwrap(), None);
+        let partition = world.partition(leader);
+        world.run(5 * SECOND, async move { take(&partition, (5, 9), "new").await }).unwrap().unwrap();
+        assert_eq!(delete_ahead(&mut world), Slot(9));
+        get(&mut world, leader, 11).unwrap().as_deref() == Some("new")
     });
 }

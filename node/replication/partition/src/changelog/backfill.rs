@@ -71,6 +71,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         items_max: usize,
         filter: RowFilter<'_>,
     ) -> Result<BackfillProgress, WriteError> {
+        self.check_backfill_space(walk.index)?;
         self.partition.catch_up().delay_write().await;
         let (page, next) = self.rows_from(&walk.from, items_max).await.map_err(WriteError::from_read)?;
         let bytes = page.items.iter().map(|(key, image)| key.len() + image.len()).sum::<usize>() as u64;

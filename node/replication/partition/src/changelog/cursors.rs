@@ -2,6 +2,10 @@
 //!
 //! Each feed has a cursor, updated in the same entry as the rows. A batch that does not start at the cursor is late, or
 //! its sender does not know the cursor. It changes nothing, and the response returns the cursor.
+//!
+//! A batch that also ends at the cursor carries deletes from further on in the feed, which overtake puts that do not fit.
+//! The cursor stays, so the feed later repeats them in their place, followed by any newer put of the same row. Releases up
+//! to 0.3.0 ignore such a batch.
 
 use crate::error::{NotReady, ReadError, WriteError};
 use crate::mutants;
@@ -43,7 +47,7 @@ pub struct Batch<'a> {
     pub feed: u64,
     /// The batch covers the changes after this slot.
     pub after: Slot,
-    /// The last slot covered.
+    /// The last slot covered. If it equals `after`, the rows are deletes that were sent ahead.
     pub upto: Slot,
     /// Unique keys, each with an item in either format, or `None` for a delete.
     pub rows: Vec<(&'a [u8], Option<&'a [u8]>)>,
@@ -110,6 +114,14 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         // Nothing is awaited from here to the proposal.
         let known = self.partition.term().zip(self.cursors.of(batch.feed));
         let Some((term, cursor)) = known else { return Err(self.partition.redirect().into()) };
+        let are_deletes = !rows.is_empty() && rows.iter().all(|(_, item)| item.is_none());
+        // Once the cursor has moved, a row that was deleted ahead may have been put again.
+        let is_in_time = cursor.upto == batch.after || self.mutant_enabled(mutants::LATE_DELETES_APPLIED);
+        if batch.upto == batch.after && are_deletes && is_in_time {
+            let proposal = self.partition.propose_all(&rows, term)?;
+            self.partition.committed(proposal).await?;
+            return Ok(cursor.upto);
+        }
         let is_next = cursor.upto == batch.after && batch.upto > batch.after;
         if !is_next && !self.mutant_enabled(mutants::CURSOR_IGNORED) {
             if !self.mutant_enabled(mutants::CURSOR_BEFORE_CHOSEN) {

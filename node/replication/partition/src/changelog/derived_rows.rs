@@ -333,6 +333,9 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
                 return Err(WriteFault::Key(IndexFault::Large).into());
             }
         }
+        if let (Source::Request | Source::Remote, Some(new)) = (source, new) {
+            self.check_index_space(plan, old, new)?;
+        }
         let cause = if let Source::Validated(cause) = source { cause } else { Cause::Request };
         let mut change = change_of(plan, key, [old, new], cause, self.needed_images(plan), format);
         if source == Source::Remote {

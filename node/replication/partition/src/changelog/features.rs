@@ -1,7 +1,7 @@
 //! The table features in effect on a leader, from the newest table row in its log, applied or not. Every entry of a
 //! term thus derives its rows by the same rules, regardless of the previous leader.
 
-use super::lag::Lag;
+use super::lag::{Lag, Obstacle};
 use crate::format::features::StoredTable;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::{GlobalIndex, Role};
@@ -224,6 +224,15 @@ impl ActiveFeatures {
     /// Records that an index has all changes up to a slot.
     pub(super) fn record_sent(&self, index: TableId, upto: Slot, unsent_bytes: u64) {
         self.with_feed(|feed| feed.lag.advance(index, upto, unsent_bytes));
+    }
+
+    pub(super) fn record_full(&self, index: TableId, is_full: bool) {
+        self.with_feed(|feed| feed.lag.set_full(index, is_full, feed.end));
+    }
+
+    /// What a full disk holds against new rows in an index, if anything.
+    pub(super) fn obstacle(&self, index: TableId, now_ns: impl FnOnce() -> u64) -> Option<Obstacle> {
+        self.feed.borrow().as_ref()?.lag.obstacle(index, now_ns)
     }
 
     /// An index that lags too far, if any.

@@ -1,5 +1,6 @@
 //! Tracks how far global indexes lag behind a partition. Writes are throttled for the slowest, which bounds the
-//! retained changes.
+//! retained changes. An index without disk space holds back only the writes that add to it, because deletes free that
+//! space.
 
 use evenkeel_model::{Slot, TableId};
 use std::collections::VecDeque;
@@ -42,6 +43,23 @@ struct IndexProgress {
     bytes: u64,
     /// Its unsent bytes, as reported by its propagator.
     unsent_bytes: u64,
+    space: Space,
+}
+
+/// The disk space of an index.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Space {
+    Available,
+    Full,
+    /// It was full while the changes up to this slot piled up, and does not have them all yet.
+    Recovering(Slot),
+}
+
+/// Why no rows may be added to an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    Full,
+    Behind,
 }
 
 impl Lag {
@@ -49,7 +67,7 @@ impl Lag {
         let (mut known, bytes) = (std::mem::take(&mut self.indexes), self.bytes);
         let next = indexes.map(|index| match known.iter().position(|known| known.index == index) {
             Some(at) => known.swap_remove(at),
-            None => IndexProgress { index, upto: Slot(0), bytes, unsent_bytes: 0 },
+            None => IndexProgress { index, upto: Slot(0), bytes, unsent_bytes: 0, space: Space::Available },
         });
         self.indexes = next.collect();
     }
@@ -71,6 +89,9 @@ impl Lag {
     pub fn advance(&mut self, index: TableId, upto: Slot, unsent_bytes: u64) {
         let Some(reached) = self.indexes.iter_mut().find(|reached| reached.index == index) else { return };
         (reached.upto, reached.unsent_bytes) = (reached.upto.max(upto), unsent_bytes);
+        if matches!(reached.space, Space::Recovering(end) if upto >= end) {
+            reached.space = Space::Available;
+        }
         if upto >= self.end {
             // The steps may not cover the latest bytes.
             reached.bytes = self.bytes;
@@ -88,15 +109,43 @@ impl Lag {
         reached.map_or(Slot(0), |reached| reached.upto)
     }
 
-    /// An index that lags too far, if any.
+    /// Records whether an index is full. `end` is the slot of the feed's last change.
+    pub fn set_full(&mut self, index: TableId, is_full: bool, end: Slot) {
+        let Some(reached) = self.indexes.iter_mut().find(|reached| reached.index == index) else { return };
+        if is_full {
+            reached.space = Space::Full;
+        } else if reached.space == Space::Full {
+            reached.space = Space::Recovering(end);
+        }
+    }
+
+    /// An index that lags too far for another reason than a full disk, if any.
     pub fn lagging(&self, now_ns: impl FnOnce() -> u64) -> Option<TableId> {
-        let oldest = self.steps.front();
-        let late = oldest.filter(|step| now_ns().saturating_sub(step.at_ns) >= LAG_NS_MAX);
-        let is_behind = |reached: &&IndexProgress| {
-            let lacking_bytes = (self.bytes - reached.bytes).max(reached.unsent_bytes);
-            lacking_bytes >= LAG_BYTES_MAX || late.is_some_and(|step| reached.upto < step.slot)
-        };
-        self.indexes.iter().find(is_behind).map(|reached| reached.index)
+        let late = self.late_step(now_ns);
+        let mut indexes = self.indexes.iter().filter(|reached| reached.space == Space::Available);
+        indexes.find(|reached| self.is_behind(reached, late)).map(|reached| reached.index)
+    }
+
+    /// What a full disk holds against new rows in an index, if anything.
+    pub fn obstacle(&self, index: TableId, now_ns: impl FnOnce() -> u64) -> Option<Obstacle> {
+        let reached = self.indexes.iter().find(|reached| reached.index == index)?;
+        match reached.space {
+            Space::Available => None,
+            Space::Full => Some(Obstacle::Full),
+            Space::Recovering(_) => {
+                self.is_behind(reached, self.late_step(now_ns)).then_some(Obstacle::Behind)
+            }
+        }
+    }
+
+    /// The oldest step, if every index should have it by now.
+    fn late_step(&self, now_ns: impl FnOnce() -> u64) -> Option<&Step> {
+        self.steps.front().filter(|step| now_ns().saturating_sub(step.at_ns) >= LAG_NS_MAX)
+    }
+
+    fn is_behind(&self, reached: &IndexProgress, late: Option<&Step>) -> bool {
+        let lacking_bytes = (self.bytes - reached.bytes).max(reached.unsent_bytes);
+        lacking_bytes >= LAG_BYTES_MAX || late.is_some_and(|step| reached.upto < step.slot)
     }
 }
 
@@ -138,6 +187,23 @@ mod tests {
         assert_eq!(lagging(&lag, 2 * LAG_NS_MAX), Some(INDEXES[0]));
         INDEXES.into_iter().for_each(|index| lag.advance(index, Slot(2), 0));
         assert_eq!(lagging(&lag, 2 * LAG_NS_MAX), None);
+    }
+
+    #[test]
+    fn the_backlog_of_a_full_index_blocks_only_new_rows_until_it_is_delivered() {
+        let index = INDEXES[0];
+        let state = |lag: &Lag| (lagging(lag, 0), lag.obstacle(index, || 0));
+        let mut lag = Lag::default();
+        lag.track([index].into_iter());
+        lag.grow(Slot(1), LAG_BYTES_MAX, 0);
+        lag.set_full(index, true, Slot(1));
+        assert_eq!(state(&lag), (None, Some(Obstacle::Full)));
+        lag.set_full(index, false, Slot(1));
+        assert_eq!(state(&lag), (None, Some(Obstacle::Behind)));
+        lag.advance(index, Slot(1), 0);
+        assert_eq!(state(&lag), (None, None));
+        lag.grow(Slot(2), LAG_BYTES_MAX, 0);
+        assert_eq!(state(&lag), (Some(index), None), "a later backlog has another cause");
     }
 
     #[test]
