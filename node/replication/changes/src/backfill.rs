@@ -1,7 +1,7 @@
 //! Backfill scans for new indexes and TTL, rate-limited across all partitions of a core.
 //!
 //! Backfilled items reach the index like any other change. The next page waits until the index has them, so a backfill
-//! never fills the feed or blocks writers.
+//! never fills the feed or blocks writers. It also waits while the disk of the table or the index is full.
 
 use crate::progress::{Progress, until};
 use crate::rate_limit::Backoff;
@@ -29,7 +29,7 @@ pub(crate) async fn run_backfills<D: Disk, R: Runtime, W: Transport>(
             let walked = match partition.changelog().walk(term, &walk, PAGE_ROWS).await {
                 Ok(walked) => walked,
                 Err(error) => {
-                    pause.wait(&shared.runtime, error).await;
+                    pause.wait_to_write(partition, &shared.runtime, error).await;
                     continue;
                 }
             };

@@ -1,7 +1,7 @@
 //! Rate limits, retry backoff and memory limits for a core's partition workers.
 
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_partition::{Job, Partition, Retry};
+use evenkeel_partition::{Job, Partition, Retry, WriteError};
 use std::cell::Cell;
 use std::fmt::Display;
 use std::time::Duration;
@@ -32,6 +32,19 @@ impl Backoff {
         self.retry.failed(error);
         runtime.sleep(self.next).await;
         self.next = (2 * self.next).min(PAUSE_MAX);
+    }
+
+    /// The same for a backfill. On a full disk it waits for space, instead of reading the same page again and again.
+    pub async fn wait_to_write<D: Disk, R: Runtime>(
+        &mut self,
+        partition: &Partition<D, R>,
+        runtime: &R,
+        error: WriteError,
+    ) {
+        self.wait(runtime, &error).await;
+        while error.is_disk_full() && partition.rejects_puts() {
+            self.wait(runtime, &error).await;
+        }
     }
 
     /// Records a successful attempt.

@@ -14,6 +14,7 @@ use crate::ttl::TtlSweeper;
 use crate::ttl_backfill::backfill_ttl;
 use evenkeel_host::join::{all, unless};
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::TableId;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::GlobalIndex;
 use evenkeel_model::changes::Head;
@@ -80,8 +81,11 @@ async fn supervise_all<D: Disk, R: Runtime, W: Transport>(
             parts.push(Box::pin(follower.run(head, sent)));
         }
     }
+    // TTL frees space, so its backfill does not queue behind that of a full index.
+    let (ttl_walks, index_walks) = head.walks.iter().cloned().partition(|walk| walk.index == TableId(0));
     // Workers that wait for index progress are polled after the propagators.
-    parts.push(Box::pin(run_backfills(partition, term, head.walks.clone(), &progress, shared)));
+    parts.push(Box::pin(run_backfills(partition, term, index_walks, &progress, shared)));
+    parts.push(Box::pin(run_backfills(partition, term, ttl_walks, &progress, shared)));
     if !head.shards.is_empty() {
         parts.push(Box::pin(maintain_shards(partition, term, head.shards.clone(), &shared.runtime)));
     }

@@ -64,7 +64,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
             let first = self.partition.ttl().sweep(self.term, &ExpiredRow::default(), 0, 1).await;
             let swept = match first {
                 Ok(SweepResult { next: Some(next), .. }) if self.remaining_ms(next.at_ms) == 0 => {
-                    self.sweep().await
+                    self.sweep(&mut pause).await
                 }
                 first => first.inspect(|_| self.clock.succeeded()),
             };
@@ -115,9 +115,10 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
     }
 
     /// Deletes all expired rows. The result has the next expiry.
-    async fn sweep(&mut self) -> Result<SweepResult, WriteError> {
+    async fn sweep(&mut self, pause: &mut Backoff) -> Result<SweepResult, WriteError> {
         let delay_ms = (self.shared.limits.expiry_delay)().as_millis() as u64;
         let (mut from, mut is_left) = (ExpiredRow::default(), false);
+        let mut rows_max = SWEEP_ROWS_MAX;
         loop {
             let Some(now_ms) = self.now_ms().await else {
                 self.clock.failed("no other replica reports its clock");
@@ -126,7 +127,21 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
             self.clock.succeeded();
             // Both clocks may be ahead of the cluster time, which stamps the deletion.
             let now_ms = now_ms.min(self.partition.wall_ns() / 1_000_000).saturating_sub(delay_ms);
-            let swept = self.partition.ttl().sweep(self.term, &from, now_ms, SWEEP_ROWS_MAX).await?;
+            let swept = match self.partition.ttl().sweep(self.term, &from, now_ms, rows_max).await {
+                // The stream records do not fit. A single one may, and a large one must not hold up the rest.
+                Err(error) if error.is_disk_full() => {
+                    pause.wait(&self.shared.runtime, error).await;
+                    if rows_max == 1 {
+                        from = self.after_first(from).await?;
+                        is_left = true;
+                    }
+                    rows_max = 1;
+                    continue;
+                }
+                swept => swept?,
+            };
+            pause.end();
+            rows_max = (2 * rows_max).min(SWEEP_ROWS_MAX);
             self.shared.counts.expired.set(self.shared.counts.expired.get() + swept.expired as u64);
             is_left |= swept.is_left;
             for row in &swept.ledger {
@@ -139,6 +154,14 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
                 None => return Ok(SweepResult { is_left, ..swept }),
             }
         }
+    }
+
+    /// The position after the first scheduled row from `from` on.
+    async fn after_first(&self, from: ExpiredRow) -> Result<ExpiredRow, WriteError> {
+        let swept = self.partition.ttl().sweep(self.term, &from, 0, 1).await?;
+        let mut first = swept.next.unwrap_or(from);
+        first.key.push(0);
+        Ok(first)
     }
 
     /// Finishes the transaction of a ledger row, then deletes the row. Returns whether it is gone.

@@ -20,7 +20,7 @@ pub(crate) async fn backfill_ttl<D: Disk, R: Runtime, W>(
 ) {
     let mut pause = Backoff::new(partition, Job::Backfill);
     while let Err(error) = scan(partition, term, head, shared, &mut pause).await {
-        pause.wait(&shared.runtime, error).await;
+        pause.wait_to_write(partition, &shared.runtime, error).await;
     }
 }
 
