@@ -11,12 +11,13 @@
 //! | `LookUps` | the [`RouteDigest`] of the sender's cached results | `RoutesUnchanged` |
 //!
 //! A `Prepare` uses the same place for a [`CallHint`], which earlier releases may ignore too. A `RowsMerged` uses it
-//! to report that its region stores compact items, and a [refusal](crate::refusal) for its cause. Changes to tables
-//! use it for their [token](crate::control_token).
+//! to report that its region stores compact items, a `ChangesAck` that its disk is full, and a
+//! [refusal](crate::refusal) for its cause. Changes to tables use it for their [token](crate::control_token).
 
 use crate::message::{
-    ArchivedAskSlowest, ArchivedGet, ArchivedLookUps, ArchivedPrepare, ArchivedRange, ArchivedRowsMerged,
-    ArchivedSearchVectors, LookupResponse, NodeAddress, RouteVersion, RowsMerged,
+    ArchivedAskSlowest, ArchivedChangesAck, ArchivedGet, ArchivedLookUps, ArchivedPrepare, ArchivedRange,
+    ArchivedRowsMerged, ArchivedSearchVectors, ChangesAck, LookupResponse, NodeAddress, RouteVersion,
+    RowsMerged,
 };
 use crate::refusal::ArchivedRefusal;
 use crate::{Frame, FrameHeader, encode_with, encode_with_hint};
@@ -93,6 +94,23 @@ impl ArchivedRowsMerged {
     /// Whether this response's frame has that hint.
     #[doc(hidden)]
     pub fn accepts_compact(&self, frame: &Frame) -> bool {
+        frame.body.len() > size_of::<Self>() && frame.body[0] == 1
+    }
+}
+
+impl ChangesAck {
+    /// Encodes the response, with a one-byte hint if the index partition's disk is full.
+    #[doc(hidden)]
+    pub fn reply(&self, request: &FrameHeader, is_full: bool) -> Bytes {
+        let hint: &[u8] = if is_full { &[1] } else { &[] };
+        encode_with(&|buffer| encode_with_hint(buffer, hint, self, request.request_id, 0))
+    }
+}
+
+impl ArchivedChangesAck {
+    /// Whether this response's frame has that hint.
+    #[doc(hidden)]
+    pub fn is_full(&self, frame: &Frame) -> bool {
         frame.body.len() > size_of::<Self>() && frame.body[0] == 1
     }
 }

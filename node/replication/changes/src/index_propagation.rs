@@ -9,8 +9,10 @@
 //! Only the responses are kept between attempts. Each index partition returns its cursor, and rows at or before it are
 //! skipped. Delivery is therefore idempotent, even across senders.
 
+mod full_disk;
 mod rows;
 
+use crate::full_indexes::PROBE_INTERVAL;
 use crate::index_lag::IndexLag;
 use crate::mutants;
 use crate::progress::Progress;
@@ -28,6 +30,7 @@ use evenkeel_model::{PartitionId, Slot, StoredHeader};
 use evenkeel_partition::{ChangePage, Job, Partition};
 use evenkeel_wire::message::{AskFeed, IndexRow, PartitionLocation, TakeChanges};
 use evenkeel_wire::{BODY_BYTES_MAX, RefusalCode};
+use full_disk::{Ahead, Lookahead};
 use rows::{IndexMapper, Rows};
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -70,6 +73,8 @@ pub(crate) struct IndexPropagator<'a, D: Disk, R: Runtime, W> {
 /// The batch for one index partition.
 struct Group<'a> {
     at: Rc<PartitionLocation>,
+    /// A key that the partition owns.
+    key: &'a [u8],
     after: Slot,
     upto: Slot,
     rows: Vec<IndexRow<'a>>,
@@ -82,6 +87,27 @@ enum DeliveryError {
     Transient(String),
     /// There is no such index any more.
     NoTable,
+    /// The rows do not fit on the disk of one of its partitions.
+    NoSpace,
+}
+
+impl DeliveryError {
+    fn redirected() -> DeliveryError {
+        DeliveryError::Transient("its partitions keep redirecting the changes".to_owned())
+    }
+}
+
+async fn parse_changes<'p, R: Runtime>(
+    page: &'p ChangePage,
+    slicer: &Slicer<R>,
+) -> Result<Vec<(FeedPosition, Change<'p>)>, DeliveryError> {
+    let mut changes = Vec::with_capacity(page.rows.len());
+    for (position, image) in &page.rows {
+        slicer.yield_if_due().await;
+        let malformed = || DeliveryError::Transient("a stored change is malformed".to_owned());
+        changes.push((*position, Change::parse(image).ok_or_else(malformed)?.1));
+    }
+    Ok(changes)
 }
 
 impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
@@ -112,19 +138,30 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
 
     /// Propagates the feed for as long as it is polled. `sent` is the index's cursor in the feed head.
     pub async fn run(self, head: &Head, sent: IndexCursor) {
+        let shape = IndexMapper::new(self.index, &self.table.schema);
         let mut upto = sent.upto.max(Slot(sent.since.0.saturating_sub(1)));
         if let Some(parent) = head.parent.as_ref().filter(|_| sent.upto < head.begins) {
             // An index created later does not need the parent feed.
             if sent.since <= head.begins {
-                self.await_parent(parent, head.begins).await;
+                self.await_parent(&shape, parent, head.begins).await;
             }
             upto = upto.max(head.begins);
         }
-        let shape = IndexMapper::new(self.index, &self.table.schema);
         let mut pause = Backoff::new(self.partition, Job::IndexPropagation);
+        let mut lookahead = Lookahead::new(Ahead::Deletes);
+        // The changes up to this slot were pending while the index was full.
+        let mut backlog_end = Slot(0);
         self.advance(upto);
         loop {
-            self.partition.until_changed(upto).await;
+            if self.check_space().await {
+                let changed = self.shared.runtime.within(PROBE_INTERVAL, self.partition.until_changed(upto));
+                if changed.await.is_none() {
+                    continue;
+                }
+                backlog_end = self.partition.applied();
+            } else {
+                self.partition.until_changed(upto).await;
+            }
             if self.partition.changelog().feed_end() <= upto {
                 // No entry applied since then contains a change.
                 upto = self.partition.applied();
@@ -132,7 +169,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
                 continue;
             }
             let (applied, began_ns) = (self.partition.applied(), self.shared.runtime.now_ns());
-            match self.send_next(&shape, upto).await {
+            match self.send_next(&shape, upto, backlog_end).await {
                 Ok(next) => {
                     upto = next;
                     pause.end();
@@ -146,16 +183,23 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
                     pause.wait(&self.shared.runtime, format!("index {}: {error}", self.index.name)).await;
                 }
                 Err(DeliveryError::NoTable) => self.shared.runtime.sleep(NO_TABLE_PAUSE).await,
+                Err(DeliveryError::NoSpace) => {
+                    Box::pin(self.await_space(&shape, upto, &mut lookahead, &mut pause)).await;
+                    backlog_end = self.partition.applied();
+                }
             }
         }
     }
 
     /// Waits until the index has the entire parent feed, which holds older changes to the same items.
-    async fn await_parent(&self, parent: &Origin, begins: Slot) {
+    async fn await_parent(&self, shape: &IndexMapper<'_>, parent: &Origin, begins: Slot) {
         let (own, mut pause) = (
             TableRef { name: &self.table.name, id: Some(self.table.id) },
             Backoff::new(self.partition, Job::IndexPropagation),
         );
+        let began_ns = self.shared.runtime.now_ns();
+        let mut probes = Lookahead::new(Ahead::Probes);
+        let mut deletes = Lookahead::new(Ahead::Deletes);
         while !self.shared.runtime.mutant_enabled(mutants::CHILD_READ_EARLY) {
             let ask = |at: &PartitionLocation| {
                 let (partition, generation) = (at.word.partition, at.word.generation);
@@ -166,6 +210,12 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
                 && state.sent.iter().any(|sent| sent.index == self.index.table && sent.upto >= begins)
             {
                 return;
+            }
+            // The parent feed may be waiting for the space that this feed's deletes would free.
+            if self.check_space().await {
+                Box::pin(self.send_ahead(shape, begins, &mut deletes)).await;
+            } else if Duration::from_nanos(self.shared.runtime.now_ns() - began_ns) >= PROBE_INTERVAL {
+                Box::pin(self.send_ahead(shape, begins, &mut probes)).await;
             }
             let error = format!("index {} still lacks changes from before the split", self.index.name);
             pause.wait(&self.shared.runtime, error).await;
@@ -182,31 +232,38 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
     }
 
     /// Sends the next changes after a slot. Returns the index's new cursor.
-    async fn send_next(&self, shape: &IndexMapper<'_>, upto: Slot) -> Result<Slot, DeliveryError> {
+    async fn send_next(
+        &self,
+        shape: &IndexMapper<'_>,
+        upto: Slot,
+        backlog_end: Slot,
+    ) -> Result<Slot, DeliveryError> {
         let share = self.shared.pages.begin();
-        let from = FeedPosition::first_of(upto.next());
-        let page = self.partition.changelog().changes(from, PAGE_CHANGES, share.bytes_max).await;
-        let page = page.map_err(|error| DeliveryError::Transient(error.to_string()))?;
+        let page = self.read_page(upto, share.bytes_max).await?;
         if page.rows.is_empty() {
             return Ok(page.applied);
         }
         assert!(page.applied > upto, "a page of changes ends after the cursor");
         self.report_lag(upto, &page);
         let slicer = Slicer::new(&self.shared.runtime, Urgency::Low);
-        let mut changes = Vec::with_capacity(page.rows.len());
-        for (turn, image) in &page.rows {
-            slicer.yield_if_due().await;
-            let malformed = || DeliveryError::Transient("a stored change is malformed".to_owned());
-            changes.push((*turn, Change::parse(image).ok_or_else(malformed)?.1));
-        }
+        let mut changes = parse_changes(&page, &slicer).await?;
         if self.shared.runtime.mutant_enabled(mutants::REFILL_BESIDE_FEED) {
             changes.sort_by_key(|(_, change)| change.cause == Cause::Refill);
         }
-        let (rows, count) = self.derive(shape, &changes, share.bytes_max, &slicer).await;
+        let (mut rows, count) = self.derive(shape, &changes, share.bytes_max, &slicer).await;
+        if upto < backlog_end && !self.shared.runtime.mutant_enabled(mutants::OBSOLETE_PUTS_SENT) {
+            Box::pin(self.replace_obsolete_puts(shape, &changes[..count], &mut rows)).await;
+        }
         self.deliver(&rows).await?;
         self.progress.record_sent();
         self.trim_backfill(&changes[..count], shape).await;
         Ok(changes.get(count).map_or(page.applied, |(next, _)| Slot(next.slot.0 - 1)))
+    }
+
+    async fn read_page(&self, after: Slot, bytes_max: usize) -> Result<ChangePage, DeliveryError> {
+        let from = FeedPosition::first_of(after.next());
+        let page = self.partition.changelog().changes(from, PAGE_CHANGES, bytes_max).await;
+        page.map_err(|error| DeliveryError::Transient(error.to_string()))
     }
 
     /// Derives rows in the format for the index. Also returns how many changes they cover: version 1 rows may be much
@@ -281,9 +338,13 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
                 return Ok(());
             }
             let results = all(groups.into_iter().map(|group| self.ask(group))).await;
-            results.into_iter().collect::<Result<(), DeliveryError>>()?;
+            // A partition that is down must not hide one that is full.
+            if results.contains(&Err(DeliveryError::NoSpace)) {
+                return Err(DeliveryError::NoSpace);
+            }
+            results.into_iter().try_for_each(|result| result.map(drop))?;
         }
-        Err(DeliveryError::Transient("its partitions keep redirecting the changes".to_owned()))
+        Err(DeliveryError::redirected())
     }
 
     /// Groups the rows by index partition, omitting those already delivered.
@@ -299,7 +360,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
                     }
                 };
                 let after = self.cursors.borrow().get(&at.word.partition).copied().unwrap_or_default();
-                groups.push(Group { at, after, upto: after, rows: Vec::new() });
+                groups.push(Group { at, key, after, upto: after, rows: Vec::new() });
             }
             let group = groups.last_mut().expect("this key has a group");
             if row.slot > group.after {
@@ -312,11 +373,11 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
     }
 
     /// Sends a batch to one index partition. Caches the response, so that the next round skips delivered rows or goes
-    /// to the new owner.
-    async fn ask(&self, group: Group<'_>) -> Result<(), DeliveryError> {
-        let Group { at, after, upto, rows } = group;
+    /// to the new owner. Returns whether the partition's cursor is at the end of the batch.
+    async fn ask(&self, group: Group<'_>) -> Result<bool, DeliveryError> {
+        let Group { at, key, after, upto, rows } = group;
         let (partition, generation, count) = (at.word.partition, at.word.generation, rows.len() as u64);
-        assert!(after < upto, "a batch advances the cursor");
+        assert!(after < upto || rows.iter().all(|row| row.item.is_none()), "a put advances the cursor");
         assert!(rows.is_sorted_by(|one, next| one.key < next.key), "a batch has each key once");
         let batch = TakeChanges { partition, generation, feed: self.feed, after, upto, rows };
         let reply = self.shared.routes.ask_at(self.table_ref(), &at, WorkerRequest::Take(batch)).await;
@@ -325,9 +386,10 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
             // have no link from which to learn the receiver's version.
             self.fallback_until_ns.set(self.shared.runtime.now_ns() + FALLBACK_NS);
         }
+        self.record_space(&at, key, &reply);
         match reply {
-            WorkerReply::Taken(has) => {
-                if has == upto {
+            WorkerReply::Taken(has) | WorkerReply::TakenButFull(has) => {
+                if has == upto && after < upto {
                     self.shared.counts.sent.set(self.shared.counts.sent.get() + count);
                 }
                 let mut cursors = self.cursors.borrow_mut();
@@ -335,9 +397,10 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
                     cursors.clear();
                 }
                 cursors.insert(partition, has);
-                Ok(())
+                Ok(has == upto)
             }
-            WorkerReply::Elsewhere(Some(_)) | WorkerReply::Refused(RefusalCode::WrongPartition) => Ok(()),
+            WorkerReply::Elsewhere(Some(_)) | WorkerReply::Refused(RefusalCode::WrongPartition) => Ok(false),
+            WorkerReply::NoSpace => Err(DeliveryError::NoSpace),
             WorkerReply::NoTable => Err(DeliveryError::NoTable),
             reply => Err(DeliveryError::Transient(format!("partition {partition} {}", reply.failure()))),
         }

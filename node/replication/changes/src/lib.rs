@@ -11,6 +11,7 @@
 
 mod backfill;
 mod feed_trim;
+mod full_indexes;
 pub mod handlers;
 mod index_lag;
 mod index_propagation;

@@ -22,3 +22,8 @@ pub const LEDGER_ROW_DROPPED: Mutant =
 pub const CANCELLED_ROW_DELETED: Mutant = Mutant("changes: the row of a cancelled transaction is deleted");
 /// An index is identified by name only.
 pub const INDEX_BY_NAME: Mutant = Mutant("changes: rows go to a later index of the same name");
+/// A full index must take every put, even if its item is gone.
+pub const OBSOLETE_PUTS_SENT: Mutant = Mutant("changes: a full index is sent the puts of deleted items");
+/// A full index gets no deletes until it has taken the puts before them.
+pub const DELETES_WAIT_BEHIND_PUTS: Mutant =
+    Mutant("changes: deletes wait behind the puts that a full index rejects");

@@ -1,5 +1,6 @@
 //! What a core's workers share.
 
+use crate::full_indexes::FullIndexes;
 use crate::index_lag::SlowestIndex;
 use crate::rate_limit::{PagePermits, RateLimiter};
 use crate::routes::Routes;
@@ -15,6 +16,7 @@ pub(crate) struct Shared<R, W> {
     pub counts: Rc<Counts>,
     /// The index with the greatest lag.
     pub last: SlowestIndex,
+    pub full_indexes: FullIndexes,
     /// In-flight pages of changes.
     pub pages: PagePermits,
     pub backfills: RateLimiter,
@@ -23,8 +25,17 @@ pub(crate) struct Shared<R, W> {
 
 impl<R, W> Shared<R, W> {
     pub fn new(routes: Routes<W>, runtime: R, limits: Rc<RateLimits>, counts: Rc<Counts>) -> Shared<R, W> {
-        let (last, pages, backfills, expiries) = Default::default();
-        Shared { routes, runtime, limits, counts, last, pages, backfills, expiries }
+        Shared {
+            routes,
+            runtime,
+            limits,
+            counts,
+            last: SlowestIndex::default(),
+            full_indexes: FullIndexes::default(),
+            pages: PagePermits::default(),
+            backfills: RateLimiter::default(),
+            expiries: RateLimiter::default(),
+        }
     }
 }
 

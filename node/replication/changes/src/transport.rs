@@ -55,6 +55,10 @@ pub enum WorkerRequest<'a> {
 pub enum WorkerReply {
     /// The index's cursor in the feed.
     Taken(Slot),
+    /// The same from an index partition whose disk is full, except for its reserve.
+    TakenButFull(Slot),
+    /// The index partition has rejected the rows, because they do not fit.
+    NoSpace,
     Feed(FeedState),
     Done,
     /// The stored item, if there is one.

@@ -37,7 +37,7 @@ pub(super) async fn apply_changes<D: Disk, R: Runtime>(
         let bytes = row.item.as_deref().map_or(0, stored_item_bytes);
         admission.meters.charge_write(&owner, &row.key, write_units(bytes));
     }
-    Ok(reply(&frame.header, &taken))
+    Ok(taken.reply(&frame.header, owner.rejects_puts()))
 }
 
 pub(super) fn feed_state<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {

@@ -10,7 +10,7 @@ use evenkeel_wire::message::{
     ArchivedLookupResponse, AskClock, ChangesAck, Clock, ConditionFailed, FeedState, GetResponse, LookUps,
     Lookup, LookupResponse, LookupTarget, PartitionLocation, Written,
 };
-use evenkeel_wire::{DecodeError, Frame, Kind, Refusal, RefusalCode, decode};
+use evenkeel_wire::{Cause, DecodeError, Frame, Kind, Refusal, RefusalCode, decode};
 use std::rc::{Rc, Weak};
 
 /// One core's client for the others, valid while its service runs.
@@ -43,6 +43,9 @@ impl<D: Disk, R: Runtime> Transport for WorkerClient<D, R> {
                 }
             };
             let answer = context.runtime.within(PEER_CALL_TIMEOUT, call).await.flatten();
+            if matches!(request, WorkerRequest::Take(_)) && answer.as_ref().is_some_and(lacks_space) {
+                return WorkerReply::NoSpace;
+            }
             let reply = answer.map(|answer| decode_reply(&answer, &context.identity.nodes));
             reply.map_or(WorkerReply::Silent, |reply| {
                 reply.unwrap_or(WorkerReply::Refused(RefusalCode::Invalid))
@@ -88,11 +91,21 @@ fn route_in(found: &ArchivedLookupResponse<'_>, nodes: &Nodes) -> Option<Partiti
     found.answers.first()?.route.as_ref().map(PartitionLocation::from)
 }
 
+/// Whether a response is a rejection for lack of disk space. Its code alone could also mean a full WAL, which passes.
+pub(super) fn lacks_space(reply: &Frame) -> bool {
+    let cause = Refusal::read(reply).ok().and_then(|refusal| refusal.cause());
+    matches!(cause, Some(Cause::DiskFull | Cause::QuorumFull | Cause::IndexFull | Cause::StreamFull))
+}
+
 /// Decodes a core's response.
 pub(super) fn decode_reply(reply: &Frame, nodes: &Nodes) -> Result<WorkerReply, DecodeError> {
     let item = |item: Option<&[u8]>| item.map(<[u8]>::to_vec);
     Ok(match Kind::from_number(reply.header.kind) {
-        Some(Kind::ChangesAck) => WorkerReply::Taken((&decode::<ChangesAck>(reply)?.upto).into()),
+        Some(Kind::ChangesAck) => {
+            let ack = decode::<ChangesAck>(reply)?;
+            let cursor = (&ack.upto).into();
+            if ack.is_full(reply) { WorkerReply::TakenButFull(cursor) } else { WorkerReply::Taken(cursor) }
+        }
         Some(Kind::FeedState) => WorkerReply::Feed(decode::<FeedState>(reply)?.into()),
         Some(Kind::Done) => WorkerReply::Done,
         Some(Kind::GetResponse) => WorkerReply::Found(item(decode::<GetResponse>(reply)?.item.as_deref())),
@@ -116,7 +129,6 @@ pub(super) fn decode_reply(reply: &Frame, nodes: &Nodes) -> Result<WorkerReply, 
 mod tests {
     use super::*;
     use evenkeel_model::{NodeId, PartitionId, ShardId, Slot, TableId};
-    use evenkeel_wire::Cause;
     use evenkeel_wire::message::{LookupResult, Members, NodeAddress, Redirect, RouteVersion, Table};
     use evenkeel_wire::{Message, encode, frame};
     use std::borrow::Cow;
@@ -164,6 +176,12 @@ mod tests {
         let nodes = Nodes::new(Vec::new(), Vec::new());
         let reply = |frame: Frame| decode_reply(&frame, &nodes).unwrap();
         assert!(matches!(reply(sent(&ChangesAck { upto: Slot(5) })), WorkerReply::Taken(Slot(5))));
+        let ack = |is_full| {
+            let request = sent(&AskClock {});
+            reply(frame::open(ChangesAck { upto: Slot(5) }.reply(&request.header, is_full)).unwrap())
+        };
+        assert!(matches!(ack(false), WorkerReply::Taken(Slot(5))));
+        assert!(matches!(ack(true), WorkerReply::TakenButFull(Slot(5))));
         let old = WorkerReply::Written { old: Some(b"old".to_vec()) };
         let written = reply(sent(&Written { slot: Slot(1), old: Some(b"old"), new: None }));
         assert_eq!(format!("{written:?}"), format!("{old:?}"));

@@ -34,6 +34,8 @@ pub const INDEXES: usize = 1;
 pub const TABLE: TableId = TableId(3);
 pub const INDEX: TableId = TableId(9);
 
+pub const SMALL_DISK_BYTES: u64 = 6 << 20;
+
 const LOSS_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -60,7 +62,9 @@ impl Port {
             return WorkerReply::Refused(RefusalCode::WrongPartition);
         };
         match handlers::apply_changes(&partition, batch).await {
+            Ok(taken) if partition.rejects_puts() => WorkerReply::TakenButFull(taken.upto),
             Ok(taken) => WorkerReply::Taken(taken.upto),
+            Err(error) if error.is_disk_full() => WorkerReply::NoSpace,
             Err(WriteError::NotOwned(_)) => WorkerReply::Refused(RefusalCode::WrongPartition),
             Err(WriteError::NotLeader(_)) => WorkerReply::Elsewhere(None),
             Err(_) => WorkerReply::Refused(RefusalCode::Overloaded),
@@ -102,6 +106,16 @@ impl Port {
                 let sent = sent.map(|(index, upto, is_filled)| IndexCursorState { index, upto, is_filled });
                 let (feed, end) = (report.feed, report.end);
                 WorkerReply::Feed(FeedState { feed, end, sent: sent.collect(), ..FeedState::default() })
+            }
+            WorkerRequest::Get(get) => {
+                let partition = shard.serving(get.partition, get.generation);
+                let Some(partition) = partition else {
+                    return WorkerReply::Refused(RefusalCode::WrongPartition);
+                };
+                match partition.get(get.key).await {
+                    Ok(image) => WorkerReply::Found(image.as_deref().map(<[u8]>::to_vec)),
+                    Err(_) => WorkerReply::Refused(RefusalCode::Overloaded),
+                }
             }
             WorkerRequest::Clock => WorkerReply::Clock(self.link.runtime.wall_ns()),
             _ => WorkerReply::Refused(RefusalCode::Unsupported),
@@ -151,6 +165,8 @@ pub struct Workers {
     pub batches: Rc<Batches>,
     /// Versions of the table's row, and ids of partitions.
     next: u64,
+    /// The core whose page file has only [`SMALL_DISK_BYTES`].
+    small_disk: Option<usize>,
 }
 
 impl Topic for Workers {
@@ -161,7 +177,14 @@ impl Topic for Workers {
     }
 
     fn configure(&self, config: &mut CoreConfig) -> EngineConfig {
-        small_engine(config.place, 16 << 20)
+        if self.small_disk.map(place) != Some(config.place) {
+            return small_engine(config.place, 16 << 20);
+        }
+        // The memtables must hold a page of a backfill.
+        let mut engine = small_engine(config.place, 2 << 20);
+        engine.pages.step_bytes = 264 << 10;
+        engine.pages.bytes_max = SMALL_DISK_BYTES;
+        engine
     }
 
     fn start(&mut self, _: usize, boot: Boot) -> Rc<TestShard> {
@@ -180,8 +203,14 @@ impl Topic for Workers {
 impl World {
     /// A table and an index with one partition each. The table does not know the index yet.
     pub fn new(seed: u64) -> World {
+        World::with_small_disk(seed, None)
+    }
+
+    /// The same, where one core may have a disk that is soon full.
+    pub fn with_small_disk(seed: u64, small_disk: Option<usize>) -> World {
         let schedule = Ordered { poll_interval: SECOND / 4, timeout: 500 * SECOND, drains_first_disk: true };
-        let mut world = World::empty(seed, schedule, |_| Workers { next: 10, ..Workers::default() });
+        let mut world =
+            World::empty(seed, schedule, |_| Workers { next: 10, small_disk, ..Workers::default() });
         for (core, table) in [(TABLES, TABLE), (INDEXES, INDEX)] {
             world.start(core);
             let id = PartitionId(core as u64 + 1);

@@ -39,7 +39,7 @@ impl<'a> IndexMapper<'a> {
 
     /// Adds the row updates derived from a change in a slot. Returns the compact row that it puts, if any.
     pub fn add<'r>(&self, slot: Slot, change: &Change<'_>, rows: &'r mut Rows) -> Option<&'r mut Vec<u8>> {
-        if change.cause == Cause::Refill && !self.is_backfill(change) {
+        if !self.concerns(change) {
             return None;
         }
         let [old, new] = [change.old, change.new].map(|image| Item::read(image?).ok());
@@ -56,6 +56,24 @@ impl<'a> IndexMapper<'a> {
         let row = rows.entry(key).or_insert(Row { slot, item: None });
         row.slot = slot;
         Some(row.item.insert(item))
+    }
+
+    /// The key of the row that a change's new item has.
+    pub fn new_key(&self, change: &Change<'_>) -> Option<Vec<u8>> {
+        if !self.concerns(change) {
+            return None;
+        }
+        self.key(change.key, &Item::read(change.new?).ok()?)
+    }
+
+    /// Whether a stored item may have a row with this key. One that cannot be read may.
+    pub fn may_have_row(&self, table_key: &[u8], image: &[u8], row_key: &[u8]) -> bool {
+        let Ok(item) = Item::read(image) else { return true };
+        self.key(table_key, &item).as_deref() == Some(row_key)
+    }
+
+    fn concerns(&self, change: &Change<'_>) -> bool {
+        change.cause != Cause::Refill || self.is_backfill(change)
     }
 
     /// An item's row key. `None` if a key attribute is missing, or has an invalid value that predates the index.
