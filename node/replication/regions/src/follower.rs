@@ -57,6 +57,8 @@ pub(crate) struct Follower<D: Disk, R: Runtime> {
     change_bytes: Cell<usize>,
     /// Whether the last response reported that the other region stores compact items.
     accepts_compact: Cell<bool>,
+    /// Set whenever the other region rejects rows for lack of disk space.
+    pub was_full: Cell<bool>,
     pub is_stopped: Cell<bool>,
 }
 
@@ -100,6 +102,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             changed: Signal::default(),
             change_bytes: Cell::new(CHANGE_BYTES_INITIAL),
             accepts_compact: Cell::new(false),
+            was_full: Cell::new(false),
             is_stopped: Cell::new(false),
         }
     }
@@ -138,9 +141,14 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         let (counts, bytes) = (&self.core.counts, request.len() as u64);
         let response = self.call(&self.region, request).await.inspect_err(|error| {
             add(&counts.failures, 1);
-            if matches!(error, CallError::Failed(_)) {
+            match error {
                 // The rows may have reached a node that is not upgraded yet.
-                self.accepts_compact.set(false);
+                CallError::Failed(_) => self.accepts_compact.set(false),
+                CallError::Full(_) => {
+                    self.was_full.set(true);
+                    self.changed.notify();
+                }
+                CallError::Busy(_) => {}
             }
         })?;
         let merged = decode::<RowsMerged>(&response).map_err(|error| CallError::Failed(error.to_string()))?;
@@ -228,24 +236,31 @@ pub(crate) struct Run {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::leader::run_workers;
+    use crate::mutants::TOMBSTONES_WAIT_BEHIND_PUTS;
     use crate::{Environment, Reply, Settings};
+    use evenkeel_host::Mutant;
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
+    use evenkeel_model::KeyValue;
     use evenkeel_model::catalogue::features::{Stream, StreamView};
     use evenkeel_model::catalogue::{PartitionRow, TableFeatures, TableRow};
     use evenkeel_model::compact::{self, Format};
     use evenkeel_model::global::{ReplicaId, ReplicationConfig, Version};
+    use evenkeel_model::key::encode_key;
     use evenkeel_model::{
         AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, PartitionId, encode_item,
     };
     use evenkeel_partition::testing::{GENERATION, TABLE, TestShard, with_partition};
     use evenkeel_wire::frame;
     use evenkeel_wire::message::MergeRows;
+    use std::collections::BTreeSet;
+    use std::time::Duration;
 
     /// The other region's next response: whether it accepts compact items, or an error.
     struct Region(Rc<RefCell<Result<bool, CallError>>>);
 
     impl Environment for Region {
-        fn call<'a>(&'a self, _: &'a str, _: &'a str, _: std::time::Duration, request: Bytes) -> Reply<'a> {
+        fn call<'a>(&'a self, _: &'a str, _: &'a str, _: Duration, request: Bytes) -> Reply<'a> {
             let (header, merged) = (frame::open(request).unwrap().header, RowsMerged { floor: Timestamp(0) });
             let reply = |accepts| frame::open(merged.reply(&header, accepts)).unwrap();
             Box::pin(std::future::ready(self.0.borrow().clone().map(reply)))
@@ -259,7 +274,7 @@ mod tests {
     async fn follower(
         shard: &TestShard,
         runtime: TestRuntime,
-        region: Region,
+        region: impl Environment + 'static,
     ) -> Follower<MemoryDisk, TestRuntime> {
         let row = PartitionRow { table: TABLE, id: PartitionId(8), ..PartitionRow::catalogue(Vec::new()) };
         shard.create(row.id, &encode_item(&row.to_attributes())).await.unwrap();
@@ -271,11 +286,71 @@ mod tests {
             (2, TableFeatures { version: 2, stream, ..TableFeatures::default() });
         partition.changelog().update_features(&encode_item(&table.to_attributes())).await.unwrap();
         let peers = vec![Peer { replica: ReplicaId(3), region: "eu-west-1".to_owned(), round: 0 }];
-        let config = ReplicationConfig { version: 1, replica: ReplicaId(2), peers, ..Default::default() };
+        let config = ReplicationConfig {
+            version: 1,
+            replica: ReplicaId(2),
+            peers,
+            is_serving: true,
+            ..Default::default()
+        };
         partition.global().configure(&config).await.unwrap();
         let (counts, regions) = Default::default();
         let core = Rc::new(Core { runtime, environment: Box::new(region), counts, regions });
-        Follower::new(&core, &partition, 0, &partition.global().state().unwrap(), &config.peers[0])
+        let term = partition.term().unwrap();
+        Follower::new(&core, &partition, term, &partition.global().state().unwrap(), &config.peers[0])
+    }
+
+    /// A region that rejects every request with an item, and records the keys of the others.
+    struct FullRegion(Rc<RefCell<BTreeSet<Vec<u8>>>>);
+
+    impl Environment for FullRegion {
+        fn call<'a>(&'a self, _: &'a str, _: &'a str, _: Duration, request: Bytes) -> Reply<'a> {
+            let request = frame::open(request).unwrap();
+            let response = match decode::<MergeRows>(&request) {
+                Ok(merge) if merge.rows.iter().all(|row| row.item.is_none()) => {
+                    self.0.borrow_mut().extend(merge.rows.iter().map(|row| row.key.to_vec()));
+                    Ok(frame::open(RowsMerged { floor: Timestamp(0) }.reply(&request.header, true)).unwrap())
+                }
+                _ => Err(CallError::Full("the disk is full".to_owned())),
+            };
+            Box::pin(std::future::ready(response))
+        }
+
+        fn settings(&self) -> Settings {
+            Settings::default()
+        }
+    }
+
+    /// Whether a full region gets a delete that follows a put, in the feed or else in a resync.
+    fn delete_arrives(is_in_feed: bool, mutants: &'static [Mutant]) -> bool {
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
+        runtime.set_mutants(mutants);
+        let shard = with_partition(&runtime, &disk);
+        let deleted = Rc::new(RefCell::new(BTreeSet::new()));
+        let mut keys = ["a", "b"].map(|id| encode_key(&KeyValue::S(id.to_owned()), None));
+        keys.sort();
+        runtime.block_on(&disk, async {
+            let follower = Rc::new(follower(&shard, runtime.clone(), FullRegion(deleted.clone())).await);
+            let item = compact::encode(&Attributes::from_iter([("a", AttributeValue::Null)]));
+            follower.partition.put(&keys[0], &item).await.unwrap();
+            follower.partition.delete(&keys[1]).await.unwrap();
+            if is_in_feed {
+                follower.resync.take();
+            } else {
+                follower.sent.set(FeedCursor { slot: follower.partition.applied(), ..FeedCursor::default() });
+            }
+            runtime.within(Duration::from_secs(3), run_workers(follower)).await;
+        });
+        deleted.take().contains(&keys[1])
+    }
+
+    #[test]
+    fn tombstones_overtake_the_puts_that_a_full_region_rejects() {
+        for is_in_feed in [true, false] {
+            assert!(delete_arrives(is_in_feed, &[]), "in the feed: {is_in_feed}");
+            assert!(!delete_arrives(is_in_feed, &[TOMBSTONES_WAIT_BEHIND_PUTS]), "in the feed: {is_in_feed}");
+        }
     }
 
     #[test]

@@ -133,15 +133,16 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
 }
 
 /// Runs the workers until [`Follower::stop`].
-async fn run_workers<D: Disk, R: Runtime>(follower: Rc<Follower<D, R>>) {
+pub(crate) async fn run_workers<D: Disk, R: Runtime>(follower: Rc<Follower<D, R>>) {
     let (runtime, backoff_max) = (&follower.core.runtime, follower.core.settings().intervals(1));
     let (RegionLimits { feed, resync, probes, .. }, [error, other]) = (&*follower.limits, &follower.errors);
     let feed = Pipeline { source: Feed::new(&follower), runtime, budget: feed, probes, backoff_max, error };
     let resync =
         Pipeline { source: Resync(&follower), runtime, budget: resync, probes, backoff_max, error: other };
-    let workers: [LocalBoxFuture<'_, ()>; 4] = [
+    let workers: [LocalBoxFuture<'_, ()>; 5] = [
         feed.run().boxed_local(),
         resync.run().boxed_local(),
+        follower.send_tombstones_ahead().boxed_local(),
         follower.verify().boxed_local(),
         follower.save_progress().boxed_local(),
     ];

@@ -29,6 +29,7 @@ mod resync;
 mod rows;
 mod shared;
 mod signal;
+mod tombstones;
 mod verifier;
 
 pub use error::RequestError;

@@ -11,3 +11,6 @@ pub const BACKLOG_DROPPED_WITHOUT_ROUND: Mutant =
 /// Writes in flight count as differences.
 pub const VERIFY_INCLUDES_NEWER: Mutant =
     Mutant("regions: verification compares keys newer than the horizon");
+/// A full region gets no tombstones until it has taken the puts before them.
+pub const TOMBSTONES_WAIT_BEHIND_PUTS: Mutant =
+    Mutant("regions: tombstones wait behind the puts that a full region rejects");

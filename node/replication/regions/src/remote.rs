@@ -40,6 +40,9 @@ pub enum CallError {
     /// A gateway or the receiver is overloaded; a prompt retry may succeed.
     #[error("{0}")]
     Busy(String),
+    /// Rows do not fit on a disk of the region. It has applied those that do.
+    #[error("{0}")]
+    Full(String),
     /// The region is unreachable or rejects the request.
     #[error("{0}")]
     Failed(String),

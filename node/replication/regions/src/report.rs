@@ -12,6 +12,8 @@ const SAMPLE_ROWS: usize = 32;
 const SAMPLE_BYTES: usize = 64 * 1024;
 /// Maximum samples read to get past the changes of other regions. They cover a batch.
 const SAMPLES_MAX: usize = 32;
+/// A full disk keeps a backlog for this many intervals, before a resync replaces it.
+const FULL_DISK_INTERVALS: u64 = 30;
 
 impl<D: Disk, R: Runtime> Leader<D, R> {
     /// Reports the partition's progress. If its last entry is older than `close_after_ms`, writes one first.
@@ -46,8 +48,11 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
     async fn report(&self) -> Result<PeerReport, WriteError> {
         let (global, settings) = (self.partition.global(), self.core.settings());
         let (backlog_bytes, lag_ms) = self.backlog().await?;
+        // On a full disk, the backlog holds space that deletes cannot free. Two full regions would wait for each other.
+        let holds_space = lag_ms > settings.interval_ms.saturating_mul(FULL_DISK_INTERVALS)
+            && self.partition.rejects_puts();
         let mut is_overflowing =
-            backlog_bytes > settings.backlog_bytes_max || lag_ms > settings.backlog_ms_max;
+            holds_space || backlog_bytes > settings.backlog_bytes_max || lag_ms > settings.backlog_ms_max;
         if is_overflowing && self.core.runtime.mutant_enabled(mutants::BACKLOG_DROPPED_WITHOUT_ROUND) {
             let (slot, bytes) = (self.partition.applied(), global.outgoing_bytes());
             self.sent.set(FeedCursor { slot, bytes, ..FeedCursor::default() });

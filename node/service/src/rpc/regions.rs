@@ -1,7 +1,7 @@
 //! Connects the data plane of global tables to the gateways: calls to other regions, and the routing of their
 //! requests to local partitions. A sender knows nothing of the receiver's partitions.
 
-use super::workers::{WorkerClient, decode_reply};
+use super::workers::{WorkerClient, decode_reply, lacks_space};
 use crate::context::ShardContext;
 use crate::gateway::{Gateway, Origin};
 use crate::limits::PEER_CALL_TIMEOUT;
@@ -46,6 +46,9 @@ impl<D: Disk, R: Runtime> Environment for RegionClient<D, R> {
             };
             let Some((cause, message)) = refusal(&response) else { return Ok(response) };
             let message = format!("region {region}: {message}");
+            if lacks_space(&response) {
+                return Err(CallError::Full(message));
+            }
             Err(if is_transient(cause) { CallError::Busy(message) } else { CallError::Failed(message) })
         })
     }

@@ -93,6 +93,8 @@ struct Merge<'a> {
     merged: Merged,
     /// Rows that wait for a transaction.
     locked: Vec<RemoteRow<'a>>,
+    /// Why a row was left out, if one did not fit on a disk.
+    no_space: Option<WriteError>,
 }
 
 impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
@@ -100,7 +102,8 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     /// durable.
     ///
     /// # Errors
-    /// See [`MergeError`]. If a row is invalid or belongs to another partition, none is applied.
+    /// See [`MergeError`]. If a row is invalid or belongs to another partition, none is applied. If rows do not fit on a
+    /// disk, the others are applied.
     pub async fn merge(self, batch: &RemoteBatch<'_>) -> Result<Merged, MergeError> {
         self.partition.count_request();
         let slicer = Slicer::new(&self.hub().runtime, Urgency::Low);
@@ -121,7 +124,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let (term, transactions) = (self.partition.lifecycle.term(), self.partition.transactions());
         self.floor_for(batch)?;
         transactions.load_locks().await.map_err(WriteError::from_read)?;
-        let mut merge = Merge { batch, term, merged: Merged::default(), locked: Vec::new() };
+        let mut merge = Merge { batch, term, merged: Merged::default(), locked: Vec::new(), no_space: None };
         self.merge_rows(&rows, &mut merge).await?;
         for _ in 0..LOCK_WAITS_MAX {
             let Some(first) = merge.locked.first() else { break };
@@ -134,7 +137,10 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         }
         // A row may have lost to a write that is not chosen yet.
         transactions.all_chosen(term).await?;
-        Ok(merge.merged)
+        match merge.no_space {
+            Some(error) => Err(error.into()),
+            None => Ok(merge.merged),
+        }
     }
 
     /// Validates a row, and returns its item in this partition's format.
@@ -181,7 +187,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
                 bytes <= GROUP_BYTES_MAX && keys.insert(row.key)
             });
             let (group, rest) = rows.split_at(fitting.count().max(1));
-            self.merge_when_admitted(group, merge).await?;
+            self.merge_what_fits(group, merge).await?;
             rows = rest;
             pending_groups += 1;
             pending_bytes += group.iter().map(size).sum::<usize>();
@@ -190,6 +196,30 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
                 (pending_groups, pending_bytes) = (0, 0);
             }
             self.hub().runtime.yield_if_due().await;
+        }
+        Ok(())
+    }
+
+    /// Merges a group, or on a full disk its rows one by one: tombstones free space, and must not wait for the puts.
+    async fn merge_what_fits<'r>(
+        self,
+        rows: &[RemoteRow<'r>],
+        merge: &mut Merge<'r>,
+    ) -> Result<(), MergeError> {
+        let conflicts = merge.merged.conflicts;
+        let locked_count = merge.locked.len();
+        match self.merge_when_admitted(rows, merge).await {
+            Err(MergeError::Write(error)) if error.is_disk_full() => {}
+            result => return result,
+        }
+        // The next attempts find these rows again.
+        merge.merged.conflicts = conflicts;
+        merge.locked.truncate(locked_count);
+        for row in rows.chunks(1) {
+            match Box::pin(self.merge_when_admitted(row, merge)).await {
+                Err(MergeError::Write(error)) if error.is_disk_full() => merge.no_space = Some(error),
+                result => result?,
+            }
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use super::*;
 use evenkeel_host::Runtime;
 use evenkeel_model::changes::{self, FeedPosition};
 use evenkeel_model::item::HEADER_BYTES;
-use evenkeel_model::{AttributeValue, ItemView};
+use evenkeel_model::{AttributeValue, ItemView, TableId};
 use evenkeel_partition::{WriteOptions, mutants};
 
 async fn feed(partition: &TestPartition, after: Slot) -> Vec<Rc<[u8]>> {
@@ -218,5 +218,28 @@ fn the_largest_packed_items_are_merged_with_complete_records_and_resynced_one_pe
         let page = partition.global().scan(&[], None, 10, 1 << 20).await.unwrap();
         assert!(page.rows.len() == 1 && page.next.is_some());
         assert!(page.rows[0].item.as_ref().unwrap()[HEADER_BYTES..] == item[HEADER_BYTES..]);
+    });
+}
+
+#[test]
+fn a_merge_applies_the_tombstones_beside_a_put_that_does_not_fit() {
+    on_leader(&mut start(by_group(7), &[]).0, async |partition| {
+        let indexed = item_of(&[("group", AttributeValue::S("a".to_owned()))]);
+        let now = partition.wall_ns();
+        merge(partition, 2, now, Some(&indexed)).await.unwrap();
+        partition.changelog().record_full(TableId(7), true);
+        let keys = [key(1), key(2)];
+        let both = batch(vec![
+            RemoteRow { key: &keys[0], version: remote(now + 1), item: Some(&indexed) },
+            RemoteRow { key: &keys[1], version: remote(now + 1), item: None },
+        ]);
+        let merged = partition.global().merge(&both).await;
+        assert!(matches!(merged, Err(MergeError::Write(WriteError::IndexFull(_)))), "{merged:?}");
+        for key in &keys {
+            assert!(partition.get(key).await.unwrap().is_none());
+        }
+        // A later tombstone defeats the put, which then needs no space.
+        merge(partition, 1, now + 2, None).await.unwrap();
+        assert_eq!(partition.global().merge(&both).await.unwrap(), Merged::default());
     });
 }
