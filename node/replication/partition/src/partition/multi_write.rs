@@ -1,7 +1,7 @@
 //! Writes several items and system rows in one entry. The caller holds their latches and has checked their locks.
 
 use super::encoding::EncodedItem;
-use super::write::{Proposal, stamped};
+use super::write::{Admission, Proposal, stamped};
 use super::{Image, Partition};
 use crate::changelog::derived_rows::{DerivedRows, Source, system_put};
 use crate::error::WriteError;
@@ -74,6 +74,7 @@ pub(crate) struct ExtraRows {
     pub changes: Vec<Vec<u8>>,
     /// The transaction state after the entry, if it changes.
     pub standing: Option<TransactionState>,
+    pub admission: Admission,
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
@@ -95,7 +96,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         {
             return Err(WriteError::NotOwned(self.row.id));
         }
-        let ExtraRows { put, delete, changes, standing } = extra;
+        let ExtraRows { put, delete, changes, standing, admission } = extra;
         let items = writes.iter().map(|write| write.encoded(self.item_format()));
         let items = items.collect::<Result<Vec<_>, ItemError>>()?;
         let mut more = DerivedRows::default();
@@ -114,7 +115,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let head_key = self.system.key(SystemRow::Head, &[]);
         let head = put.iter().find(|(key, _)| *key == head_key);
         let head = head.map(|(_, image)| Head::decode(image).expect("it was made here"));
-        let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| {
+        let proposed = self.propose_next_as(admission, &mut self.group.borrow_mut(), |slot, timestamp| {
             let mut operations = Operations::with_capacity(writes.len());
             for (write, item) in writes.iter().zip(items) {
                 write.add_to(item, &self.system, slot, timestamp, &mut operations);

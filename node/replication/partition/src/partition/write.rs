@@ -105,6 +105,16 @@ impl Outcome {
     }
 }
 
+/// How an entry is checked against the free disk space.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Admission {
+    /// It is new work, which a full disk rejects.
+    #[default]
+    New,
+    /// It belongs to work that is already admitted, and may use the reserve.
+    Granted,
+}
+
 /// Why an entry was not proposed; nothing was done.
 pub(crate) enum ProposalRejected {
     Engine(storage::Refused),
@@ -507,6 +517,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         group: &mut Group,
         make: impl FnOnce(Slot, Timestamp) -> Entry,
     ) -> Result<Slot, ProposalRejected> {
+        self.propose_next_as(Admission::New, group, make)
+    }
+
+    /// The same for an entry that may not be new work.
+    pub(crate) fn propose_next_as(
+        &self,
+        admission: Admission,
+        group: &mut Group,
+        make: impl FnOnce(Slot, Timestamp) -> Entry,
+    ) -> Result<Slot, ProposalRejected> {
         let end = group.replica.end();
         let slot = end.slot.next();
         let mut clock = self.clock.get();
@@ -518,7 +538,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let mut entry = make(slot, clock.tick(wall_ns));
         self.pack_if_large(group, &mut entry);
         // Storage must agree first: once consensus has assigned the slot, the entry cannot be withdrawn.
-        self.engine.admits(self.row.id, [&entry]).map_err(ProposalRejected::Engine)?;
+        let admitted = match admission {
+            Admission::New => self.engine.admits(self.row.id, [&entry]),
+            Admission::Granted => self
+                .engine
+                .admits_replicated(self.row.id, [&entry])
+                .map_err(|refused| self.engine.count_refusal(refused)),
+        };
+        admitted.map_err(ProposalRejected::Engine)?;
         let checksum = entry.checksum(self.row.id, self.row.generation, end.checksum);
         self.replication().propose_entry(group, entry, checksum, now_ns).map_err(ProposalRejected::Group)?;
         self.clock.set(clock);

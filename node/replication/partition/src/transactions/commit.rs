@@ -8,6 +8,7 @@ use crate::mutants;
 use crate::partition::Image;
 use crate::partition::entry_size::{BATCH_BYTES_MAX, WriteSize};
 use crate::partition::multi_write::{ExtraRows, Write};
+use crate::partition::write::Admission;
 use crate::transactions::prepared_row::{CommitAction, PreparedItem, row_key};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
@@ -176,6 +177,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             decided,
         };
         extra.standing = Some(standing);
+        extra.admission = Admission::Granted;
         let proposal = self.partition.propose_many(&writes, extra, term)?;
         self.locks.set_has_tokens(standing.has_tokens);
         let is_early = self.mutant_enabled(mutants::LOCK_RELEASED_EARLY);
