@@ -186,7 +186,7 @@ impl From<ItemFault> for Error {
 ///
 /// # async fn example(client: &Client) -> Result<(), Error> {
 /// match client.items("ships").update("Meteor").add("voyages", 1).detailed().await {
-///     Err(failure) if failure.cause == Some(Cause::DiskFull) => println!("delete items, or add nodes"),
+///     Err(failure) if failure.cause.is_some_and(Cause::is_disk_full) => println!("delete items, or add nodes"),
 ///     result => drop(result?),
 /// }
 /// # Ok(())

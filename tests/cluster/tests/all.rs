@@ -19,6 +19,7 @@ mod damage;
 mod damaged_log;
 mod diagnostics;
 mod disaster_recovery;
+mod discard_stream;
 mod drives;
 mod encryption;
 mod examples;

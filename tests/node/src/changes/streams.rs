@@ -1,12 +1,14 @@
 //! The lifecycle of streams in a partition.
 
 use crate::changes::world::*;
+use evenkeel_changes::handlers;
 use evenkeel_model::catalogue::features::{Stream, StreamView};
 use evenkeel_model::catalogue::streams::remnant_name;
 use evenkeel_model::catalogue::{TableFeatures, TableRow};
 use evenkeel_model::changes::{FeedPosition, StreamShard};
 use evenkeel_model::encode_item;
 use evenkeel_partition::{RangeRequest, ReadError, WriteError};
+use evenkeel_wire::message::ReadChanges;
 
 fn with_stream(since: u64, is_on: bool) -> TableFeatures {
     let stream = Stream { view: StreamView::KeysOnly, since, made_ms: 0, is_on };
@@ -123,4 +125,66 @@ fn a_deleted_table_loses_its_items_and_keeps_its_records() {
     });
     assert_eq!((left.unwrap(), records(&world).len()), ((0, None), 600));
     assert!(shards(&world, 5)[0].ends.is_some());
+}
+
+fn discard(world: &World) -> FeedPosition {
+    world.run(world.partitions(TABLES)[0].changelog().discard_records()).unwrap()
+}
+
+/// What a reader of stream 5 gets from its beginning.
+fn read_all(world: &World) -> handlers::Records {
+    let partition = world.partitions(TABLES).remove(0);
+    let request = ReadChanges {
+        partition: partition.row().id,
+        generation: partition.row().generation,
+        stream: 5,
+        from: FeedPosition::default(),
+        before: None,
+        records_max: 1000,
+        bytes_max: 1 << 20,
+    };
+    world.run(handlers::read_changes(&partition, &request)).unwrap()
+}
+
+#[test]
+fn a_discard_deletes_the_records_of_an_enabled_or_disabled_stream() {
+    for is_on in [true, false] {
+        let mut world = streaming(600);
+        world.renew(TABLES, with_stream(5, is_on));
+        world.pass(5 * SECOND);
+        let last = records(&world).pop().unwrap();
+        assert_eq!(discard(&world), last.successor(), "a reader that has every record has missed none");
+        world.pass(5 * SECOND);
+        assert_eq!(records(&world), [], "enabled: {is_on}");
+        put(&world, 600);
+        world.restart(TABLES);
+        world.pass(5 * SECOND);
+        let read = read_all(&world);
+        assert_eq!((read.oldest, read.rows.len()), (last.successor(), usize::from(is_on)));
+        assert_eq!(world.content(TABLES).len(), 601);
+    }
+}
+
+#[test]
+fn discarded_records_are_hidden_but_kept_until_the_index_has_them() {
+    let mut world = World::new(1);
+    world.renew(TABLES, TableFeatures { global: with_index().global, ..with_stream(5, true) });
+    world.pass(5 * SECOND);
+    world.network.faults.set(1);
+    for id in 0..9 {
+        world.write(id, Some(attributes(id, &[("group", text("a")), ("value", number(1))])));
+    }
+    let point = discard(&world);
+    let progress =
+        |world: &World| world.run(handlers::discard_progress(&world.partitions(TABLES)[0], point)).unwrap();
+    world.pass(5 * SECOND);
+    assert_eq!((read_all(&world).rows.len(), records(&world).len()), (0, 9));
+    assert_eq!(progress(&world).needed_by.as_deref(), Some("index byGroup"));
+
+    // The next leader finishes the work.
+    world.restart(TABLES);
+    world.network.faults.set(0);
+    world.pass(20 * SECOND);
+    assert_eq!((progress(&world).remaining, records(&world)), (None, vec![]));
+    assert_eq!(world.content(INDEXES).len(), 9);
 }

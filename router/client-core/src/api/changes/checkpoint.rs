@@ -52,7 +52,9 @@ pub(super) fn feeds(shards: &[FeedShard]) -> BTreeMap<FeedId, FeedShard> {
 }
 
 pub(super) fn expired() -> Error {
-    Error::invalid("stream records after the checkpoint have expired; start again without it")
+    Error::invalid(
+        "stream records after the checkpoint have expired or were discarded; start again without it",
+    )
 }
 
 impl Checkpoint {
