@@ -88,6 +88,7 @@ fn refused_cause(refused: &Refused) -> Cause {
         }
         Refused::LogFull { .. } | Refused::AboveShare { of: SharedResource::Log, .. } => Cause::WalFull,
         Refused::DiskFull => Cause::DiskFull,
+        Refused::StreamFull => Cause::StreamFull,
         Refused::QueueFull => Cause::WalQueueFull,
         Refused::TooManyPending => Cause::AwaitingQuorum,
         Refused::Sealed => Cause::ReplicaNotDurable,

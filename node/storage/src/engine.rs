@@ -6,6 +6,7 @@
 //!
 //! The engine neither interprets images nor decides when a slot may be applied.
 
+mod admission;
 mod append;
 mod bounded_replay;
 mod cached_read;
@@ -51,6 +52,7 @@ pub use crate::partition::frozen::ConsistencyPoint;
 pub(crate) use crate::partition::frozen::{Frozen, Isolation};
 pub use crate::wal::recovery::TornTail;
 pub use crate::wal::split::Child;
+pub use admission::Source;
 pub use checkpoint::TreeWriter;
 pub use checkpoint::commit::Committer;
 pub use checkpoint::error::CheckpointError;

@@ -12,7 +12,7 @@ use std::{fmt, time::Duration};
 /// A write was rejected without effect. Retryable, except for [`TooLarge`](Refused::TooLarge).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// The memtable budget is exhausted; deletes are still admitted.
+    /// The memtable budget is exhausted; deletes may exceed it a little.
     #[error("the memtables are full: {used} of {max} bytes are in use")]
     MemtableFull {
         /// Bytes in use once everything appended is applied.
@@ -42,6 +42,9 @@ pub enum Refused {
          space; `evenkeel status` names the disk"
     )]
     DiskFull,
+    /// The disk is too full for the stream record of a delete.
+    #[error("the disk is too full for the stream record of this delete")]
+    StreamFull,
     #[error("the WAL queue is full")]
     QueueFull,
     /// No flush frees the WAL space of entries that are not chosen yet, so a shard bounds them.
@@ -101,7 +104,7 @@ impl Refused {
             // Time for a flush and a checkpoint commit.
             Refused::LogFull { .. } => Some(Duration::from_millis(250)),
             // Time for disk space to be freed.
-            Refused::DiskFull => Some(Duration::from_secs(1)),
+            Refused::DiskFull | Refused::StreamFull => Some(Duration::from_secs(1)),
             Refused::TooLarge { .. } => None,
         }
     }

@@ -23,6 +23,7 @@ pub mod mutants;
 mod pace;
 mod partition;
 mod partitions;
+mod purpose;
 pub mod space;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -39,8 +40,8 @@ pub use engine::{
     Engine, EngineConfig, EngineStatistics, Entry, FlushCounts, InstalledSnapshot, ItemReader, KeyAndImage,
     KeyRotation, LatestImage, LoadError, LogRead, MetadataBytes, NewPartition, Operation, Operations, Page,
     PageSettings, PendingTreeSplit, Pinned, Position, PreparedSnapshot, RangeQuery, ReadBack, Reclaimer,
-    RecoveredPartition, Recovery, Schedule, ScrubCounts, ScrubFault, Scrubber, Spilled, TornTail, TreeWriter,
-    WalReader,
+    RecoveredPartition, Recovery, Schedule, ScrubCounts, ScrubFault, Scrubber, Source, Spilled, TornTail,
+    TreeWriter, WalReader,
 };
 pub use error::{
     AdoptError, OpenError, PartitionError, ReadError, Refused, SharedResource, TooManyFrozen, WalFailed,
@@ -49,6 +50,7 @@ pub use evenkeel_cipher::{DataKey, DataKeys, KeyError};
 pub use evenkeel_model::log::{PayloadView, entry_metadata};
 pub use history::LogEnd;
 pub use partition::Missing;
+pub use purpose::Purpose;
 pub use tree::{Limits, RunLimits, TreeError, item_hash};
 pub use wal::frame::{
     COMPACT_CHANGES_FROM, COMPACT_ITEMS_FROM, DISK_SPACE_FROM, FEATURES_FROM, FRAME_VERSION as LOG_VERSION,

@@ -68,6 +68,12 @@ pub const FIRST_PAGE_FILE_BYTES: u64 = 512 * 1024;
 pub const MANIFEST_PIECE_BLOCKS_MAX: u32 = 256;
 /// A shard with less data keeps no headroom in its page file, so that the files of a small cluster stay small.
 pub const RESERVE_FROM_BYTES: u64 = 16 * 1024 * 1024;
+/// The same as 1/N of the file's maximum length, if that is less.
+pub const RESERVE_FROM_PART: u64 = 4;
+/// Deletes and the catalogue may exceed the memtable budget, by up to three steps of 1/N of it.
+pub const OVERDRAFT_PART: u64 = 16;
+/// Smallest such step.
+pub const OVERDRAFT_BYTES_MIN: u64 = 16 * 1024;
 /// Growth steps of the page file that are reserved for freeing space.
 pub const RESERVE_STEPS: u64 = 4;
 /// Interval at which a shard looks for space to free and runs to fold.

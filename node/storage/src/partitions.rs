@@ -2,12 +2,15 @@
 //! module is unaware of frames, files and tasks.
 
 mod replay;
+mod reserves;
 mod run_counts;
 mod split_parents;
 mod totals;
 mod tree_owners;
 
 pub(crate) use replay::read_entry;
+pub(crate) use reserves::Overdraft;
+use reserves::Reservations;
 use run_counts::RunCounts;
 use rustc_hash::FxHashMap;
 use split_parents::SplitParent;
@@ -45,6 +48,7 @@ pub(crate) struct Partitions {
     /// Partitions whose manifest row may have changed since the last commit.
     changed_rows: BTreeSet<PartitionId>,
     budget: u64,
+    reservations: Reservations,
     /// The space-freeing flush in progress, if any.
     flushing: Option<Rc<Progress>>,
     notes_ns: u64,
@@ -129,6 +133,7 @@ impl Partitions {
             sealed: Vec::new(),
             changed_rows: BTreeSet::new(),
             budget,
+            reservations: Reservations::default(),
             flushing: None,
             notes_ns,
             unsplit: BTreeMap::new(),
@@ -227,7 +232,7 @@ impl Partitions {
         self.flushing.take_if(|flushing| Rc::ptr_eq(flushing, progress));
     }
 
-    /// Checks that `operations` fit the memtable budget. Pure deletes always fit. The last part of the budget is
+    /// Checks that `operations` fit the memtable budget. Tombstones do not count. The last part of the budget is
     /// reserved for partitions within their share. During a flush, the others get the remaining headroom gradually;
     /// otherwise they would use it up and stall until the flush ends.
     ///
@@ -360,6 +365,7 @@ impl Partitions {
     /// Removes a partition and its contribution to the totals.
     fn take(&mut self, id: PartitionId) -> Option<Partition> {
         let partition = self.map.remove(&id)?;
+        self.reservations.remove(id);
         self.changed_rows.insert(id);
         self.totals.change(id, Account::of(&partition), Account::default());
         Some(*partition)

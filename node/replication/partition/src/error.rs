@@ -89,7 +89,7 @@ pub enum WriteError {
     Update(#[from] UpdateError),
     /// Nothing was done; the same write may succeed later.
     #[error(transparent)]
-    Refused(#[from] storage::Refused),
+    Refused(storage::Refused),
     /// Nothing was done; the same write may succeed later.
     #[error(transparent)]
     NotReady(#[from] NotReady),
@@ -199,6 +199,15 @@ pub enum NotReady {
     LinkOutdated,
     #[error("the rows from another region could not be merged, because the partition is busy")]
     MergeContended,
+}
+
+impl From<storage::Refused> for WriteError {
+    fn from(refused: storage::Refused) -> Self {
+        match refused {
+            storage::Refused::StreamFull => WriteError::StreamFull,
+            refused => WriteError::Refused(refused),
+        }
+    }
 }
 
 impl WriteError {

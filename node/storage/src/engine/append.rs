@@ -3,135 +3,23 @@
 //! Records are written in call order. [`Engine::admits`] does admission control before consensus commits to an entry.
 //! After that, writes fail only if the WAL is completely full or has stopped.
 
-use super::headroom::Source;
-use super::records::{HERE, can_move, control_record, pin, write, write_entry};
-use super::{Engine, Entry, Operation, Position};
+use super::records::{HERE, control_record, pin, write, write_entry};
+use super::{Engine, Entry, Position};
 use crate::{
     error::Refused,
-    limits::{PROPOSED_BYTES_MIN, PROPOSED_PART},
     mutants,
     partition::Partition,
-    partitions::Partitions,
     wal::{
         Durable,
-        log::Class,
-        record::{RecordHeader, RecordKind, payload_bytes, record_bytes},
+        record::{RecordHeader, RecordKind},
         recovery::RecordLocation,
     },
 };
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::item::is_system_row;
 use evenkeel_model::{Ballot, Generation, PartitionId, Slot, Timestamp};
 use std::ops::ControlFlow;
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Checks that all these entries can be appended in sequence.
-    ///
-    /// # Errors
-    /// See [`Refused`]; nothing was done.
-    pub fn admits<'a>(
-        &self,
-        id: PartitionId,
-        entries: impl IntoIterator<Item = &'a Entry>,
-    ) -> Result<(), Refused> {
-        self.admits_from(Source::Proposal, id, entries).map_err(|refused| self.count_refusal(refused))
-    }
-
-    /// The same for entries that the leader has admitted. They may use half of the page file's reserve. A follower
-    /// retries them, so a failure counts only if it gives up and calls [`count_refusal`](Self::count_refusal).
-    ///
-    /// # Errors
-    /// See [`Refused`]; nothing was done.
-    pub fn admits_replicated<'a>(
-        &self,
-        id: PartitionId,
-        entries: impl IntoIterator<Item = &'a Entry>,
-    ) -> Result<(), Refused> {
-        self.admits_from(Source::Leader, id, entries)
-    }
-
-    /// Adds a rejection to the statistics, and returns it.
-    pub fn count_refusal(&self, refused: Refused) -> Refused {
-        self.inner.state.refuse(refused)
-    }
-
-    fn admits_from<'a>(
-        &self,
-        source: Source,
-        id: PartitionId,
-        entries: impl IntoIterator<Item = &'a Entry>,
-    ) -> Result<(), Refused> {
-        let partitions = self.inner.state.partitions.borrow();
-        if partitions.get(id).is_some_and(|partition| partition.status.is_sealed()) {
-            return Err(Refused::Sealed);
-        }
-        let admitted = self.check_space(source, id, &partitions, entries);
-        drop(partitions);
-        // This may be the only call that wakes the checkpoint task to free space.
-        admitted.inspect_err(|_| self.inner.schedule.wake_flusher())
-    }
-
-    /// Checks that a leader may take a new write. This bounds the shard's pending entries, whose WAL space no flush frees.
-    /// Followers and transaction commits are exempt, because they complete earlier writes.
-    ///
-    /// # Errors
-    /// See [`Refused`]; nothing was done.
-    pub fn admits_new_write(&self, id: PartitionId) -> Result<(), Refused> {
-        let is_over =
-            self.has_many_pending() && !self.inner.state.partitions.borrow().get(id).is_none_or(can_move);
-        if is_over { Err(self.inner.state.refuse(Refused::TooManyPending)) } else { Ok(()) }
-    }
-
-    pub(super) fn has_many_pending(&self) -> bool {
-        let limit =
-            PROPOSED_BYTES_MIN.max(self.inner.state.log.borrow().config().wal_bytes_max / PROPOSED_PART);
-        self.inner.state.partitions.borrow().unapplied_bytes() > limit
-    }
-
-    fn check_space<'a>(
-        &self,
-        source: Source,
-        id: PartitionId,
-        partitions: &Partitions,
-        entries: impl IntoIterator<Item = &'a Entry>,
-    ) -> Result<(), Refused> {
-        let log = self.inner.state.log.borrow();
-        let headroom = self.inner.reclaimer.watch();
-        let (mut all, mut together) = (Class::Relief, 0);
-        for entry in entries {
-            let (class, bytes) =
-                (class_of(id, entry), record_bytes(payload_bytes(&entry.operations, &entry.note)));
-            let logged = log.admit(class, bytes);
-            // A permanent rejection comes first, or the caller would wait for space that cannot help.
-            if let Err(too_large @ Refused::TooLarge { .. }) = logged {
-                return Err(too_large);
-            }
-            // A log replica flushes no items.
-            if class == Class::Entry
-                && !self.inner.state.has_space_for_put(&headroom, source, || largest_put_bytes(entry))
-                && partitions.get(id).is_some_and(|partition| !partition.content.is_absent())
-            {
-                return Err(Refused::DiskFull);
-            }
-            match partitions.check_space(id, &entry.operations) {
-                Ok(()) => {}
-                Err(refused) if !self.inner.schedule.is_out_of_space() => return Err(refused),
-                // No flush can make room for their system rows. The remaining WAL bounds them.
-                Err(_) if only_deletes(entry) => {}
-                Err(_) => return Err(Refused::DiskFull),
-            }
-            if log.ring.is_nearly_full() {
-                partitions.check_log_share(id, bytes as u64, log.config().wal_bytes_max)?;
-            }
-            logged?;
-            if class == Class::Entry {
-                all = class;
-            }
-            together += bytes;
-        }
-        log.admit_together(all, together)
-    }
-
     /// Adds `entry` to the current WAL frame; the future resolves when it is durable. Its slot either follows the
     /// partition's last or is an earlier one, which drops the old entries from there on. `checksum` is
     /// [`Entry::checksum`] chained to the previous entry.
@@ -360,30 +248,4 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     pub fn position(&self, id: PartitionId, slot: Slot) -> Option<Position> {
         self.inner.state.partitions.borrow().get(id)?.tail.position(slot)
     }
-}
-
-/// Delete-only entries free space. So do catalogue entries, since they are needed to delete tables.
-fn class_of(id: PartitionId, entry: &Entry) -> Class {
-    if only_deletes(entry) || id == PartitionId::CATALOGUE { Class::Relief } else { Class::Entry }
-}
-
-fn largest_put_bytes(entry: &Entry) -> usize {
-    let bytes = |operation: &Operation| match operation {
-        Operation::Put { key, image } => key.len() + image.len(),
-        Operation::Delete { .. } => 0,
-    };
-    entry.operations.iter().map(bytes).max().unwrap_or(0)
-}
-
-/// Whether an entry puts nothing but the system rows that accompany a delete: changes, tombstones and cursors.
-fn only_deletes(entry: &Entry) -> bool {
-    let mut has_delete = entry.operations.is_empty();
-    for operation in &entry.operations {
-        match operation {
-            Operation::Delete { .. } => has_delete = true,
-            Operation::Put { image, .. } if is_system_row(image) => {}
-            Operation::Put { .. } => return false,
-        }
-    }
-    has_delete
 }

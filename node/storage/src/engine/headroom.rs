@@ -1,14 +1,14 @@
-//! Decides how much of the page file must stay free, and rejects the puts that would take it.
+//! Decides how much of the page file must stay free, so that [admission](super::admission) can reject what would take it.
 //!
 //! Deletes free space only through a flush, which has to write the puts before them too. If those did not fit, the WAL
 //! could never be trimmed and would soon reject the deletes. So the *headroom* has two parts:
 //!
-//! - the *flush space*, which the memtables will take once they are flushed;
+//! - the *flush space*, which the memtables and prepared transactions will take once they are flushed;
 //! - the *reserve*, in which tombstones are flushed and [runs are folded](super::reclaim) on a full disk.
 
 use super::Engine;
 use super::state::EngineState;
-use crate::limits::{RESERVE_FROM_BYTES, RESERVE_STEPS};
+use crate::limits::{RESERVE_FROM_BYTES, RESERVE_FROM_PART, RESERVE_STEPS};
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -24,11 +24,18 @@ const HYSTERESIS_PART: u64 = 8;
 pub(crate) struct Headroom {
     /// Usable free space in the file.
     usable: u64,
+    /// The other free space, in short gaps.
+    gaps: u64,
     /// What the file can probably grow by.
     growth: u64,
     /// 0 on a small shard, which keeps no headroom.
     reserve: u64,
+    /// The part of the reserve that is for manifests.
+    manifests: u64,
     flush_space: u64,
+    /// The memtables and the reservations of transactions, for which most of the flush space is.
+    memtable_bytes: u64,
+    reserved_bytes: u64,
 }
 
 impl Headroom {
@@ -62,20 +69,29 @@ impl Headroom {
         self.free().saturating_sub(self.flush_space + self.reserve / 2)
     }
 
+    /// Whether `bytes` more in the memtables can be flushed, leaving these sixteenths of the reserve.
+    pub fn fits(&self, bytes: u64, kept_sixteenths: u64) -> bool {
+        let kept = self.manifests + self.reserve.saturating_sub(self.manifests) * kept_sixteenths / 16;
+        self.free() >= self.flush_space + FLUSH_EXPANSION * bytes + kept
+    }
+
+    /// The headroom after a flush of all memtables that takes no space.
+    pub fn after_flush(&self) -> Headroom {
+        let flush_space = self.flush_space - FLUSH_EXPANSION * self.memtable_bytes;
+        Headroom { flush_space, memtable_bytes: 0, ..*self }
+    }
+
+    /// The headroom if no transaction had reserved space.
+    pub fn without_reservations(&self) -> Headroom {
+        let flush_space = self.flush_space - FLUSH_EXPANSION * self.reserved_bytes;
+        Headroom { flush_space, reserved_bytes: 0, ..*self }
+    }
+
     /// Lowers a memtable budget to what the free space covers, so that flushes are due before puts are rejected.
     pub fn limit_budget(&self, budget: u64) -> u64 {
         let covered = self.free().saturating_sub(self.reserve) / FLUSH_EXPANSION;
         if self.is_kept() { budget.min(covered.max(self.reserve / 4)) } else { budget }
     }
-}
-
-/// The source of an entry that is to be admitted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Source {
-    /// This replica proposes it.
-    Proposal,
-    /// The leader has admitted it already.
-    Leader,
 }
 
 impl<D: Disk, R: Runtime> EngineState<D, R> {
@@ -90,29 +106,54 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
         } else {
             0
         };
-        let is_small = data_bytes.max(file_bytes) < RESERVE_FROM_BYTES;
+        let is_small = data_bytes.max(file_bytes) < self.reserve_from_bytes();
+        let usable = pages.usable_bytes();
         Headroom {
-            usable: pages.usable_bytes(),
+            usable,
+            gaps: (used.free_blocks * BLOCK).saturating_sub(usable),
             growth,
             // Both bounds are equal in a file that has just its data and its reserve.
             reserve: if is_small { 0 } else { self.reserve_bytes((data_bytes / 2).max(file_bytes / 3)) },
-            flush_space: FLUSH_EXPANSION * memtable_bytes + partitions.remembered_bytes(),
+            manifests: self.manifests_bytes(),
+            flush_space: FLUSH_EXPANSION * (memtable_bytes + partitions.reserved_bytes())
+                + partitions.remembered_bytes(),
+            memtable_bytes,
+            reserved_bytes: partitions.reserved_bytes(),
         }
+    }
+
+    /// The size from which a shard keeps headroom.
+    fn reserve_from_bytes(&self) -> u64 {
+        RESERVE_FROM_BYTES.min(self.pages.bytes_max() / RESERVE_FROM_PART)
+    }
+
+    /// The next full manifest is written before the present one is freed.
+    fn manifests_bytes(&self) -> u64 {
+        2 * self.pages.manifest_blocks() * BLOCK
     }
 
     /// The reserve, with at most `bytes_max` for deletes.
     fn reserve_bytes(&self, bytes_max: u64) -> u64 {
         let pages = &self.pages;
         let for_deletes = (RESERVE_STEPS * pages.step_blocks() * BLOCK).min(pages.bytes_max() / LIMIT_PART);
-        // The next full manifest is written before the present one is freed.
-        for_deletes.min(bytes_max) + 2 * pages.manifest_blocks() * BLOCK
+        for_deletes.min(bytes_max) + self.manifests_bytes()
     }
 
     /// Makes the page file keep the headroom that is needed now.
     pub fn update_headroom(&self) -> Headroom {
         let headroom = self.headroom();
         self.pages.set_headroom(headroom.bytes());
+        let free = headroom.free() + headroom.gaps;
+        self.capped_free_peak.update(|peak| if headroom.is_capped() { peak.max(free) } else { 0 });
         headroom
+    }
+
+    /// The headroom as deletes see it. Their small pages fit into gaps. If the disk was full before the reserve was
+    /// allocated, they share what there is; waiting for the whole reserve would reject them for ever.
+    pub(super) fn headroom_for_deletes(&self, headroom: &Headroom) -> Headroom {
+        let allocated = if headroom.is_capped() { self.capped_free_peak.get() } else { u64::MAX };
+        let usable = headroom.usable + headroom.gaps;
+        Headroom { usable, gaps: 0, reserve: headroom.reserve.min(allocated), ..*headroom }
     }
 
     /// Whether new puts are rejected for lack of headroom.
@@ -122,27 +163,9 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
         self.was_full.get()
     }
 
-    /// Whether a put can be flushed later. `item_bytes` returns the size of its largest item.
-    pub(super) fn has_space_for_put(
-        &self,
-        headroom: &Headroom,
-        source: Source,
-        item_bytes: impl Fn() -> usize,
-    ) -> bool {
-        if !headroom.is_kept() {
-            return true;
-        }
-        // Replicas fill up at slightly different times. A follower that rejects a put cannot accept the deletes after it,
-        // so it gives the leader time to become full too.
-        let has_space = match source {
-            Source::Proposal => !self.is_page_file_full(headroom),
-            Source::Leader => headroom.spare() > 0,
-        };
-        if !has_space || !headroom.is_capped() {
-            return has_space;
-        }
-        // A large item's leaf needs a long run.
-        let leaf_bytes = item_bytes() + BLOCK_BYTES;
+    /// Whether the free runs that can take the leaf of an item this large cover the flush space.
+    pub(super) fn has_runs_for(&self, headroom: &Headroom, item_bytes: usize) -> bool {
+        let leaf_bytes = item_bytes + BLOCK_BYTES;
         let fits = self.pages.usable_bytes_for(leaf_bytes) + headroom.growth > headroom.flush_space;
         if !fits {
             self.pages.want_run(leaf_bytes);
@@ -152,7 +175,8 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Whether the disk is so full that only deletes are accepted.
+    /// Whether new puts are rejected for lack of disk space. The reserves are still there when this turns true, for
+    /// deletes and for the writes that were admitted elsewhere.
     pub fn is_disk_full(&self) -> bool {
         let state = &self.inner.state;
         state.log.borrow().is_disk_full()
@@ -160,13 +184,29 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             || state.is_page_file_full(&state.headroom())
     }
 
-    /// The bytes that new pages can take, if the file system has `free_bytes` for this shard. Excludes the headroom, and
+    /// The bytes that new items can take, if the file system has `free_bytes` for this shard. Excludes the headroom, and
     /// gaps that are too short for some pages.
     pub fn available_bytes(&self, free_bytes: u64) -> u64 {
-        let (state, headroom) = (&self.inner.state, self.inner.state.headroom());
-        // The reserve grows with the data, so its final size counts.
-        let reserve = state.reserve_bytes(u64::MAX);
-        (headroom.usable + state.pages.growth_bytes_within(free_bytes))
-            .saturating_sub(headroom.flush_space + reserve + reserve / HYSTERESIS_PART)
+        let state = &self.inner.state;
+        let headroom = state.headroom();
+        let free = headroom.usable + state.pages.growth_bytes_within(free_bytes);
+        // The reserve grows with the data, up to a third of what the file can hold.
+        let capacity = state.pages.used().used_blocks * BLOCK + free;
+        let reserve = state.reserve_bytes(capacity / 3).max(headroom.reserve);
+        // The flushes return the part of their space that is only a margin.
+        let claimed = headroom.after_flush().flush_space + headroom.memtable_bytes;
+        free.saturating_sub(claimed + reserve + reserve / HYSTERESIS_PART)
+    }
+
+    /// The free bytes of the page file, including its headroom and what it can probably grow by.
+    pub fn free_bytes(&self) -> u64 {
+        self.inner.state.headroom().free()
+    }
+
+    /// Whether a snapshot whose pages take `bytes` leaves the headroom free, once pages of `freed_bytes` are released. A
+    /// file system is taken to have space until the file has failed to grow.
+    pub fn has_space_for_snapshot(&self, bytes: u64, freed_bytes: u64) -> bool {
+        let headroom = self.inner.state.headroom();
+        headroom.free().saturating_add(freed_bytes) >= headroom.bytes().saturating_add(bytes)
     }
 }

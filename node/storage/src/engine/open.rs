@@ -21,7 +21,11 @@ use crate::wal::salvage::salvage;
 use crate::wal::segment::SegmentRing;
 use crate::wal::{WalConfig, writer};
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime, Unpaced};
-use std::{cell::RefCell, io, rc::Rc};
+use std::{
+    cell::{Cell, RefCell},
+    io,
+    rc::Rc,
+};
 
 /// Space for the first frame of a run, the frame that covers it, and one that releases segments.
 const RESUME_BYTES_MIN: u64 = 3 * BLOCK_BYTES as u64;
@@ -98,8 +102,17 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         log.borrow_mut().records.set_budget(partitions.bytes_max());
         runtime.spawn(writer::run(disk, runtime.clone(), Rc::clone(pages.background()), Rc::clone(&log)));
         let partitions = RefCell::new(partitions);
-        let (refusals, flush_counts, was_full) = Default::default();
-        let state = EngineState { runtime, log, partitions, pages, limits, refusals, flush_counts, was_full };
+        let state = EngineState {
+            runtime,
+            log,
+            partitions,
+            pages,
+            limits,
+            refusals: RefCell::default(),
+            flush_counts: Cell::default(),
+            was_full: Cell::default(),
+            capped_free_peak: Cell::default(),
+        };
         let engine = Engine::assemble(Rc::new(state), bookmarks.scrub);
         flushed.into_iter().for_each(|batch| engine.inner.committer.add_finished(batch));
         let state = Rc::downgrade(&engine.inner.state);

@@ -124,7 +124,8 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
     /// Updates the headroom, and starts polling if the shard keeps any or cannot grow.
     pub(super) fn watch(self: &Rc<Self>) -> Headroom {
         let headroom = self.trees.state.update_headroom();
-        if (headroom.is_kept() || headroom.is_capped()) && !self.is_polling.replace(true) {
+        let is_watched = headroom.is_kept() || headroom.is_capped() || self.trees.schedule.is_out_of_space();
+        if is_watched && !self.is_polling.replace(true) {
             // A sleeping task must not keep the engine open.
             let (weak, runtime) = (Rc::downgrade(self), self.trees.state.runtime.clone());
             self.trees.state.runtime.spawn(async move {
@@ -137,11 +138,26 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
                     if this.trees.state.update_headroom().is_capped() {
                         this.poll_space().await;
                     }
+                    this.retry_failed_flush();
                     this.request_step().await;
                 }
             });
         }
         headroom
+    }
+
+    /// The disk counts as full until a flush succeeds, and on an idle shard nothing else would make one due.
+    fn retry_failed_flush(&self) {
+        let schedule = &self.trees.schedule;
+        if !schedule.is_out_of_space() {
+            return;
+        }
+        if self.trees.state.partitions.borrow().flushable_bytes().0 == 0 {
+            // The data that did not fit was deleted or dropped.
+            schedule.clear_out_of_space();
+        } else {
+            schedule.request_space_flush();
+        }
     }
 
     async fn poll_space(&self) {

@@ -68,6 +68,8 @@ pub(crate) struct EngineState<D: Disk, R: Runtime> {
     pub flush_counts: Cell<FlushCounts>,
     /// The page file lacked its headroom when that was last checked.
     pub was_full: Cell<bool>,
+    /// The most free bytes that the page file has had since it stopped growing.
+    pub capped_free_peak: Cell<u64>,
 }
 
 impl<D: Disk, R: Runtime> Drop for EngineState<D, R> {
@@ -82,7 +84,7 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
         match refused {
             Refused::MemtableFull { .. } => refusals.memtable_full += 1,
             Refused::LogFull { .. } => refusals.log_full += 1,
-            Refused::DiskFull => refusals.disk_full += 1,
+            Refused::DiskFull | Refused::StreamFull => refusals.disk_full += 1,
             Refused::QueueFull | Refused::TooManyPending | Refused::Sealed | Refused::SegmentNotReady => {
                 refusals.busy += 1;
             }

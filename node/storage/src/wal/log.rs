@@ -38,13 +38,22 @@ use versions::Versions;
 /// segments, without which a full WAL could never be trimmed.
 const LAST_FRAMES_BYTES: usize = 2 * BLOCK_BYTES;
 
-/// A record's priority when space is short.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Partitions' own state and the catalogue each have 1/N of a segment that lower classes cannot use.
+const SYSTEM_SEGMENT_PART: usize = 64;
+
+/// A record's priority when space is short, lowest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Class {
-    /// A normal entry. Must leave a reserve for records that free space.
+    /// A new entry that adds data. On a full disk it leaves a quarter of a segment to the higher classes.
     Entry,
-    /// An entry that frees space. On a full disk, a quarter of a segment is reserved for these.
+    /// Such an entry that was admitted elsewhere. It may use half of that.
+    Admitted,
+    /// An entry that frees space.
     Relief,
+    /// An entry that changes only a partition's own state.
+    Metadata,
+    /// An entry of the catalogue, which is needed to delete tables.
+    Catalogue,
     /// A partition create or drop, a consensus record, or an already admitted entry. May use all remaining space.
     Control,
 }
@@ -248,11 +257,17 @@ impl<D: Disk> Log<D> {
     /// one on a full disk.
     fn reserve_for(&self, class: Class) -> (usize, usize) {
         let (starved, reserve) = (self.ring.is_starved(), self.config.reserve_bytes());
-        match class {
-            Class::Entry if starved => (reserve + self.config.segment_bytes as usize / 4, 1),
-            Class::Entry | Class::Relief => (reserve, usize::from(starved)),
-            Class::Control => (LAST_FRAMES_BYTES, 0),
-        }
+        let segment_bytes = self.config.segment_bytes as usize;
+        let system = segment_bytes / SYSTEM_SEGMENT_PART / BLOCK_BYTES * BLOCK_BYTES;
+        let for_higher = match class {
+            Class::Entry if starved => 2 * system + segment_bytes / 4,
+            Class::Admitted if starved => 2 * system + segment_bytes / 8,
+            Class::Entry | Class::Admitted | Class::Relief => 2 * system,
+            Class::Metadata => system,
+            Class::Catalogue => 0,
+            Class::Control => return (LAST_FRAMES_BYTES, 0),
+        };
+        (reserve + for_higher, usize::from(starved))
     }
 
     /// Whether ordinary entries are rejected because no further file can be created. Recycled files may be enough.

@@ -285,9 +285,15 @@ impl World {
             ) => {
                 self.coverage.busy += 1;
             }
-            Err(Refused::LogFull { .. } | Refused::DiskFull) => self.coverage.log_full += 1,
-            Err(Refused::MemtableFull { .. }) => {
-                assert!(changes.iter().any(|(_, image)| image.is_some()), "deletes are always admitted");
+            Err(Refused::LogFull { .. } | Refused::DiskFull | Refused::StreamFull) => {
+                self.coverage.log_full += 1
+            }
+            Err(Refused::MemtableFull { used, max }) => {
+                // A restart with a smaller budget can leave the memtables beyond the overdraft for deletes.
+                let tombstone_bytes: u64 = changes.iter().map(|(key, _)| key.len() as u64 + 128).sum();
+                let limit = max + 2 * evenkeel_storage::limits::OVERDRAFT_BYTES_MIN;
+                let has_put = changes.iter().any(|(_, image)| image.is_some());
+                assert!(has_put || used + tombstone_bytes > limit, "a delete is rejected at {used} of {max}");
                 self.coverage.memtable_full += 1;
             }
             Err(Refused::AboveShare { .. }) => self.coverage.above_share += 1,

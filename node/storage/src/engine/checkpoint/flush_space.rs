@@ -67,9 +67,14 @@ impl<D: Disk, R: Runtime> FlushPlanner<D, R> {
         Ok(plan)
     }
 
-    /// Lets failed flushes be repeated at once, because the free space has longer runs now.
+    /// Lets failed flushes be repeated at once, because the free space has longer runs now. That does not help a flush
+    /// that is larger than the free space, and each of its failures asks for a longer run again.
     pub fn forget_failures(&self) {
-        self.failures.borrow_mut().values_mut().for_each(|failure| failure.retry_at_ns = 0);
+        for failure in self.failures.borrow_mut().values_mut() {
+            if failure.plan.free_bytes >= 2 * failure.plan.memtable_bytes {
+                failure.retry_at_ns = 0;
+            }
+        }
     }
 
     /// Records the result of a planned flush.

@@ -70,6 +70,10 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
         self.is_out_of_space.get()
     }
 
+    pub(crate) fn clear_out_of_space(&self) {
+        self.is_out_of_space.set(false);
+    }
+
     /// Schedules a WAL trim for after the next checkpoint commit.
     pub(crate) fn add_trim(&self, trim: Trim) {
         self.trims.borrow_mut().push(trim);

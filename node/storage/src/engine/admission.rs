@@ -1,0 +1,316 @@
+//! Admits an entry by the bytes that it will take in the page file, the memtables and the WAL.
+//!
+//! Each of the three has a reserve. How much of it an entry may use depends on its [`Purpose`] and its [`Source`], so
+//! that what frees space is rejected last. The last part of each reserve is the catalogue's.
+
+use super::headroom::Headroom;
+use super::records::can_move;
+use super::{Engine, Entry, Operation};
+use crate::{
+    error::Refused,
+    limits::{PROPOSED_BYTES_MIN, PROPOSED_PART},
+    partition::cost,
+    partitions::{Overdraft, Partitions},
+    purpose::Purpose,
+    wal::{
+        log::Class,
+        record::{payload_bytes, record_bytes},
+    },
+};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::PartitionId;
+
+/// Who has admitted an entry before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// It is a new write, which this replica proposes.
+    Proposal,
+    /// This replica proposes it for a write that another partition has admitted, as with the rows of an index. It may use
+    /// a little less of the reserves than the followers will.
+    Upstream,
+    /// The leader has admitted it.
+    Leader,
+    /// It ends a transaction, whose space is [reserved](Engine::set_reserved).
+    Decided,
+}
+
+/// The properties of an entry that decide its limits.
+#[derive(Clone, Copy, Debug)]
+struct Claim {
+    id: PartitionId,
+    source: Source,
+    purpose: Purpose,
+}
+
+impl Claim {
+    fn new(partitions: &Partitions, id: PartitionId, source: Source, purpose: Purpose) -> Claim {
+        let is_for_deletes = purpose.adds_data() && partitions.is_system(id);
+        Claim { id, source, purpose: if is_for_deletes { Purpose::Delete } else { purpose } }
+    }
+
+    fn is_catalogue(self) -> bool {
+        self.id == PartitionId::CATALOGUE
+    }
+
+    fn is_new_data(self) -> bool {
+        self.source == Source::Proposal && self.purpose.adds_data()
+    }
+
+    /// The sixteenths of the page file's reserve that must stay free; `None` if the page file never rejects the entry.
+    /// A follower that rejects an entry cannot accept the deletes after it, so it goes further than its leader.
+    fn kept_sixteenths(self) -> Option<u64> {
+        if self.is_catalogue() {
+            return None;
+        }
+        match (self.purpose, self.source) {
+            (Purpose::Metadata, _) | (_, Source::Decided) => None,
+            (Purpose::Put | Purpose::StreamCopy, Source::Proposal) => Some(16),
+            (Purpose::Put | Purpose::StreamCopy, Source::Upstream) => Some(10),
+            (Purpose::Put | Purpose::StreamCopy, Source::Leader) => Some(8),
+            (Purpose::StreamKeys, Source::Proposal | Source::Upstream) => Some(7),
+            (Purpose::StreamKeys, Source::Leader) => Some(6),
+            (Purpose::Delete, Source::Proposal | Source::Upstream) => Some(5),
+            (Purpose::Delete, Source::Leader) => Some(4),
+            (Purpose::Free, Source::Proposal | Source::Upstream) => Some(2),
+            (Purpose::Free, Source::Leader) => Some(1),
+        }
+    }
+
+    fn wal_class(self) -> Class {
+        if self.is_catalogue() {
+            return Class::Catalogue;
+        }
+        match (self.purpose, self.source) {
+            (Purpose::Metadata, _) => Class::Metadata,
+            (Purpose::Put | Purpose::StreamCopy, Source::Proposal) => Class::Entry,
+            (Purpose::Put | Purpose::StreamCopy, Source::Upstream | Source::Leader) => Class::Admitted,
+            _ => Class::Relief,
+        }
+    }
+
+    /// How far the entry may exceed the memtable budget. Rows wait for a flush instead, if one can succeed.
+    fn overdraft(self, can_flush: bool) -> Option<Overdraft> {
+        if self.is_catalogue() {
+            return Some(Overdraft::Catalogue);
+        }
+        match self.purpose {
+            Purpose::Metadata => Some(Overdraft::Metadata),
+            Purpose::Free => Some(Overdraft::Tombstones),
+            _ if can_flush => None,
+            _ if self.source == Source::Decided => Some(Overdraft::Tombstones),
+            Purpose::StreamKeys | Purpose::Delete => Some(Overdraft::Rows),
+            Purpose::Put | Purpose::StreamCopy => None,
+        }
+    }
+
+    /// Names the stream as the cause, if discarding its records is the way out for this write.
+    fn explain(self, refused: Refused) -> Refused {
+        let is_stream = self.source == Source::Proposal && self.purpose.is_streamed_delete();
+        if is_stream && refused == Refused::DiskFull { Refused::StreamFull } else { refused }
+    }
+}
+
+impl<D: Disk, R: Runtime> Engine<D, R> {
+    /// Checks that all these new entries can be appended in sequence.
+    ///
+    /// # Errors
+    /// See [`Refused`]; nothing was done.
+    pub fn admits<'a>(
+        &self,
+        id: PartitionId,
+        entries: impl IntoIterator<Item = &'a Entry>,
+    ) -> Result<(), Refused> {
+        self.admits_from(Source::Proposal, id, entries)
+    }
+
+    /// The same for entries that the leader has admitted. A follower retries them, so a failure counts only if it gives up
+    /// and calls [`count_refusal`](Self::count_refusal).
+    ///
+    /// # Errors
+    /// See [`Refused`]; nothing was done.
+    pub fn admits_replicated<'a>(
+        &self,
+        id: PartitionId,
+        entries: impl IntoIterator<Item = &'a Entry>,
+    ) -> Result<(), Refused> {
+        self.admits_from(Source::Leader, id, entries)
+    }
+
+    /// The same for entries from any source.
+    ///
+    /// # Errors
+    /// See [`Refused`]; nothing was done.
+    pub fn admits_from<'a>(
+        &self,
+        source: Source,
+        id: PartitionId,
+        entries: impl IntoIterator<Item = &'a Entry>,
+    ) -> Result<(), Refused> {
+        let Err(refused) = self.check_entries(source, id, entries) else { return Ok(()) };
+        // This may be the only call that wakes the checkpoint task to free space.
+        self.inner.schedule.wake_flusher();
+        Err(if source == Source::Leader { refused } else { self.count_refusal(refused) })
+    }
+
+    /// Checks that the page file has space for `bytes` more of new writes with this purpose, so that a transaction may
+    /// [reserve](Self::set_reserved) them.
+    ///
+    /// # Errors
+    /// See [`Refused`]; nothing was done.
+    pub fn admits_reservation(&self, id: PartitionId, purpose: Purpose, bytes: u64) -> Result<(), Refused> {
+        let claim = Claim::new(&self.inner.state.partitions.borrow(), id, Source::Proposal, purpose);
+        self.check_page_file(claim, &self.inner.reclaimer.watch(), bytes)
+            .map_err(|refused| self.count_refusal(claim.explain(refused)))
+    }
+
+    /// Sets the total bytes that a partition's prepared transactions will write. Proposals cannot take that space. The
+    /// reservation is not durable, and ends with the partition.
+    pub fn set_reserved(&self, id: PartitionId, bytes: u64) {
+        self.inner.state.partitions.borrow_mut().set_reserved(id, bytes);
+    }
+
+    /// Admits a partition's puts like deletes, because deletes elsewhere depend on them. The mark is not durable, and ends
+    /// with the partition.
+    pub fn set_system(&self, id: PartitionId) {
+        self.inner.state.partitions.borrow_mut().set_system(id);
+    }
+
+    /// Adds a rejection to the statistics, and returns it.
+    pub fn count_refusal(&self, refused: Refused) -> Refused {
+        self.inner.state.refuse(refused)
+    }
+
+    /// Checks that a leader may take a new write. This bounds the shard's pending entries, whose WAL space no flush frees.
+    /// Followers and transaction commits are exempt, because they complete earlier writes.
+    ///
+    /// # Errors
+    /// See [`Refused`]; nothing was done.
+    pub fn admits_new_write(&self, id: PartitionId) -> Result<(), Refused> {
+        let is_over =
+            self.has_many_pending() && !self.inner.state.partitions.borrow().get(id).is_none_or(can_move);
+        if is_over { Err(self.inner.state.refuse(Refused::TooManyPending)) } else { Ok(()) }
+    }
+
+    pub(super) fn has_many_pending(&self) -> bool {
+        let limit =
+            PROPOSED_BYTES_MIN.max(self.inner.state.log.borrow().config().wal_bytes_max / PROPOSED_PART);
+        self.inner.state.partitions.borrow().unapplied_bytes() > limit
+    }
+
+    fn check_entries<'a>(
+        &self,
+        source: Source,
+        id: PartitionId,
+        entries: impl IntoIterator<Item = &'a Entry>,
+    ) -> Result<(), Refused> {
+        let partitions = self.inner.state.partitions.borrow();
+        let partition = partitions.get(id);
+        if partition.is_some_and(|partition| partition.status.is_sealed()) {
+            return Err(Refused::Sealed);
+        }
+        // A log replica flushes no items.
+        let has_items = partition.is_some_and(|partition| !partition.content.is_absent());
+        let log = self.inner.state.log.borrow();
+        let mut headroom = self.inner.reclaimer.watch();
+        if source == Source::Leader {
+            // The entry may be the commit for which the space is reserved.
+            headroom = headroom.without_reservations();
+        }
+        let mut lowest_class = Class::Catalogue;
+        let mut wal_bytes = 0;
+        let mut memtable_bytes = 0;
+        for entry in entries {
+            let claim = Claim::new(&partitions, id, source, Purpose::of(entry));
+            let class = claim.wal_class();
+            let bytes = record_bytes(payload_bytes(&entry.operations, &entry.note));
+            let logged = log.admit(class, bytes);
+            // A permanent rejection comes first, or the caller would wait for space that cannot help.
+            if let Err(too_large @ Refused::TooLarge { .. }) = logged {
+                return Err(too_large);
+            }
+            if has_items {
+                memtable_bytes += entry.operations.iter().map(cost).sum::<u64>();
+                self.check_page_file(claim, &headroom, memtable_bytes)
+                    .and_then(|()| self.check_long_run(claim, &headroom, entry))
+                    .and_then(|()| self.check_memtables(claim, entry, memtable_bytes))
+                    .map_err(|refused| claim.explain(refused))?;
+            }
+            if class < Class::Metadata && log.ring.is_nearly_full() {
+                partitions.check_log_share(id, bytes as u64, log.config().wal_bytes_max)?;
+            }
+            logged.map_err(|refused| claim.explain(refused))?;
+            lowest_class = lowest_class.min(class);
+            wal_bytes += bytes;
+        }
+        log.admit_together(lowest_class, wal_bytes)
+    }
+
+    /// Checks that `bytes` more in the memtables can be flushed later.
+    fn check_page_file(&self, claim: Claim, headroom: &Headroom, bytes: u64) -> Result<(), Refused> {
+        let Some(sixteenths) = claim.kept_sixteenths() else { return Ok(()) };
+        let state = &self.inner.state;
+        let can_flush = !self.inner.schedule.is_out_of_space();
+        if !headroom.is_kept() {
+            // Without a reserve, the rest of the memtables has to take what was admitted elsewhere.
+            return if claim.is_new_data() && !can_flush { Err(Refused::DiskFull) } else { Ok(()) };
+        }
+        if claim.purpose.adds_data() {
+            let mut fits = headroom.fits(bytes, sixteenths);
+            if claim.is_new_data() {
+                state.was_full.update(|was_full| was_full || !fits);
+                fits = fits && !state.is_page_file_full(headroom);
+            }
+            return if fits { Ok(()) } else { Err(Refused::DiskFull) };
+        }
+        let headroom = state.headroom_for_deletes(headroom);
+        if headroom.fits(bytes, sixteenths) {
+            return Ok(());
+        }
+        if !can_flush || !headroom.after_flush().fits(bytes, sixteenths) {
+            return Err(Refused::DiskFull);
+        }
+        // Tombstones take far less than their flush space, so the delete only has to wait for their flush.
+        self.inner.schedule.request_space_flush();
+        let used = state.partitions.borrow().bytes();
+        Err(Refused::MemtableFull { used, max: used })
+    }
+
+    /// Checks that the free space has runs that are long enough for the leaf of the entry's largest item.
+    fn check_long_run(&self, claim: Claim, headroom: &Headroom, entry: &Entry) -> Result<(), Refused> {
+        let is_checked = headroom.is_kept()
+            && headroom.is_capped()
+            && claim.purpose.adds_data()
+            && claim.kept_sixteenths().is_some();
+        if is_checked && !self.inner.state.has_runs_for(headroom, largest_put_bytes(entry)) {
+            return Err(Refused::DiskFull);
+        }
+        Ok(())
+    }
+
+    /// `bytes` includes the entries before this one that are admitted with it.
+    fn check_memtables(&self, claim: Claim, entry: &Entry, bytes: u64) -> Result<(), Refused> {
+        let partitions = self.inner.state.partitions.borrow();
+        let checked = partitions.check_space(claim.id, &entry.operations);
+        // That check does not count tombstones.
+        if checked.is_ok() && (claim.purpose != Purpose::Free || partitions.is_within_budget()) {
+            return Ok(());
+        }
+        let can_flush = !self.inner.schedule.is_out_of_space();
+        if claim.overdraft(can_flush).is_some_and(|limit| partitions.fits_overdraft(claim.id, limit, bytes)) {
+            return Ok(());
+        }
+        if !can_flush {
+            return Err(Refused::DiskFull);
+        }
+        checked?;
+        Err(Refused::MemtableFull { used: partitions.bytes(), max: partitions.bytes_max() })
+    }
+}
+
+fn largest_put_bytes(entry: &Entry) -> usize {
+    let bytes = |operation: &Operation| match operation {
+        Operation::Put { key, image } => key.len() + image.len(),
+        Operation::Delete { .. } => 0,
+    };
+    entry.operations.iter().map(bytes).max().unwrap_or(0)
+}
