@@ -4,6 +4,7 @@ use crate::Plan;
 use crate::focus::Focus;
 use crate::minimise::minimise;
 use crate::mutation::{Row, TABLE};
+use crate::regions::full_disks::{self, Case};
 use crate::regions::{self, RULES, Rule};
 use crate::replicas::Replicas;
 use crate::scenario::Scenario;
@@ -48,6 +49,9 @@ pub struct Arguments {
     /// A bug from `--regions --mutants`: `--seed` runs its schedule with and without it, `--seeds` injects it
     #[arg(long, value_name = "NAME", value_parser = parse_rule, requires = "regions", conflicts_with = "mutants")]
     rule: Option<&'static Rule>,
+    /// Fill small disks, and then follow the advice in the errors
+    #[arg(long, value_name = "CASE", conflicts_with_all = ["mutant", "mutants", "focus", "scenario", "disaster", "regions"])]
+    full_disks: Option<Case>,
 }
 
 #[derive(clap::Args)]
@@ -66,15 +70,37 @@ struct Selection {
 
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let is_good = if arguments.regions { run_regions(arguments) } else { run_cluster(arguments) };
+    let is_good = match arguments.full_disks {
+        Some(case) => run_full_disks(case, arguments),
+        None if arguments.regions => run_regions(arguments),
+        None => run_cluster(arguments),
+    };
     if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+impl Selection {
+    /// `None` if the mutants are to be listed.
+    fn range(&self) -> Option<Range<u64>> {
+        self.seeds.clone().or(self.seed.map(|seed| seed..seed.saturating_add(1)))
+    }
+}
+
+fn run_full_disks(case: Case, Arguments { which, trace, whole, .. }: Arguments) -> bool {
+    if whole {
+        print_node_logs();
+    }
+    let seeds = which.range().expect("the option excludes --mutants");
+    let start = Instant::now();
+    let sweep = full_disks::sweep(case, seeds, available_parallelism().map_or(1, NonZero::get), &[], trace);
+    print!("{}", sweep.summary(start.elapsed(), false));
+    sweep.is_good()
 }
 
 fn run_regions(Arguments { which, trace, whole, rule, .. }: Arguments) -> bool {
     if whole {
         print_node_logs();
     }
-    let Some(seeds) = which.seeds.clone().or(which.seed.map(|seed| seed..seed.saturating_add(1))) else {
+    let Some(seeds) = which.range() else {
         RULES
             .iter()
             .for_each(|rule| println!("{:>8}  {} -> {}", rule.name, rule.mutant[0].0, rule.violation));

@@ -9,6 +9,8 @@ mod admin;
 mod checks;
 mod client;
 mod coverage;
+mod disks;
+pub mod full_disks;
 mod idle;
 mod lost_drives;
 mod node;
@@ -42,6 +44,8 @@ type Checked<T = ()> = Result<T, String>;
 pub struct Setup {
     /// For each region, its nodes and the cores of each.
     sizes: Vec<(usize, usize)>,
+    /// The number of keys that applications can use.
+    keys: usize,
     /// The table's initial partitions.
     partitions: u64,
     has_indexes: bool,
@@ -56,6 +60,8 @@ pub struct Setup {
     batch_rows_max: usize,
     verifies_continuously: bool,
     resync_bytes_per_second: u64,
+    /// `None` if disks never fill.
+    disks: Option<disks::Disks>,
 }
 
 /// Runs the random schedules of a range of seeds.

@@ -44,7 +44,7 @@ impl Simulation {
     }
 
     /// Sends one request to the catalogue's leader.
-    async fn request(&self, region: usize, message: &impl Message) -> Checked<Frame> {
+    pub async fn request(&self, region: usize, message: &impl Message) -> Checked<Frame> {
         self.request_at(region, self.catalogue_leader(region)?, message).await
     }
 
@@ -59,7 +59,8 @@ impl Simulation {
         }
     }
 
-    async fn catalogue_row(&self, region: usize, key: &[u8]) -> Checked<Option<Vec<u8>>> {
+    /// Reads a row of the catalogue consistently.
+    pub async fn catalogue_row(&self, region: usize, key: &[u8]) -> Checked<Option<Vec<u8>>> {
         let get = Get { partition: PartitionId::CATALOGUE, generation: Generation(1), consistent: true, key };
         let response = self.request(region, &get).await?;
         Ok(decode::<GetResponse>(&response)

@@ -2,12 +2,15 @@
 
 use super::oracle::Read;
 use super::simulation::Simulation;
-use super::{Checked, KEYS, MS, NAMES};
+use super::{Checked, MS, NAMES};
+use crate::cluster::REPLICAS;
 use crate::items::{UNTIL, body, number_in, writer_of};
-use crate::names::part;
-use crate::replicas::contents::all_rows;
+use crate::names::{core_of, part};
+use crate::replicas::contents::{all_rows, stored_rows};
 use crate::tables::Tables;
 use evenkeel_model::global::Version;
+use evenkeel_model::{MemberKind, PartitionId};
+use std::collections::BTreeSet;
 
 impl Simulation {
     /// Ends all faults, and runs all checks.
@@ -42,6 +45,9 @@ impl Simulation {
 
     /// Waits until all replicas report that every write so far is everywhere.
     pub async fn settle(&self) -> Checked {
+        if self.regions.len() == 1 {
+            return Ok(());
+        }
         let (members, now_ns) = (self.members(), self.latest_ns());
         for &region in &members {
             self.until_status(region, "the horizon", |row| {
@@ -71,7 +77,8 @@ impl Simulation {
         }
     }
 
-    async fn until_content(&self, what: &str, check: impl Fn(&Tables) -> Checked) -> Checked {
+    /// Waits until the tables of all regions pass a check.
+    pub async fn until_content(&self, what: &str, check: impl Fn(&Tables) -> Checked) -> Checked {
         for region in self.members() {
             self.until(&format!("{what} in {}", NAMES[region]), async || check(&self.content(region).await?))
                 .await?;
@@ -98,11 +105,52 @@ impl Simulation {
             }
         }
         // A stream that began after the first writes is incomplete.
-        table
-            .features
-            .stream
-            .take_if(|_| !self.setup.has_stream && self.regions[region].replica.get() == Some(0));
+        let began_late = !self.setup.has_stream && self.regions[region].replica.get() == Some(0);
+        if began_late || self.has_discarded.get() {
+            table.features.stream = None;
+        }
         Ok(Tables::of(table.id, table.features, &partitions))
+    }
+
+    /// Checks that every partition of a region has a leader and three current replicas with the same rows.
+    pub async fn compare_replicas(&self, region: usize) -> Checked {
+        let mut unled: BTreeSet<PartitionId> = BTreeSet::new();
+        for core in self.world(region).cores().filter_map(|(_, core)| core.running()) {
+            unled.extend(core.service.context.shard.partitions().iter().map(|replica| replica.row().id));
+        }
+        let leaders = self.leaders(region);
+        for (_, leader) in &leaders {
+            unled.remove(&leader.row().id);
+        }
+        if leaders.is_empty() || !unled.is_empty() {
+            return Err(format!("there is no leader for {unled:?}"));
+        }
+        for (_, leader) in leaders {
+            let (id, applied, members) = (leader.row().id, leader.applied(), leader.redirect().members);
+            let replicas: Vec<_> =
+                members.descriptors().filter(|member| member.kind == MemberKind::Storage).collect();
+            if replicas.len() != REPLICAS || !members.configuration.is_settled() {
+                return Err(format!("partition {id} has {members:?}"));
+            }
+            let mut contents = Vec::new();
+            for place in replicas.iter().map(|replica| core_of(replica.place)) {
+                let read = self.on_core(region, place, |core| async move {
+                    let partitions = core.service.context.shard.partitions();
+                    let replica = partitions.iter().find(|replica| replica.row().id == id)?;
+                    if replica.applied() < applied || replica.is_damaged() {
+                        return None;
+                    }
+                    stored_rows(id, &core.engine).await
+                });
+                let rows = read.await.flatten();
+                contents.push(rows.ok_or_else(|| format!("partition {id} is behind on core {place}"))?);
+            }
+            if contents.iter().any(|rows| *rows != contents[0]) {
+                let counts: Vec<usize> = contents.iter().map(Vec::len).collect();
+                return Err(format!("the replicas of partition {id} differ; they have {counts:?} rows"));
+            }
+        }
+        Ok(())
     }
 
     /// Compares the replicas with the oracle and with each other.
@@ -113,7 +161,7 @@ impl Simulation {
             contents.push((replica, self.until("leaders", async || self.content(region).await).await?));
         }
         let mut oracle = self.oracle.borrow_mut();
-        for key in 0..KEYS {
+        for key in 0..self.items.count() {
             let (encoded, mut found) = (self.items.encoded(key), Vec::new());
             for &(replica, ref tables) in &contents {
                 let item = tables.items().get(&encoded[..]);

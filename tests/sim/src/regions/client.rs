@@ -14,8 +14,10 @@ use evenkeel_caller::{
 };
 use evenkeel_expression::{Condition, Update};
 use evenkeel_host::Runtime;
+use evenkeel_host::memory::Random;
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_model::{AttributeValue, compact};
+use evenkeel_wire::Cause;
 use evenkeel_wire::message::WriteOptions;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +56,13 @@ impl Simulation {
         let numbers = [(MARK, mark), (VALUE, mark)].into_iter().chain(until_s.map(|until| (UNTIL, until)));
         let numbers = numbers.map(|(name, number)| (name, AttributeValue::N(number.into())));
         let group = items::group(mark.cast_signed() * 1_000);
-        compact::encode(&self.items.key_attributes(key).into_iter().chain(numbers).chain(group).collect())
+        let padding = self.setup.disks.as_ref().map(|disks| {
+            let mut random = Random(mark);
+            let bytes = (0..disks.padding_bytes / 8).flat_map(|_| random.bits().to_le_bytes());
+            ("padding", AttributeValue::B(bytes.collect()))
+        });
+        let attributes = self.items.key_attributes(key).into_iter().chain(numbers).chain(group);
+        compact::encode(&attributes.chain(padding).collect())
     }
 
     /// A region's table, and the number of that replica.
@@ -81,6 +89,7 @@ impl Simulation {
         ) {
             self.end(Err(format!("an application gets an unexpected error: {error}")));
         }
+        self.regions[region].last_cause.set(error.cause());
         self.regions[region].application.drop_cache();
         self.trace(region, format_args!("request failed: {error}"));
         error.to_string()
@@ -155,7 +164,7 @@ impl Simulation {
         let write =
             WriteItem { table: &table, key: &self.items.encoded(key), change, options: write_options };
         let written = Caller(client).write(write, options(client)).await.map_err(|error| {
-            if client.unresolved.borrow().is_empty() {
+            if client.unresolved.borrow().is_empty() || error.cause().is_some_and(Cause::is_disk_full) {
                 self.oracle.borrow_mut().writes[index].start_ns = NEVER;
             }
             self.failed(region, &error)
@@ -180,6 +189,9 @@ impl Simulation {
         let (indexes, actions): (Vec<_>, Vec<_>) = actions.iter().map(begin).unzip();
         let fault = Fault::LateDecision { pause: Duration::from_millis(pause_ms), outage: false };
         let outcome = run_with_fault(&self.regions[region].application, &actions, None, fault).await;
+        if outcome.as_ref().is_err_and(|error| error.cause().is_some_and(Cause::is_disk_full)) {
+            indexes.iter().for_each(|&index| self.oracle.borrow_mut().writes[index].start_ns = NEVER);
+        }
         match outcome.map_err(|error| self.failed(region, &error))? {
             TransactOutcome::Done { .. } => {
                 self.note(region, "transaction committed");

@@ -50,6 +50,7 @@ pub struct RegionCore {
 struct Links {
     start: Start<Envelope>,
     region: usize,
+    setup: Rc<Setup>,
     nodes: Rc<Nodes>,
     calls: Calls,
     framed: Rc<FramedLinks>,
@@ -89,13 +90,22 @@ fn region_settings(setup: &Setup) -> evenkeel_regions::Settings {
 async fn open(links: &Rc<Links>) -> Running {
     let Start { shape, disk, runtime, node, incarnations, boot, .. } = &links.start;
     let own = place(links.start.place, 0);
-    let opened = Engine::open(disk.clone(), runtime.clone(), config(own, shape, false, None)).await;
+    let mut engine_config = config(own, shape, false, None);
+    if let Some(disks) = &links.setup.disks {
+        disks.configure(links.region, links.start.place, disk, &mut engine_config);
+    }
+    let opened = Engine::open(disk.clone(), runtime.clone(), engine_config).await;
     let (engine, recovery) = opened.expect("these runs damage no disk");
     let archive = ShardArchive::new(None, node.settings.clone(), &engine, runtime.clone());
     let mut config = CoreConfig::new(own, links.clone());
     config.epoch = links.start.epoch;
-    // A follower that was down soon needs a snapshot.
-    (config.tail_bytes_max, config.read_back_bytes) = (8 * 1024, 0);
+    if links.setup.disks.is_some() {
+        config.tail_bytes_max = 512 * 1024;
+    } else {
+        // A follower that was down soon needs a snapshot.
+        config.tail_bytes_max = 8 * 1024;
+        config.read_back_bytes = 0;
+    }
     let shard = Shard::open(engine.clone(), runtime.clone(), config, &recovery);
     let shard = Rc::new(shard.expect("what was written can be read"));
     let identity = Identity {
@@ -148,15 +158,22 @@ impl Core for RegionCore {
     fn start(start: Start<Envelope>) -> RegionCore {
         let (region, setup) = start.shape.region.clone().expect("the cluster is a region");
         start.node.directory.set_pairings(pairings(region, &setup));
-        start.node.settings.set(&Settings {
+        let mut settings = Settings {
             replace_after_seconds: 3_600,
             metadata: Vec::new(),
             regions: region_settings(&setup),
             ..settings(&start.shape, None)
-        });
+        };
+        if setup.disks.is_some() {
+            // The usual rates are for tiny items.
+            settings.throttle = false;
+            settings.index_fill_bytes_per_second = 4 << 20;
+        }
+        start.node.settings.set(&settings);
         let holders = catalogue_replicas(&start.incarnations).iter().map(|member| member.place).collect();
         let links = Rc::new(Links {
             region,
+            setup,
             nodes: Rc::new(Nodes::new(addresses(&start.shape, &start.incarnations), holders)),
             calls: Calls::new(place(start.place, 0), start.runtime.clone(), start.outbox.clone()),
             framed: FramedLinks::new(place(start.place, 0), &start),
@@ -167,7 +184,10 @@ impl Core for RegionCore {
         let running = core.running.clone();
         core.links.start.runtime.spawn(async move {
             let opened = open(&links).await;
-            let halt = run_service(&running.get_or_init(|| opened).service).await;
+            let Start { place, disk, .. } = &links.start;
+            let free_bytes =
+                || links.setup.disks.as_ref().map(|disks| disks.free_bytes(region, *place, disk));
+            let halt = run_service(&running.get_or_init(|| opened).service, &free_bytes).await;
             panic!("core {} of {} has stopped: {halt:?}", links.start.place, NAMES[region]);
         });
         core

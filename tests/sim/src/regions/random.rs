@@ -83,6 +83,7 @@ pub fn setup(seed: u64) -> Setup {
     };
     Setup {
         sizes: (0..regions).map(size).collect(),
+        keys: KEYS,
         partitions: 1 + random.below(2),
         has_indexes: random.once_in(4),
         has_stream: random.once_in(2),
@@ -93,6 +94,7 @@ pub fn setup(seed: u64) -> Setup {
         batch_rows_max: 2 << random.below(4),
         verifies_continuously: true,
         resync_bytes_per_second: if random.once_in(2) { 8 << 10 } else { 1 << 20 },
+        disks: None,
     }
 }
 

@@ -90,6 +90,7 @@ impl Rule {
 pub fn setup() -> Setup {
     Setup {
         sizes: vec![(1, 1); 3],
+        keys: KEYS,
         partitions: 1,
         has_indexes: false,
         has_stream: true,
@@ -100,6 +101,7 @@ pub fn setup() -> Setup {
         batch_rows_max: 4,
         verifies_continuously: true,
         resync_bytes_per_second: 1 << 20,
+        disks: None,
     }
 }
 

@@ -3,7 +3,7 @@
 use super::node::{RegionCore, Running};
 use super::oracle::Oracle;
 use super::wan::{Hop, Wan};
-use super::{Checked, KEYS, MS, NAMES, Setup};
+use super::{Checked, MS, NAMES, Setup};
 use crate::client::ClientEvent;
 use crate::client::transport::{Environment, Faults, SimTransport};
 use crate::cluster::{CoreAddr, Shape, Throttle};
@@ -15,6 +15,7 @@ use crate::swarm::Swarm;
 use crate::world::{Occurrence, World};
 use evenkeel_host::memory::{Random, TestRuntime};
 use evenkeel_host::{Mutant, Runtime};
+use evenkeel_wire::Cause;
 use std::cell::{Cell, RefCell, RefMut};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -48,6 +49,8 @@ pub struct Region {
     pub slowest_ns: Cell<i64>,
     /// When it last restarted on old or empty disks.
     pub replaced_ns: Cell<u64>,
+    /// The cause of the application's last error.
+    pub last_cause: Cell<Option<Cause>>,
 }
 
 pub struct Simulation {
@@ -63,6 +66,8 @@ pub struct Simulation {
     pub fastest_ns: Cell<i64>,
     /// Whether the schedule has made the regions differ on purpose.
     pub has_planted: Cell<bool>,
+    /// Whether the operator has discarded stream records.
+    pub has_discarded: Cell<bool>,
     outcome: RefCell<Option<Checked>>,
     pub tracing: bool,
 }
@@ -86,7 +91,15 @@ pub fn run(
             };
             task.end(outcome);
         });
-        let steps = sim.drive();
+        let steps = sim.drive().map_err(|violation| match &sim.setup.disks {
+            Some(_) => format!(
+                "{violation}\nat {} ms with {:?}\n{}",
+                sim.now_ns() / MS,
+                sim.setup,
+                sim.describe_shards()
+            ),
+            None => violation,
+        });
         sim.runtime.stop();
         Ok(sim.report(seed, steps?))
     });
@@ -122,6 +135,7 @@ impl Region {
             is_active: Cell::default(),
             slowest_ns: Cell::default(),
             replaced_ns: Cell::default(),
+            last_cause: Cell::default(),
         }
     }
 }
@@ -129,12 +143,12 @@ impl Region {
 impl Simulation {
     fn new(seed: u64, setup: Setup, mutants: &'static [Mutant], tracing: bool) -> Simulation {
         let (runtime, setup) = (TestRuntime::new(seed), Rc::new(setup));
-        let items = Rc::new(Items::find(2, KEYS / 2, setup.has_indexes));
+        let items = Rc::new(Items::find(2, setup.keys / 2, setup.has_indexes));
         let shape = |(number, &(nodes, cores))| Shape {
             nodes,
             cores,
             partitions: 2,
-            keys: KEYS / 2,
+            keys: setup.keys / 2,
             segments: (128 * 1024, 12),
             cache_bytes: 256 * 1024,
             padding_bytes: 0,
@@ -153,6 +167,7 @@ impl Simulation {
             seen: Coverage::default(),
             fastest_ns: Cell::default(),
             has_planted: Cell::default(),
+            has_discarded: Cell::default(),
             outcome: RefCell::default(),
             setup,
             runtime,

@@ -3,7 +3,8 @@
 //! A read may need disk I/O and finish in a later call.
 
 use super::{Local, LocalEngine};
-use crate::tables::Rows;
+use crate::tables::{KeyAndImage, Rows};
+use evenkeel_model::PartitionId;
 use evenkeel_storage::RangeQuery;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -59,16 +60,23 @@ impl Contents {
 /// All rows of a partition, unless its leader term changed meanwhile.
 pub async fn all_rows(partition: Rc<Local>, engine: LocalEngine) -> Option<Rows> {
     let (term, applied) = (partition.term()?, partition.applied().0);
-    let query = RangeQuery {
-        lower: Vec::new(),
-        upper: None,
-        reverse: false,
-        items_max: usize::MAX,
-        bytes_max: usize::MAX,
-    };
-    let page = engine.reader().range(partition.row().id, query).await.ok()?;
-    assert!(!page.more, "partitions are small");
+    let rows = stored_rows(partition.row().id, &engine).await?;
     // What was applied while it was read may be in it or not.
     let is_sure = partition.term() == Some(term) && partition.serves();
-    is_sure.then_some(Rows { applied, rows: page.items })
+    is_sure.then_some(Rows { applied, rows })
+}
+
+/// All rows of a replica, unless a read fails.
+pub async fn stored_rows(id: PartitionId, engine: &LocalEngine) -> Option<Vec<KeyAndImage>> {
+    let mut rows: Vec<KeyAndImage> = Vec::new();
+    loop {
+        let lower = rows.last().map_or(Vec::new(), |(key, _)| [&key[..], &[0]].concat());
+        let query =
+            RangeQuery { lower, upper: None, reverse: false, items_max: usize::MAX, bytes_max: usize::MAX };
+        let page = engine.reader().range(id, query).await.ok()?;
+        rows.extend(page.items);
+        if !page.more {
+            return Some(rows);
+        }
+    }
 }

@@ -29,7 +29,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What every shard reports that it may still store.
+/// What a shard with a large disk reports that it may still store.
 const FREE_BYTES: u64 = 32 << 20;
 
 /// A core that has opened its disk.
@@ -71,8 +71,14 @@ pub fn settings(shape: &Shape, server: Option<NodeId>) -> Settings {
 }
 
 /// Does a service's background work. All kinds of runs call this, so that it is compiled once.
-pub async fn run_service(service: &Rc<Service<MemoryDisk, TestRuntime>>) -> Halt {
-    service.run(|| FREE_BYTES, async |_| {}).await
+/// `free_bytes` reports the space on a disk that can fill.
+pub async fn run_service(
+    service: &Rc<Service<MemoryDisk, TestRuntime>>,
+    free_bytes: &dyn Fn() -> Option<u64>,
+) -> Halt {
+    let available_bytes =
+        || free_bytes().map_or(FREE_BYTES, |free| service.context.shard.available_bytes(free));
+    service.run(available_bytes, async |_| {}).await
 }
 
 /// Connects a core to the object store. In `node/server` one thread does this for all cores.
@@ -181,7 +187,7 @@ impl Node {
 
     /// Runs the service's background work.
     pub async fn run(&self) {
-        if let Halt::Rejected(reason) = run_service(&self.service).await {
+        if let Halt::Rejected(reason) = run_service(&self.service, &|| None).await {
             self.outbox.watch().report(format!("the cluster rejects {}: {reason}", self.start.place));
         }
     }

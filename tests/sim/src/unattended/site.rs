@@ -220,7 +220,7 @@ impl Process {
         let (service, site) = (self.open(assignment).await, self.site.clone());
         let member = self.service.borrow_mut().insert(service.clone()).clone();
         self.runtime.spawn(async move { discover(&member.heartbeats, &*site).await });
-        let halt = crate::replicas::node::run_service(&service).await;
+        let halt = crate::replicas::node::run_service(&service, &|| None).await;
         self.status.replace(format!("{halt:?}"));
         self.exit();
     }
