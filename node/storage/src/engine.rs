@@ -36,6 +36,7 @@ mod retention;
 mod run_totals;
 mod scans;
 mod scrub;
+mod snapshot_space;
 mod spill;
 mod split;
 mod split_key;

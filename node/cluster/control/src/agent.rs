@@ -2,5 +2,6 @@
 
 pub(crate) mod log_replicas;
 pub(crate) mod missing;
+mod no_space;
 pub(crate) mod orphans;
 pub(crate) mod reconfiguration;

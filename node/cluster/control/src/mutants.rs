@@ -56,6 +56,9 @@ pub const FREED_SPACE_IGNORED: Mutant = Mutant("control: a shard with space stil
 /// A leader does not replace a log replica that is missing from its shard.
 pub const MISSING_LOG_REPLICA_IGNORED: Mutant = Mutant("control: a missing log replica is not replaced");
 
+/// A replica without space is discarded although another one is damaged or only a log replica.
+pub const NEEDED_TREE_DISCARDED: Mutant = Mutant("control: a needed replica is discarded to free space");
+
 /// Anti-entropy spends rounds on shards that no longer host the catalogue.
 pub const FORMER_HOSTS_COMPARED: Mutant = Mutant("control: routes are compared with former catalogue hosts");
 /// An empty node gets the id of its former self.

@@ -42,6 +42,7 @@ use crate::replication::{Backlogs, Group, MemberAddresses, ReplicaEnvironment};
 use crate::scrub::ScrubState;
 use crate::snapshot::receiver::Fetch;
 use crate::snapshot::sender::Pins;
+use crate::snapshot::space::ShortageState;
 use crate::transactions::locks::Locks;
 use crate::vectors::Codes;
 use evenkeel_host::{Disk, Mutant, Runtime};
@@ -107,6 +108,7 @@ pub struct Partition<D: Disk, R: Runtime> {
     /// Transaction locks, while it leads.
     pub(crate) locks: Locks,
     fetching: RefCell<Option<Fetch>>,
+    shortage: ShortageState,
     comparing: RefCell<ScrubState>,
     pins: Pins<D, R>,
     backlogs: Backlogs<D, R>,
@@ -157,6 +159,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             cursors: Cursors::default(),
             locks: Locks::default(),
             fetching: RefCell::default(),
+            shortage: ShortageState::default(),
             comparing: RefCell::default(),
             pins: Pins::default(),
             backlogs: Backlogs::default(),

@@ -4,3 +4,4 @@ mod delta;
 pub(crate) mod limits;
 pub(crate) mod receiver;
 pub(crate) mod sender;
+pub(crate) mod space;

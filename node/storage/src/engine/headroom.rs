@@ -87,6 +87,11 @@ impl Headroom {
         Headroom { flush_space, reserved_bytes: 0, ..*self }
     }
 
+    /// The free space beyond the flush space.
+    pub fn beyond_flushes(&self) -> u64 {
+        self.free().saturating_sub(self.flush_space)
+    }
+
     /// Lowers a memtable budget to what the free space covers, so that flushes are due before puts are rejected.
     pub fn limit_budget(&self, budget: u64) -> u64 {
         let covered = self.free().saturating_sub(self.reserve) / FLUSH_EXPANSION;

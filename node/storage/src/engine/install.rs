@@ -64,6 +64,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         if let Some(old) = replaced.and_then(|replaced| replaced.state) {
             self.state.release_state(&mut batch, old);
         }
+        // As in a flush. Otherwise not even an empty snapshot could replace the tree that fills the disk.
+        batch.use_headroom();
         let state = write_state(&mut batch, state).await?;
         let finished = batch.finish().await?;
         Ok(PreparedSnapshot { root, state, finished, in_flight })

@@ -116,7 +116,41 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         id: PartitionId,
         next: impl AsyncFnMut() -> Option<KeyAndImage>,
     ) -> Result<Content<D, R>, LoadError> {
+        self.load_content_with(id, 0, next).await
+    }
+
+    /// The same, but the first [`allowance_bytes`](Self::snapshot_allowance) may come from the headroom.
+    pub async fn load_content_with(
+        &self,
+        id: PartitionId,
+        allowance_bytes: u64,
+        next: impl AsyncFnMut() -> Option<KeyAndImage>,
+    ) -> Result<Content<D, R>, LoadError> {
         let mut batch = self.state.pages.batch();
+        batch.use_headroom_for(allowance_bytes);
+        self.build(id, batch, next).await
+    }
+
+    /// The bytes that [`load_content`](Self::load_content) would write. Takes no space.
+    ///
+    /// # Errors
+    /// A key is out of order.
+    pub async fn measure_content(
+        &self,
+        id: PartitionId,
+        next: impl AsyncFnMut() -> Option<KeyAndImage>,
+    ) -> Result<u64, LoadError> {
+        let mut batch = self.state.pages.batch();
+        batch.measure_only();
+        Ok(self.build(id, batch, next).await?.batch.measured_bytes())
+    }
+
+    async fn build(
+        &self,
+        id: PartitionId,
+        mut batch: Batch<D, R>,
+        next: impl AsyncFnMut() -> Option<KeyAndImage>,
+    ) -> Result<Content<D, R>, LoadError> {
         let place = self.layout(id);
         let state = Rc::clone(&self.state);
         let pace = self.state.pace(move || state.pressure().max(LOAD_PRESSURE));

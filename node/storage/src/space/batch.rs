@@ -33,7 +33,10 @@ pub struct Batch<D: Disk, R: Runtime> {
     /// Set by [`finish`](Batch::finish).
     is_finished: bool,
     key_lease: Option<Rc<u32>>,
-    uses_headroom: bool,
+    /// Its first so many bytes may come from the file's headroom.
+    headroom_bytes: u64,
+    /// If it only measures: the blocks that it would have written.
+    measured_blocks: Option<u64>,
     /// Bytes of unchanged leaves that a flush may still rewrite because their key is old.
     pub(crate) rewrite_bytes: u64,
     /// The blocks of unchanged pages that a flush must rewrite. They include the ancestors of each.
@@ -68,7 +71,8 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
             unsynced_bytes: 0,
             is_finished: false,
             key_lease,
-            uses_headroom: false,
+            headroom_bytes: 0,
+            measured_blocks: None,
             rewrite_bytes: 0,
             moved_pages: ExtentSet::new(),
         }
@@ -80,7 +84,27 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
 
     /// Lets the batch take the file's headroom.
     pub(crate) fn use_headroom(&mut self) {
-        self.uses_headroom = true;
+        self.use_headroom_for(u64::MAX);
+    }
+
+    /// The same for its first `bytes` only.
+    pub(crate) fn use_headroom_for(&mut self, bytes: u64) {
+        self.headroom_bytes = bytes;
+    }
+
+    /// Makes the batch count pages instead of writing them. Their references must not be used.
+    pub(crate) fn measure_only(&mut self) {
+        self.measured_blocks = Some(0);
+    }
+
+    /// Bytes counted so far.
+    pub(crate) fn measured_bytes(&self) -> u64 {
+        self.measured_blocks.unwrap_or(0) * BLOCK_BYTES as u64
+    }
+
+    /// Bytes released so far.
+    pub(crate) fn released_bytes(&self) -> u64 {
+        self.blocks.borrow().released.blocks() * BLOCK_BYTES as u64
     }
 
     /// Bytes written so far.
@@ -104,8 +128,12 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
             self.send(true).await?;
         }
         let blocks = u32::try_from(stored_bytes / BLOCK_BYTES).expect("a page is far smaller than that");
+        if let Some(measured) = &mut self.measured_blocks {
+            *measured += u64::from(blocks);
+            return Ok(PageReference { extent: Extent { first_block: *measured, blocks }, checksum: 0 });
+        }
         let inner = &self.pages.inner;
-        if !self.uses_headroom {
+        if self.allocated_bytes() + stored_bytes as u64 > self.headroom_bytes {
             inner.check_headroom(blocks.into()).await?;
         }
         let mut take = |extent: Extent| {

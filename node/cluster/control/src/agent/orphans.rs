@@ -14,6 +14,7 @@
 //! A parent has no row after a split, and its children have none before. Their replicas are kept.
 
 use crate::agent::missing::LaggingFollowers;
+use crate::agent::no_space::request_replacement;
 use crate::agent::reconfiguration::Reconfigurator;
 use crate::commands::partition_row;
 use crate::limits::{
@@ -57,7 +58,7 @@ enum OrphanReason {
 }
 
 /// Cleans up a shard's orphaned replicas for as long as it is polled. Also drives locally led groups to release their
-/// orphans and to replace missing members (`agent/missing.rs`).
+/// orphans and to replace missing members (`agent/missing.rs`) and local ones without space (`agent/no_space.rs`).
 pub async fn clean_up_orphans<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigurator<D, R>>) {
     let (mut turn, mut refused, mut orphan_candidates) = (None, Vec::new(), OrphanCandidates::default());
     let mut lagging_followers = LaggingFollowers::default();
@@ -90,6 +91,7 @@ pub async fn clean_up_orphans<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigu
             .map(|(partition, reason)| drop_if_unneeded(reconfigurator, partition, reason));
         refused.extend(at_most(ORPHANS_AT_ONCE, checks).await.into_iter().flatten());
         lagging_followers.replace_missing(reconfigurator).await;
+        request_replacement(reconfigurator).await;
     }
 }
 

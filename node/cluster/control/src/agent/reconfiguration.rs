@@ -137,6 +137,12 @@ impl Change {
         }
     }
 
+    /// The member that is replaced on its own shard, if any.
+    fn overwritten(&self, members: &Membership) -> Option<ReplicaDescriptor> {
+        let Change::Replace { lost, to, .. } = *self else { return None };
+        members.descriptors().find(|descriptor| descriptor.member == lost && descriptor.place == to)
+    }
+
     /// The nodes required for success: those of the new members and, for a log replica, those of the remaining storage
     /// replicas, which must hold everything before the start of its log.
     fn required_nodes(&self, members: &Membership) -> Vec<NodeId> {
@@ -380,6 +386,10 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             return reserve().await.map(drop);
         }
         self.spare_orphan(partition, &change).await?;
+        let overwritten = change.overwritten(&partition.redirect().members);
+        if let Some(lost) = overwritten.filter(|lost| lost.kind == MemberKind::Storage) {
+            self.check_spare(partition, &lost).await?;
+        }
         // A preempted change may have created a replica on the same shard, which creating the new one drops. So it must
         // no longer be admitted. If its admission was already proposed, that is chosen before the new ids are.
         partition.membership().abandon(&[]);
@@ -390,12 +400,11 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         if change.is_done(&partition.redirect().members.configuration) {
             return Ok(());
         }
-        if let Change::Replace { lost, to, .. } = change {
-            let lost =
-                partition.redirect().members.descriptors().find(|descriptor| descriptor.member == lost);
-            if let Some(lost) = lost.filter(|lost| lost.kind == MemberKind::Log && lost.place == to) {
-                self.make_room(partition, lost, number).await?;
-            }
+        match change.overwritten(&partition.redirect().members) {
+            Some(lost) if lost.kind == MemberKind::Log => self.make_room(partition, lost, number).await?,
+            // Another replica may have failed while the id was reserved.
+            Some(lost) => self.check_spare(partition, &lost).await?,
+            None => {}
         }
         self.set_stage(id, number, "creating the new replica");
         for descriptor in &descriptors {

@@ -16,6 +16,7 @@ use crate::scrub::Scrub;
 use crate::scrub::repair::Repair;
 use crate::snapshot::receiver::SnapshotReceiver;
 use crate::snapshot::sender::SnapshotSender;
+use crate::snapshot::space::SpaceWait;
 use crate::split::parent::Splitter;
 use crate::transactions::Transactions;
 use crate::ttl::Ttl;
@@ -92,6 +93,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     pub(crate) fn receiver(&self) -> SnapshotReceiver<'_, D, R> {
         SnapshotReceiver::new(self, &self.fetching)
+    }
+
+    pub(crate) fn space_wait(&self) -> SpaceWait<'_, D, R> {
+        SpaceWait::new(self, &self.shortage)
     }
 
     pub fn scrub(&self) -> Scrub<'_, D, R> {

@@ -71,6 +71,12 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
         self.group.borrow().replica.durable_on_full()
     }
 
+    /// Whether this replica and a reachable third one are storage replicas that are not known to be damaged.
+    pub fn has_two_intact_replicas_besides(self, member: MemberId) -> bool {
+        let others = self.partition.repair().intact_members(&self.group.borrow());
+        self.partition.is_intact() && others.iter().any(|&other| other != member)
+    }
+
     /// Begins to grow a group with one member to three. The conditions are those of [`Self::swap`].
     pub fn grow(self, add: [ReplicaDescriptor; 2]) -> Result<(), ProposeError> {
         self.check_reads(&add)?;

@@ -9,7 +9,7 @@ use super::{Group, Replication, anchor, kind_of};
 use crate::message::{Body, GroupMessage, SnapshotPiece};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{ShardAddr, Slot};
-use evenkeel_paxos::{Anchor, Input, MemberId, MemberKind, Message, Output, Vote};
+use evenkeel_paxos::{Anchor, Input, Member, MemberId, MemberKind, Message, Output, Vote};
 use evenkeel_storage::{Entry, Position};
 
 /// Approximate payload bytes in one message; more are sent in several.
@@ -88,8 +88,10 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             return;
         }
         let id = self.id();
-        // A new log replica has no use for what is chosen, even if that is in memory.
-        let is_new = after == Slot(0) && group.replica.leads_log_replica(to);
+        // A new log replica has no use for what is chosen, even if that is in memory. A replica that is rebuilt in place
+        // may have space for the data, but not for the deleted items in the log.
+        let is_new =
+            after == Slot(0) && (group.replica.leads_log_replica(to) || self.is_rebuilt_in_place(group, to));
         let Some(begins) = self.engine().position(id, after).filter(|_| !is_new) else {
             if is_new || group.replica.may_skip(to) || !self.may_read_back(group, to, after) {
                 self.trimmed(group, to, after, out);
@@ -102,6 +104,18 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             (_, bytes) if self.needs_window(group, after, bytes) => self.read_back(group, to, after),
             (votes, _) => self.loaded(group, to, begins, &votes, out),
         }
+    }
+
+    /// Whether a new replica is on the shard of a storage replica, and this leader can send it a snapshot.
+    fn is_rebuilt_in_place(self, group: &Group, to: MemberId) -> bool {
+        let members = group.replica.configuration();
+        let is_predecessor = |member: Member| {
+            member.kind == MemberKind::Storage && group.places.place(member.id) == group.places.place(to)
+        };
+        group.leads()
+            && !members.contains(to)
+            && members.members().any(is_predecessor)
+            && self.engine().damage().damage(self.id()).is_none()
     }
 
     /// The votes for the in-memory entries after a slot, as many as fit into a message, and their size.

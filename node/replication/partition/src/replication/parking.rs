@@ -8,7 +8,7 @@ use super::Replication;
 use crate::partition::Partition;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_paxos::{MemberId, Message};
-use evenkeel_storage::Entry;
+use evenkeel_storage::{Entry, Refused};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
@@ -81,6 +81,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// A batch may be larger than the space that flushes keep free. And only the commit index that it carries may allow
     /// a flush at all.
     fn append_what_fits(self, append: Append) -> Option<Append> {
+        if self.partition.space_wait().is_held_back() {
+            return Some(append);
+        }
         let mut rest = self.receive_entries(append)?;
         let Message::Accept { after, chosen, .. } = rest.message else { return Some(rest) };
         let (row, applied) = (self.partition.row(), self.partition.applied());
@@ -109,12 +112,14 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         parked.borrow_mut().push_back(append);
     }
 
-    /// Counts a message that is dropped for lack of space as a rejection.
+    /// Counts a message that is dropped for lack of space as a rejection. On a full disk, only a snapshot may help.
     fn count_dropped(self, append: Option<&Append>) {
-        if let Some(append) = append
-            && let Err(refused) = self.engine().admits_replicated(self.id(), &append.entries)
+        let Some(append) = append else { return };
+        let Err(refused) = self.engine().admits_replicated(self.id(), &append.entries) else { return };
+        if self.engine().count_refusal(refused) == Refused::DiskFull
+            && let Message::Accept { chosen, .. } = append.message
         {
-            self.engine().count_refusal(refused);
+            self.partition.receiver().skip_rejected(append.from, chosen);
         }
     }
 

@@ -110,7 +110,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     }
 
     /// The reachable peers not known to be damaged.
-    pub(super) fn intact_members(self, group: &Group) -> Vec<MemberId> {
+    pub(crate) fn intact_members(self, group: &Group) -> Vec<MemberId> {
         let (facts, now) = (self.partition.environment(&group.places), self.hub().now());
         let own = group.replica.member().id;
         let is_whole = |&Member { id, kind }: &Member| {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | replaced, or never admitted | reuses its data if intact, and otherwise starts empty |
 //! | [broken](crate::shard::broken) | replaces it and starts empty |
+//! | [offers it](crate::snapshot::space), for lack of space | replaces it and starts empty |
 //! | possibly still a voter | is rejected for now; the existing one soon verifies its membership |
 //! | the same member, or a later one | already exists |
 //!
@@ -51,7 +52,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     pub fn superseded(&self, row: &PartitionRow, by: Member) -> Option<Rc<Partition<D, R>>> {
         let left = self.partitions.borrow().get(&row.id).cloned()?;
         let is_same_life = left.row().generation == row.generation;
-        let may_proceed = by.kind == MemberKind::Storage && left.is_reusable();
+        let may_proceed =
+            by.kind == MemberKind::Storage && left.is_reusable() && !left.space_wait().yields_to(by);
         (is_same_life && left.is_superseded(by) && may_proceed).then_some(left)
     }
 
@@ -153,9 +155,10 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Whether `by` supersedes this member, which was replaced or created for an aborted swap.
+    /// Whether `by` supersedes this member, which was replaced, was created for an aborted swap, or needs its space.
     fn is_superseded(&self, by: Member) -> bool {
-        self.member() < by.id && (self.is_removed() || !self.may_vote(self.member()))
+        self.member() < by.id
+            && (self.is_removed() || !self.may_vote(self.member()) || self.space_wait().yields_to(by))
     }
 
     /// Whether the local log shows a member as a voter, or has a swap that may be chosen and would make it one.
@@ -171,7 +174,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Whether another member can reuse this replica's data.
-    pub(super) fn is_reusable(&self) -> bool {
+    pub(crate) fn is_reusable(&self) -> bool {
         self.is_intact() && self.applied() > Slot(0)
     }
 

@@ -3,10 +3,11 @@
 //! All transfers share one rate limit. Below it they run as background work, which yields to requests.
 //!
 //! A transfer that runs out of disk space frees its pages, so space appears available again. The core remembers the
-//! failure for a while, to avoid restarting the same transfer repeatedly.
+//! failure for a while, so that it is given no new replicas.
 
 use crate::hub::semaphore::Semaphore;
 use crate::replication::backlog::BacklogCount;
+use crate::snapshot::space::Replacements;
 use evenkeel_host::Runtime;
 use std::cell::Cell;
 use std::time::Duration;
@@ -47,6 +48,7 @@ pub(crate) struct Transfers {
     pub lagging: Semaphore<1>,
     pub damaged: Semaphore<1>,
     pub backlogs: BacklogCount,
+    pub replacements: Replacements,
     counts: Cell<TransferCounts>,
 }
 

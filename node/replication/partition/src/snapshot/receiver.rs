@@ -12,7 +12,7 @@
 //! A damaged replica already has the log for the snapshot and keeps accepting entries. It applies none until the
 //! install, because applied state never moves backwards. It resumes applying if it becomes leader.
 //!
-//! If the disk lacks space, the replica records that, and a new one is created on another node.
+//! If the disk lacks space, a member waits for it (`space.rs`). A replica that is not one yet is created on another node.
 //!
 //! This module knows nothing of how the sender stores its data.
 
@@ -28,12 +28,13 @@ use crate::replication::{Group, position};
 use crate::snapshot::delta::PieceMerge;
 use crate::snapshot::limits::TRANSFERS_MAX;
 use crate::snapshot::sender::{WINDOW_ANNOUNCEMENT, WINDOW_PIECES_MAX};
+use crate::snapshot::space::SnapshotSize;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::{Anchor, Input, MemberId, ReplicaRole, Time};
 use evenkeel_storage::space::SpaceError;
 use evenkeel_storage::{
-    CheckpointError, InstalledSnapshot, KeyAndImage, LoadError, Operation, Pinned, PreparedSnapshot,
+    CheckpointError, Engine, InstalledSnapshot, KeyAndImage, LoadError, Operation, Pinned, PreparedSnapshot,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -91,6 +92,19 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         }
     }
 
+    /// Starts a transfer if the full disk keeps rejecting entries that were chosen without this replica. The leader
+    /// would go on resending them, and later deletes would never arrive.
+    pub(crate) fn skip_rejected(self, leader: MemberId, chosen: Slot) {
+        let group = self.partition.group.borrow();
+        let is_behind = !group.is_log_replica() && chosen > group.replica.end().slot;
+        if is_behind
+            && self.partition.space_wait().record_rejection()
+            && let Some(from) = self.partition.repair().source(&group, Some(leader))
+        {
+            self.queue_transfer(from, chosen);
+        }
+    }
+
     /// Whether a snapshot would double a significant amount of data. The catalogue never waits for other partitions.
     fn is_large(self) -> bool {
         self.id() != PartitionId::CATALOGUE && self.engine().counts(self.id()).bytes > SMALL_REPLICA_BYTES
@@ -102,6 +116,9 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
             if fetch.queued_for.is_some() {
                 (fetch.from, fetch.queued_for) = (from, Some(goal));
             }
+            return;
+        }
+        if !self.partition.space_wait().may_transfer() {
             return;
         }
         if !self.is_large() {
@@ -159,7 +176,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
             let ReplicaRole::Follower(leader) = group.replica.standing() else { return };
             self.partition.repair().source(&group, leader)
         };
-        if from.is_some_and(|from| self.begin_transfer(from)) {
+        if self.partition.space_wait().may_transfer() && from.is_some_and(|from| self.begin_transfer(from)) {
             self.partition.lifecycle.rest();
         }
     }
@@ -301,6 +318,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     fn resume(self, copied: TransferEnd) {
         let TransferEnd { base, end, membership, meta } = copied;
         self.record_space(true);
+        self.partition.space_wait().end();
         self.record_transfer(Ok(()));
         let is_incremental = self.fetching.borrow().as_ref().is_some_and(|fetch| fetch.since.is_some());
         self.hub().transfers.count(|counts| {
@@ -484,7 +502,7 @@ async fn copy<D: Disk, R: Runtime>(
     runtime: R,
     permits: (Permit<TRANSFERS_MAX>, Option<Permit<1>>),
 ) {
-    fetch_content(&partition, runtime).await;
+    transfer(&partition, runtime).await;
     drop(permits);
     if let Some(this) = partition.upgrade() {
         *this.receiver().fetching.borrow_mut() = None;
@@ -492,15 +510,81 @@ async fn copy<D: Disk, R: Runtime>(
     }
 }
 
-async fn fetch_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, runtime: R) -> Option<()> {
+/// Installs a snapshot, or records why that failed.
+async fn transfer<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, runtime: R) -> Option<()> {
     let (engine, id) = partition.upgrade().map(|this| (this.engine.clone(), this.row.id))?;
+    let inherited_bytes = partition.upgrade()?.space_wait().inherited_bytes();
+    let attempt = partition.upgrade()?.space_wait().start_attempt();
+    let loaded = if let Some(bytes) = inherited_bytes {
+        let hub = partition.upgrade()?.hub.clone();
+        hub.transfers.replacements.is_rebuilding.set(true);
+        engine.trees().until_free(bytes).await;
+        let loaded = load(partition, &engine, id, bytes).await;
+        hub.transfers.replacements.is_rebuilding.set(false);
+        loaded
+    } else {
+        load(partition, &engine, id, engine.trees().snapshot_allowance(id).await).await
+    };
+    match loaded? {
+        Ok((prepared, copied)) => return install(partition, &engine, runtime, prepared, copied).await,
+        Err(LoadError::Checkpoint(CheckpointError::Space(SpaceError::Full { .. }))) => {
+            partition.upgrade()?.receiver().record_space(false);
+            let is_replaceable = partition.upgrade()?.space_wait().is_replaceable();
+            let size = if is_replaceable { measure(partition, &engine, id).await } else { None };
+            partition.upgrade()?.space_wait().record_failure(attempt, size);
+        }
+        Err(fault) => partition.upgrade()?.receiver().record_transfer(Err(&fault)),
+    }
+    None
+}
+
+/// Writes a snapshot into free pages. `None` if the transfer was aborted.
+async fn load<D: Disk, R: Runtime>(
+    partition: &Weak<Partition<D, R>>,
+    engine: &Engine<D, R>,
+    id: PartitionId,
+    allowance_bytes: u64,
+) -> Option<Result<(PreparedSnapshot<D, R>, TransferEnd), LoadError>> {
+    let write = async |source: &mut Source<D, R>| {
+        engine.trees().load_content_with(id, allowance_bytes, async || source.next().await).await
+    };
+    let (content, copied) = match receive(partition, write).await? {
+        Ok(received) => received,
+        Err(fault) => return Some(Err(fault)),
+    };
+    let prepared = engine.trees().prepare(id, content, &copied.end.state).await;
+    Some(prepared.map(|prepared| (prepared, copied)).map_err(LoadError::from))
+}
+
+/// Receives a snapshot without storing it. The sender cannot tell its size, which depends on how the pages compress.
+async fn measure<D: Disk, R: Runtime>(
+    partition: &Weak<Partition<D, R>>,
+    engine: &Engine<D, R>,
+    id: PartitionId,
+) -> Option<SnapshotSize> {
+    let count = async |source: &mut Source<D, R>| {
+        engine.trees().measure_content(id, async || source.next().await).await
+    };
+    let (tree_bytes, copied) = receive(partition, count).await?.ok()?;
+    let new_bytes = tree_bytes + copied.end.state.len() as u64;
+    Some(SnapshotSize { new_bytes, old_bytes: engine.trees().tree_bytes(id).await })
+}
+
+/// Passes a snapshot's items to `consume`, and starts over with a full snapshot if an incremental one fails. `None` if
+/// the transfer was aborted.
+async fn receive<D: Disk, R: Runtime, T>(
+    partition: &Weak<Partition<D, R>>,
+    consume: impl AsyncFn(&mut Source<D, R>) -> Result<T, LoadError>,
+) -> Option<Result<(T, TransferEnd), LoadError>> {
     let mut may_reuse = true;
-    let (content, copied) = loop {
+    loop {
         let mut source = partition.upgrade()?.receiver().start(may_reuse)?;
-        let loaded = engine.trees().load_content(id, async || source.next().await).await;
-        let content = loaded.inspect_err(|fault| record_fault(partition, fault)).ok()?;
+        let content = match consume(&mut source).await {
+            Ok(content) => content,
+            Err(fault) => return Some(Err(fault)),
+        };
         match source.fault {
-            None => break (content, source.copied?),
+            None => return Some(Ok((content, source.copied?))),
             Some(SourceFault::Aborted) => return None,
             Some(SourceFault::Unreadable) => {}
             Some(SourceFault::Mismatch) => {
@@ -508,9 +592,16 @@ async fn fetch_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, r
             }
         }
         may_reuse = false;
-    };
-    let prepared = engine.trees().prepare(id, content, &copied.end.state).await.map_err(LoadError::from);
-    let prepared = prepared.inspect_err(|fault| record_fault(partition, fault)).ok()?;
+    }
+}
+
+async fn install<D: Disk, R: Runtime>(
+    partition: &Weak<Partition<D, R>>,
+    engine: &Engine<D, R>,
+    runtime: R,
+    prepared: PreparedSnapshot<D, R>,
+    copied: TransferEnd,
+) -> Option<()> {
     let installed = partition.upgrade()?.receiver().install_snapshot(&copied, prepared)?;
     while let Err(error) = installed.until_durable().await {
         let this = partition.upgrade()?;
@@ -526,15 +617,6 @@ async fn fetch_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, r
     partition.upgrade()?.receiver().resume(copied);
     drop(installed);
     Some(())
-}
-
-/// Records a failed transfer, and whether the disk was full.
-fn record_fault<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, fault: &LoadError) {
-    let Some(this) = partition.upgrade() else { return };
-    this.receiver().record_transfer(Err(fault));
-    if let LoadError::Checkpoint(CheckpointError::Space(SpaceError::Full { .. })) = fault {
-        this.receiver().record_space(false);
-    }
 }
 
 fn put(operation: Operation) -> Option<KeyAndImage> {

@@ -1,4 +1,5 @@
-//! The leader's decision on orphaned replicas: drop, keep for now, or readmit.
+//! The leader's decision on orphaned replicas: drop, keep for now, or readmit. It also protects the replicas that a new
+//! member on their shard would overwrite.
 
 use super::{Change, ExpiringAddresses, Reconfigurator, ReconfigureError};
 use crate::limits::{FULL_SHARD_AVOIDED_FOR, PREEMPT_COOLDOWN, READMISSION_COOLDOWN, READMISSION_TIMEOUT};
@@ -139,6 +140,23 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         self.remember(&self.returning, id, to, READMISSION_TIMEOUT);
         self.remember(&self.spared, id, to, READMISSION_COOLDOWN);
         Err("a former replica on that node is rejoining early".to_owned())
+    }
+
+    /// Fails if creating a member on the shard of `lost` could discard a replica that the group cannot spare.
+    ///
+    /// That the others are also current needs no check. A replica yields only while its log does not grow, so they have
+    /// chosen the entry that reserves the new id without it.
+    pub(super) async fn check_spare(
+        &self,
+        partition: &Partition<D, R>,
+        lost: &ReplicaDescriptor,
+    ) -> Result<(), String> {
+        let is_spare = partition.membership().has_two_intact_replicas_besides(lost.member)
+            || self.runtime.mutant_enabled(crate::mutants::NEEDED_TREE_DISCARDED);
+        if is_spare || self.is_missing(partition, lost).await {
+            return Ok(());
+        }
+        Err(format!("the replica on {} keeps its data until two other full replicas are intact", lost.place))
     }
 
     /// Whether the group's orphan on this shard must be readmitted early.
