@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 const REPORT_HEARTBEATS: u8 = 10;
 /// A nearly full disk has space after each flush. Leaders avoid it for this long, or they would move back and forth.
 const HOLD_DOWN_NS: u64 = 10_000_000_000;
+/// For this long after its first report, a peer's reserve is assumed to be intact. Other groups may use it up later.
+const GRACE_NS: u64 = 1_000_000_000;
 
 /// The cores that are full or recently were, by peer number. `None` is this core.
 #[derive(Default)]
@@ -20,14 +22,25 @@ pub(crate) struct FullDisks {
 
 #[derive(Clone, Copy)]
 enum State {
-    Full { heartbeats_left: u8 },
+    Full { heartbeats_left: u8, grace: Grace },
     Freed { hold_until: Time },
+}
+
+/// The use that this core makes of a full core's reserve.
+#[derive(Clone, Copy)]
+struct Grace {
+    until: Time,
+    used_bytes: u64,
 }
 
 impl FullDisks {
     pub fn record(&mut self, core: Option<usize>, is_full: bool, now: Time) {
         if is_full {
-            self.cores.insert(core, State::Full { heartbeats_left: REPORT_HEARTBEATS });
+            let grace = match self.cores.get(&core) {
+                Some(State::Full { grace, .. }) => *grace,
+                _ => Grace { until: now.after(GRACE_NS), used_bytes: 0 },
+            };
+            self.cores.insert(core, State::Full { heartbeats_left: REPORT_HEARTBEATS, grace });
         } else if self.is_full(core) {
             self.cores.insert(core, State::Freed { hold_until: now.after(HOLD_DOWN_NS) });
         }
@@ -35,12 +48,22 @@ impl FullDisks {
 
     /// Counts a peer's heartbeat against its last report.
     pub fn heartbeat(&mut self, core: usize, now: Time) {
-        if let Some(State::Full { heartbeats_left }) = self.cores.get_mut(&Some(core)) {
+        if let Some(State::Full { heartbeats_left, .. }) = self.cores.get_mut(&Some(core)) {
             *heartbeats_left -= 1;
             if *heartbeats_left == 0 {
                 self.record(Some(core), false, now);
             }
         }
+    }
+
+    /// Claims a part of the reserve of a core that has just become full. All claims together stay within `bytes_max`.
+    pub fn claim_reserve(&mut self, core: Option<usize>, bytes: u64, bytes_max: u64, now: Time) -> bool {
+        let Some(State::Full { grace, .. }) = self.cores.get_mut(&core) else { return false };
+        if now > grace.until || grace.used_bytes + bytes > bytes_max {
+            return false;
+        }
+        grace.used_bytes += bytes;
+        true
     }
 
     /// Forgets the cores whose hold-down has ended.
@@ -86,6 +109,18 @@ mod tests {
             disks.heartbeat(PEER, later);
         }
         assert!(!disks.is_full(Some(PEER)));
+    }
+
+    #[test]
+    fn a_reserve_is_claimed_only_in_part_and_soon_after_the_first_report() {
+        let mut disks = FullDisks::default();
+        assert!(!disks.claim_reserve(Some(PEER), 1, 10, Time(0)));
+        disks.record(Some(PEER), true, Time(0));
+        assert!(disks.claim_reserve(Some(PEER), 6, 10, Time(0)));
+        disks.record(Some(PEER), true, Time(GRACE_NS));
+        assert!(!disks.claim_reserve(Some(PEER), 6, 10, Time(GRACE_NS)));
+        assert!(disks.claim_reserve(Some(PEER), 1, 10, Time(GRACE_NS)));
+        assert!(!disks.claim_reserve(Some(PEER), 1, 10, Time(GRACE_NS + 1)));
     }
 
     #[test]

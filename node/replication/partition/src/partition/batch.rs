@@ -2,7 +2,7 @@
 
 use super::Partition;
 use super::encoding::{EncodedItem, checked};
-use super::write::{Proposal, stamped};
+use super::write::{Admission, Proposal, stamped};
 use crate::error::{NotReady, WriteError};
 use crate::hub::steps::Cost;
 use evenkeel_host::{Disk, Runtime};
@@ -46,7 +46,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         self.lead().await?;
         self.backpressure().apply().await?;
-        let proposal = self.propose_all(&checked, term)?;
+        let proposal = self.propose_all(Admission::New, &checked, term)?;
         on_proposed();
         self.committed(proposal).await
     }
@@ -72,6 +72,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Proposes rows in one entry. Nothing is awaited here.
     pub(crate) fn propose_all(
         &self,
+        admission: Admission,
         changes: &[ValidatedWrite<'_>],
         term: u64,
     ) -> Result<Proposal, WriteError> {
@@ -86,7 +87,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         {
             return Err(NotReady::FormatsNotAdopted.into());
         }
-        let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| {
+        let proposed = self.propose_next_as(admission, &mut self.group.borrow_mut(), |slot, timestamp| {
             let operation = |(key, item): &ValidatedWrite<'_>| match item {
                 Some((item, header)) => {
                     Operation::Put { key: key.clone(), image: stamped(item, *header, slot, timestamp) }

@@ -111,6 +111,8 @@ pub(crate) enum Admission {
     /// It is new work, which a full disk rejects.
     #[default]
     New,
+    /// Another partition has admitted its cause, as with the rows of an index. It may use a part of the reserve.
+    Upstream,
     /// It belongs to work that is already admitted, and may use the reserve.
     Granted,
 }
@@ -540,6 +542,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         // Storage must agree first: once consensus has assigned the slot, the entry cannot be withdrawn.
         let admitted = match admission {
             Admission::New => self.engine.admits(self.row.id, [&entry]),
+            Admission::Upstream => self.engine.admits_from(storage::Source::Upstream, self.row.id, [&entry]),
             Admission::Granted => self
                 .engine
                 .admits_replicated(self.row.id, [&entry])

@@ -11,6 +11,9 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::{MemberId, MemberKind};
 
+/// A core sends a full follower at most 1/N of a reserve. The follower's own is unknown, and other leaders send to it too.
+const UPSTREAM_PART: u64 = 16;
+
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Whether new data is rejected here, because this replica's disk is full or it leads a quorum that is.
     pub fn rejects_puts(&self) -> bool {
@@ -32,6 +35,21 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         // once that backlog is at its limit, deletes are rejected too.
         let has_space = |id: MemberId| id == own || !is_full(id) && self.is_storage_follower(group, id);
         members.ids().iter().any(|&id| is_full(id)) && !members.quorum(has_space)
+    }
+
+    /// Whether a quorum can take `bytes` of data that another partition has admitted. A full one can for a short while,
+    /// in the reserve of the follower that filled last.
+    pub(crate) fn quorum_takes_upstream(&self, group: &Group, bytes: u64) -> bool {
+        if !self.is_quorum_full(group) {
+            return true;
+        }
+        let bytes_max = self.engine.reserve_bytes() / UPSTREAM_PART;
+        let mut disks = self.hub.peers.full_disks.borrow_mut();
+        let members = group.replica.configuration();
+        members.ids().iter().any(|&id| {
+            self.is_storage_follower(group, id)
+                && disks.claim_reserve(group.places.core(id), bytes, bytes_max, self.hub.now())
+        })
     }
 
     /// Hands leadership over if this member's disk is full, and the others form a quorum that has had space for a while.
