@@ -6,10 +6,14 @@ use evenkeel_host::{
     FileId, Runtime,
     memory::{Faults, Random},
 };
-use evenkeel_model::{KeyValue, PartitionId, item::outline, key::encode_key};
+use evenkeel_model::changes::{Cause, Change};
+use evenkeel_model::item::{outline, system_row_image};
+use evenkeel_model::system_rows::{SystemRange, SystemRow};
+use evenkeel_model::{KeyValue, PartitionId, TableId, key::encode_key};
 use evenkeel_storage::space::PageKind;
 use evenkeel_storage::{
-    EngineConfig, Entry, Limits, Operation, RangeQuery, Refused, RunLimits, WalConfig, item_hash,
+    EngineConfig, Entry, Limits, Operation, Purpose, RangeQuery, Refused, RunLimits, Source, WalConfig,
+    item_hash,
 };
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -102,8 +106,12 @@ impl Table {
     }
 
     fn entry(&self, number: u64, operation: Operation) -> Entry {
+        self.entry_of(number, vec![operation])
+    }
+
+    fn entry_of(&self, number: u64, operations: Vec<Operation>) -> Entry {
         let slot = self.shard.engine.end(partition_of(number)).slot.next();
-        Entry { chosen: slot, ..entry(slot.0, vec![operation]) }
+        Entry { chosen: slot, ..entry(slot.0, operations) }
     }
 
     fn image(&mut self) -> Rc<[u8]> {
@@ -116,8 +124,12 @@ impl Table {
 
     /// Writes an entry, and retries for up to `timeout` as a client does.
     fn write(&self, number: u64, operation: Operation, timeout: Duration) -> Result<(), Refused> {
+        self.write_all(number, vec![operation], timeout)
+    }
+
+    fn write_all(&self, number: u64, operations: Vec<Operation>, timeout: Duration) -> Result<(), Refused> {
         let (Shard { engine, runtime, disk, .. }, id) = (&self.shard, partition_of(number));
-        let (entry, mut waited) = (self.entry(number, operation), Duration::ZERO);
+        let (entry, mut waited) = (self.entry_of(number, operations), Duration::ZERO);
         let durable = loop {
             match engine.append_next(id, entry.clone()) {
                 Ok(durable) => break durable,
@@ -378,10 +390,10 @@ fn the_reserve_is_closed_to_loads_and_half_open_to_a_follower() {
     table.check_items();
 }
 
-#[test]
-fn a_flush_that_cannot_fit_is_not_repeated_at_once() {
+/// A shard without headroom whose memtable does not fit into its page file.
+fn overfull_shard(memtable_bytes_max: u64) -> Shard {
     let mut config = scaled_config(Limit::None);
-    config.table_bytes_max = 64 * MIB;
+    config.table_bytes_max = memtable_bytes_max;
     let shard = Shard::new(config);
     shard.run(shard.engine.create_partition(P1, G1, b"")).unwrap();
     let mut random = Random(1);
@@ -392,6 +404,12 @@ fn a_flush_that_cannot_fit_is_not_repeated_at_once() {
         shard.engine.apply_to(P1, slot);
     }
     shard.disk.set_full(true);
+    shard
+}
+
+#[test]
+fn a_flush_that_cannot_fit_is_not_repeated_at_once() {
+    let shard = overfull_shard(64 * MIB);
     let flush = || shard.run(shard.engine.trees().checkpoint(P1, b""));
     for _ in 0..40 {
         assert!(flush().is_err());
@@ -403,4 +421,169 @@ fn a_flush_that_cannot_fit_is_not_repeated_at_once() {
     shard.disk.set_full(false);
     flush().unwrap();
     assert_eq!(shard.items(P1).len(), 400);
+}
+
+#[test]
+fn failing_flushes_back_off_until_a_drop_frees_the_shard() {
+    let shard = overfull_shard(2 * MIB);
+    let engine = &shard.engine;
+    start_flushing(&shard, &Rc::new(Cell::new(false)));
+    shard.pass(10);
+    let written = engine.pages().write_counts().bytes;
+    assert!(written < 15 * MIB, "{written} bytes were written: {:?}", engine.flush_counts());
+    assert!(engine.is_disk_full());
+    let row = put(1, "k", b"v");
+    assert_eq!(engine.admits(P1, [&row]), Err(Refused::DiskFull));
+    assert_eq!(engine.admits_replicated(P1, [&row]), Ok(()), "the signal comes early");
+
+    shard.run(engine.drop_partition(P1, G1)).unwrap();
+    shard.pass(3);
+    assert!(!engine.is_disk_full(), "{:?}", engine.statistics());
+    shard.runtime.stop();
+}
+
+fn system_key(kind: SystemRow, number: u64) -> Rc<[u8]> {
+    SystemRange::of(&[]).key(kind, &number.to_be_bytes()).into()
+}
+
+fn system_put(kind: SystemRow, number: u64) -> Operation {
+    Operation::Put { key: system_key(kind, number), image: system_row_image(&[0; 8]).into() }
+}
+
+/// The delete of an item with its change, which is in no stream if `stream` is 0. `copy` is the whole old item.
+fn delete_with_change(number: u64, stream: u64, copy: Option<&[u8]>) -> Vec<Operation> {
+    let key = key_of(number);
+    let change = Change {
+        cause: Cause::Request,
+        stream,
+        index: TableId::default(),
+        key: &key,
+        old: Some(copy.unwrap_or_default()),
+        old_is_whole: copy.is_some(),
+        new: None,
+        new_is_whole: false,
+    };
+    let image = change.encode().into();
+    vec![Operation::Delete { key }, Operation::Put { key: system_key(SystemRow::Change, number), image }]
+}
+
+#[test]
+fn a_full_disk_rejects_copies_into_a_stream_and_takes_the_deletes_of_an_indexed_table() {
+    let mut table = Table::new(Limit::Configured, ITEM_BYTES);
+    table.fill();
+    let engine = table.shard.engine.clone();
+    let image = table.image();
+    let end = engine.end(partition_of(0));
+    let copied = table.write_all(0, delete_with_change(0, 1, Some(&image)), Duration::from_secs(1));
+    assert_eq!(copied, Err(Refused::StreamFull));
+    assert_eq!(engine.end(partition_of(0)), end);
+
+    let timeout = Duration::from_secs(3);
+    for number in table.shuffled().into_iter().step_by(3) {
+        assert_eq!(table.write_all(number, delete_with_change(number, 0, None), timeout), Ok(()));
+        let trim = Operation::Delete { key: system_key(SystemRow::Change, number) };
+        assert_eq!(table.write(number, trim, timeout), Ok(()));
+        table.model.remove(&number);
+    }
+    table.shard.pass(20);
+    assert!(!engine.is_disk_full(), "{:?}", engine.pages().used());
+    assert_eq!(engine.admits(P1, [&entry(1, delete_with_change(0, 1, Some(&image)))]), Ok(()));
+    table.check_items();
+}
+
+#[test]
+fn reservations_displace_what_frees_the_least_first_and_never_the_catalogue() {
+    let mut table = Table::new(Limit::Configured, ITEM_BYTES);
+    table.fill();
+    let engine = table.shard.engine.clone();
+    table.shard.run(engine.create_partition(PartitionId::CATALOGUE, G1, b"")).unwrap();
+    let item = put(1, "k", &[1; 100]);
+    let trim = vec![Operation::Delete { key: key_of(0) }, system_put(SystemRow::Head, 0)];
+    let ladder = [
+        (Source::Upstream, Purpose::Put, item.clone()),
+        (Source::Proposal, Purpose::StreamKeys, entry(1, delete_with_change(0, 1, None))),
+        (Source::Proposal, Purpose::Delete, entry(1, vec![system_put(SystemRow::Prepared, 0)])),
+        (Source::Proposal, Purpose::Free, entry(1, trim)),
+    ];
+    assert_eq!(engine.admits_reservation(P1, Purpose::Put, MIB), Err(Refused::DiskFull));
+    assert_eq!(engine.admits_reservation(P1, Purpose::StreamCopy, MIB), Err(Refused::StreamFull));
+    assert_eq!(engine.admits_reservation(P1, Purpose::Delete, 4096), Ok(()));
+
+    let mut reserved = 0;
+    for (source, purpose, entry) in &ladder {
+        assert_eq!(Purpose::of(entry), *purpose);
+        assert_eq!(engine.admits_from(*source, P1, [entry]), Ok(()), "{purpose:?}, {reserved} are reserved");
+        while engine.admits_from(*source, P1, [entry]).is_ok() {
+            reserved += 4096;
+            assert!(reserved < DISK_BYTES, "{purpose:?} has no limit");
+            engine.set_reserved(P2, reserved);
+        }
+    }
+    engine.set_reserved(P2, DISK_BYTES);
+    assert_eq!(engine.admits(PartitionId::CATALOGUE, [&item]), Ok(()));
+    assert_eq!(engine.admits(P1, [&entry(1, vec![system_put(SystemRow::Cursor, 0)])]), Ok(()));
+    assert_eq!(engine.admits_from(Source::Decided, P2, [&item]), Ok(()));
+    assert_eq!(engine.admits_replicated(P2, [&item]), Ok(()));
+
+    table.shard.run(engine.drop_partition(P2, G1)).unwrap();
+    table.shard.pass(3);
+    assert_eq!(engine.admits(P1, [&item]), Ok(()), "the partition's pages and reservation are free");
+}
+
+#[test]
+fn tombstones_exceed_the_memtable_budget_by_a_bounded_amount() {
+    const BUDGET_BYTES: u64 = 256 << 10;
+    let shard = Shard::new(EngineConfig { table_bytes_max: BUDGET_BYTES, ..config() });
+    let engine = &shard.engine;
+    // Only a partition with a tree keeps tombstones.
+    shard.fill(P1, 2);
+    shard.run(engine.create_partition(PartitionId::CATALOGUE, G1, b"")).unwrap();
+    let mut numbers = 0..;
+    let refused = loop {
+        let deletes = numbers.by_ref().take(50).map(|number| Operation::Delete { key: key_of(number) });
+        let slot = engine.end(P1).slot.next();
+        match engine.append_next(P1, entry(slot.0, deletes.collect())) {
+            Ok(durable) => shard.run(durable).unwrap(),
+            Err(refused) => break refused,
+        }
+        engine.apply_to(P1, slot);
+    };
+    let used = engine.statistics().memtable_bytes;
+    assert!(matches!(refused, Refused::MemtableFull { .. }), "{refused:?}");
+    assert!((BUDGET_BYTES..=BUDGET_BYTES * 9 / 8).contains(&used), "{used} bytes");
+    assert_eq!(engine.admits(P1, [&entry(1, vec![system_put(SystemRow::Head, 0)])]), Ok(()));
+    assert_eq!(engine.admits(PartitionId::CATALOGUE, [&put(1, "k", &[1; 15_000])]), Ok(()));
+}
+
+#[test]
+fn a_wal_that_deletes_have_filled_takes_heads_and_then_the_catalogue() {
+    let shard = Shard::new(scaled_config(Limit::None));
+    let engine = &shard.engine;
+    for id in [P1, PartitionId::CATALOGUE] {
+        shard.run(engine.create_partition(id, G1, b"")).unwrap();
+    }
+    shard.disk.set_full(true);
+    let delete = Operation::Delete { key: key_of(0) };
+    let row = Operation::Put { key: key_of(0), image: Rc::from([1; 100]) };
+    for (id, operation) in [(P1, delete), (P1, system_put(SystemRow::Head, 0)), (PartitionId::CATALOGUE, row)]
+    {
+        let first = engine.end(id).slot.next();
+        let mut slot = first;
+        while let Ok(durable) = engine.append_next(id, entry(slot.0, vec![operation.clone()])) {
+            shard.run(durable).unwrap();
+            engine.apply_to(id, slot);
+            slot = slot.next();
+        }
+        assert!(slot > first, "{operation:?} was rejected: {:?}", engine.statistics());
+    }
+    shard.run(engine.drop_partition(P1, G1)).unwrap();
+}
+
+#[test]
+fn the_available_bytes_exclude_only_the_reserve_that_the_file_can_reach() {
+    let mut config = config();
+    config.pages.step_bytes = 16 * MIB;
+    let available = Shard::new(config).engine.available_bytes(80 * MIB);
+    // The reserve is half of the data.
+    assert!((48 * MIB..54 * MIB).contains(&available), "{available} bytes");
 }
