@@ -28,8 +28,11 @@ pub fn children_of(has_kind: bool, note: &[u8]) -> Option<[PartitionRow; 2]> {
 
 /// If the entry changes transaction state: the decision time of the transaction it commits, or 0 if it commits none.
 pub fn decided_in(has_kind: bool, note: &[u8]) -> Option<Timestamp> {
-    let [_, _, _, _, 0 | 1, decided @ ..] = note.strip_prefix(&TRANSACTIONS).filter(|_| has_kind)? else {
-        return None;
+    let decided = match note.strip_prefix(&TRANSACTIONS).filter(|_| has_kind)? {
+        [_, _, _, _, 0 | 1, decided @ ..] => decided,
+        // The reserved bytes come first.
+        [_, _, _, _, 2 | 3, rest @ ..] => rest.get(size_of::<u64>()..)?,
+        _ => return None,
     };
     Some(Timestamp(u64::from_le_bytes(decided.try_into().ok()?)))
 }

@@ -170,6 +170,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         });
         if partition.kind() == MemberKind::Storage {
             partition.vectors().start(&partition.group.borrow().meta.kept);
+            partition.transactions().update_reservation(&partition.group.borrow());
         }
         // A group with one member elects itself at once.
         partition.replication().handle_input(if sole { Input::Campaign } else { Input::Tick });

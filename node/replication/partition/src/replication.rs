@@ -438,6 +438,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let leads = group.leads();
         let Group { meta: Metadata { sessions, settings, kept }, pending_tokens, marks, split, .. } = group;
         let mut mark = None;
+        let mut has_new_features = false;
         self.engine().apply(self.id(), slot, |entry| {
             marks.pass(entry);
             self.partition.watches.pass(entry);
@@ -463,6 +464,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                         self.hub().work_queue.add(self.id());
                     }
                     self.partition.vectors().start(kept);
+                    has_new_features = true;
                     sessions.pass(entry.timestamp);
                 }
                 Some(EntryMetadata::Members(_) | EntryMetadata::Mark) | None => {
@@ -473,6 +475,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             if mark.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         sessions.shrink(self.hub().config.outcomes_bytes_max);
+        if has_new_features {
+            self.partition.transactions().update_reservation(group);
+        }
         mark
     }
 
@@ -496,6 +501,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         if leads {
             self.adopt(group);
         }
+        self.partition.transactions().update_reservation(group);
         self.partition.leadership_changed(leads);
     }
 

@@ -11,6 +11,7 @@ pub(crate) mod commit;
 pub(crate) mod locks;
 pub(crate) mod prepare;
 pub(crate) mod prepared_row;
+mod reservation;
 
 use crate::error::{ReadError, WriteError};
 use crate::mutants;

@@ -21,9 +21,10 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 
 /// Who has admitted an entry before.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Source {
     /// It is a new write, which this replica proposes.
+    #[default]
     Proposal,
     /// This replica proposes it for a write that another partition has admitted, as with the rows of an index. It may use
     /// a little less of the reserves than the followers will.
@@ -40,12 +41,14 @@ struct Claim {
     id: PartitionId,
     source: Source,
     purpose: Purpose,
+    /// Whether it is a put that is admitted like a delete, because deletes depend on it.
+    is_for_deletes: bool,
 }
 
 impl Claim {
     fn new(partitions: &Partitions, id: PartitionId, source: Source, purpose: Purpose) -> Claim {
         let is_for_deletes = purpose.adds_data() && partitions.is_system(id);
-        Claim { id, source, purpose: if is_for_deletes { Purpose::Delete } else { purpose } }
+        Claim { id, source, purpose: if is_for_deletes { Purpose::Delete } else { purpose }, is_for_deletes }
     }
 
     fn is_catalogue(self) -> bool {
@@ -69,6 +72,8 @@ impl Claim {
             (Purpose::Put | Purpose::StreamCopy, Source::Leader) => Some(8),
             (Purpose::StreamKeys, Source::Proposal | Source::Upstream) => Some(7),
             (Purpose::StreamKeys, Source::Leader) => Some(6),
+            // Rejected transactions write to the ledger too, and must not take the space of real deletes.
+            (Purpose::Delete, Source::Proposal) if self.is_for_deletes => Some(6),
             (Purpose::Delete, Source::Proposal | Source::Upstream) => Some(5),
             (Purpose::Delete, Source::Leader) => Some(4),
             (Purpose::Free, Source::Proposal | Source::Upstream) => Some(2),

@@ -11,13 +11,13 @@ use crate::error::{NotReady, ReadError, WriteError};
 use crate::mutants;
 use crate::partition::batch::ValidatedWrite;
 use crate::partition::component;
-use crate::partition::write::{Admission, Proposal, stamped};
+use crate::partition::write::{Proposal, stamped};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::item::{HEADER_BYTES, system_row_image};
 use evenkeel_model::system_rows::{SystemRange, SystemRow};
 use evenkeel_model::{ItemError, Slot, StoredHeader, Timestamp};
-use evenkeel_storage::{Operation, RangeQuery};
+use evenkeel_storage::{Operation, RangeQuery, Source};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -118,7 +118,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         // Once the cursor has moved, a row that was deleted ahead may have been put again.
         let is_in_time = cursor.upto == batch.after || self.mutant_enabled(mutants::LATE_DELETES_APPLIED);
         if batch.upto == batch.after && are_deletes && is_in_time {
-            let proposal = self.partition.propose_all(Admission::Upstream, &rows, term)?;
+            let proposal = self.partition.propose_all(Source::Upstream, &rows, term)?;
             self.partition.committed(proposal).await?;
             return Ok(cursor.upto);
         }
@@ -152,11 +152,11 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         let (key, image) = row(&self.partition.system, batch.feed, batch.upto);
         let cursor = (key, Some((image.as_slice().into(), header_of(&image))));
         if self.mutant_enabled(mutants::CURSOR_APART) {
-            self.partition.propose_all(Admission::Upstream, &rows, term)?;
-            return self.partition.propose_all(Admission::Upstream, &[cursor], term);
+            self.partition.propose_all(Source::Upstream, &rows, term)?;
+            return self.partition.propose_all(Source::Upstream, &[cursor], term);
         }
         let all: Vec<ValidatedWrite<'_>> = rows.into_iter().chain([cursor]).collect();
-        self.partition.propose_all(Admission::Upstream, &all, term)
+        self.partition.propose_all(Source::Upstream, &all, term)
     }
 
     /// Loads the cursors once per term, after all adopted entries are applied.

@@ -212,13 +212,16 @@ mod tests {
 
     #[test]
     fn the_bytes_of_entry_metadata_are_frozen() {
-        let standing = TransactionState { prepared: 5, has_tokens: true, decided: Timestamp(0x0302) };
+        let standing =
+            TransactionState { prepared: 5, has_tokens: true, reserved_bytes: 0, decided: Timestamp(0x0302) };
+        let reserving = TransactionState { reserved_bytes: 0x0504, ..standing };
         for (note, frozen) in [
             (EntryMetadata::Members(members()), format!("0101{MEMBERS_BYTES}")),
             (EntryMetadata::Token(token()), format!("0201{TOKEN_BYTES}")),
             (EntryMetadata::Mark, "0301".to_owned()),
             (EntryMetadata::Settings(settings()), format!("0401{SETTINGS_BYTES}")),
             (EntryMetadata::TxnState(standing), "070105000000010203000000000000".to_owned()),
+            (EntryMetadata::TxnState(reserving), "0701050000000304050000000000000203000000000000".to_owned()),
         ] {
             let entry = note.entry();
             assert_eq!(entry.note[..], bytes(&frozen), "{note:?}");

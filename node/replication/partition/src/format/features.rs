@@ -4,7 +4,8 @@
 //!
 //! ```text
 //! table          length u32, then the table row without tags, as a stored item
-//! transactions   prepared items after this entry u32; u8 1 if there may be transaction tokens, or 0;
+//! transactions   prepared items after this entry u32; flags u8: 1 if there may be transaction tokens, 2 if bytes are
+//!                reserved (from WAL version 9); with flag 2, the reserved bytes u64;
 //!                decision time u64 if the entry commits prepared items, or 0
 //! state          omitted if empty; else version u8, transactions without the last field, table as above but with
 //!                length + 1, or 0; in version 2, then the replication state (`format/global.rs`)
@@ -23,6 +24,9 @@ use std::rc::Rc;
 const VERSION: u8 = 1;
 const VERSION_GLOBAL: u8 = 2;
 
+const HAS_TOKENS: u8 = 1;
+const HAS_RESERVATION: u8 = 2;
+
 /// The feature state as of the last applied entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FeatureState {
@@ -39,6 +43,8 @@ pub(crate) struct TransactionState {
     pub prepared: u32,
     /// Whether there may be transaction tokens.
     pub has_tokens: bool,
+    /// The disk space that the commits of the prepared items will take; 0 unless all members read WAL version 9.
+    pub reserved_bytes: u64,
     /// The decision time, if the entry commits prepared items. A point-in-time restore uses it instead of the entry's
     /// time, so that it includes all of a transaction or none. Stored only in entry metadata.
     pub decided: Timestamp,
@@ -64,13 +70,21 @@ impl StoredTable {
 impl TransactionState {
     pub fn write(self, to: &mut Writer) {
         to.u32(self.prepared);
-        to.u8(self.has_tokens.into());
+        let flags = if self.has_tokens { HAS_TOKENS } else { 0 };
+        if self.reserved_bytes == 0 {
+            to.u8(flags);
+        } else {
+            to.u8(flags | HAS_RESERVATION);
+            to.u64(self.reserved_bytes);
+        }
     }
 
     pub fn read(from: &mut Reader<'_>) -> Option<TransactionState> {
-        let (prepared, has_tokens) = (from.u32()?, from.u8()?);
-        let standing = TransactionState { prepared, has_tokens: has_tokens == 1, decided: Timestamp(0) };
-        (has_tokens <= 1).then_some(standing)
+        let prepared = from.u32()?;
+        let flags = from.u8().filter(|flags| flags & !(HAS_TOKENS | HAS_RESERVATION) == 0)?;
+        let reserved_bytes = if flags & HAS_RESERVATION == 0 { 0 } else { from.u64()? };
+        let has_tokens = flags & HAS_TOKENS != 0;
+        Some(TransactionState { prepared, has_tokens, reserved_bytes, decided: Timestamp(0) })
     }
 
     fn is_any(self) -> bool {
@@ -93,7 +107,7 @@ impl FeatureState {
         FeatureState {
             table: self.table.clone(),
             global: self.global.clone(),
-            standing: TransactionState { prepared: 0, ..self.standing },
+            standing: TransactionState { prepared: 0, reserved_bytes: 0, ..self.standing },
         }
     }
 
@@ -178,6 +192,9 @@ pub(crate) mod tests {
         kept.pass(&note);
         assert_eq!(kept.standing, standing, "when something was decided is said of one entry");
         assert_eq!(crate::decided_in(true, &note.entry().note), Some(Timestamp(9)));
+        let reserving = TransactionState { reserved_bytes: 70, decided: Timestamp(9), ..standing };
+        let entry = EntryMetadata::TxnState(reserving).entry();
+        assert_eq!(crate::decided_in(true, &entry.note), Some(Timestamp(9)));
         assert_eq!(crate::decided_in(true, &EntryMetadata::Mark.entry().note), None);
         assert_eq!(kept.for_child().standing, TransactionState { prepared: 0, ..standing });
         kept.pass(&EntryMetadata::TxnState(TransactionState::default()));
@@ -190,9 +207,11 @@ pub(crate) mod tests {
     #[test]
     fn feature_state_round_trips_and_rejects_truncation() {
         let standing = TransactionState { prepared: 7, ..TransactionState::default() };
+        let reserving = TransactionState { reserved_bytes: 70, ..standing };
         for kept in [
             FeatureState::default(),
             FeatureState { global: None, table: None, standing },
+            FeatureState { global: None, table: None, standing: reserving },
             FeatureState { global: None, table: Some(table(5)), standing },
             FeatureState { global: None, table: Some(table(5)), standing: TransactionState::default() },
         ] {

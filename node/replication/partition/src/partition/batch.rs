@@ -2,12 +2,12 @@
 
 use super::Partition;
 use super::encoding::{EncodedItem, checked};
-use super::write::{Admission, Proposal, stamped};
+use super::write::{Proposal, stamped};
 use crate::error::{NotReady, WriteError};
 use crate::hub::steps::Cost;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::compact::Format;
-use evenkeel_storage::{Entry, Operation};
+use evenkeel_storage::{Entry, Operation, Source};
 use std::rc::Rc;
 
 /// A validated put, or a delete if there is no item.
@@ -46,7 +46,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         self.lead().await?;
         self.backpressure().apply().await?;
-        let proposal = self.propose_all(Admission::New, &checked, term)?;
+        let proposal = self.propose_all(Source::Proposal, &checked, term)?;
         on_proposed();
         self.committed(proposal).await
     }
@@ -72,7 +72,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Proposes rows in one entry. Nothing is awaited here.
     pub(crate) fn propose_all(
         &self,
-        admission: Admission,
+        source: Source,
         changes: &[ValidatedWrite<'_>],
         term: u64,
     ) -> Result<Proposal, WriteError> {
@@ -87,7 +87,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         {
             return Err(NotReady::FormatsNotAdopted.into());
         }
-        let proposed = self.propose_next_as(admission, &mut self.group.borrow_mut(), |slot, timestamp| {
+        let proposed = self.propose_next_as(source, &mut self.group.borrow_mut(), |slot, timestamp| {
             let operation = |(key, item): &ValidatedWrite<'_>| match item {
                 Some((item, header)) => {
                     Operation::Put { key: key.clone(), image: stamped(item, *header, slot, timestamp) }

@@ -1,7 +1,7 @@
 //! Writes several items and system rows in one entry. The caller holds their latches and has checked their locks.
 
 use super::encoding::EncodedItem;
-use super::write::{Admission, Proposal, stamped};
+use super::write::{Proposal, stamped};
 use super::{Image, Partition};
 use crate::changelog::derived_rows::{DerivedRows, Source, system_put};
 use crate::error::WriteError;
@@ -13,7 +13,7 @@ use evenkeel_model::changes::{Cause, Head};
 use evenkeel_model::compact::Format;
 use evenkeel_model::system_rows::{SystemRange, SystemRow};
 use evenkeel_model::{ItemError, Slot, StoredHeader, Timestamp};
-use evenkeel_storage::{Entry, Operation, Operations};
+use evenkeel_storage::{self as storage, Entry, Operation, Operations};
 use std::rc::Rc;
 
 /// The replacement of one item.
@@ -74,7 +74,8 @@ pub(crate) struct ExtraRows {
     pub changes: Vec<Vec<u8>>,
     /// The transaction state after the entry, if it changes.
     pub standing: Option<TransactionState>,
-    pub admission: Admission,
+    /// Who has admitted the entry before.
+    pub source: storage::Source,
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
@@ -96,7 +97,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         {
             return Err(WriteError::NotOwned(self.row.id));
         }
-        let ExtraRows { put, delete, changes, standing, admission } = extra;
+        let ExtraRows { put, delete, changes, standing, source } = extra;
+        let standing = standing.map(|state| self.transactions().for_log(state));
         let items = writes.iter().map(|write| write.encoded(self.item_format()));
         let items = items.collect::<Result<Vec<_>, ItemError>>()?;
         let mut more = DerivedRows::default();
@@ -115,7 +117,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let head_key = self.system.key(SystemRow::Head, &[]);
         let head = put.iter().find(|(key, _)| *key == head_key);
         let head = head.map(|(_, image)| Head::decode(image).expect("it was made here"));
-        let proposed = self.propose_next_as(admission, &mut self.group.borrow_mut(), |slot, timestamp| {
+        let proposed = self.propose_next_as(source, &mut self.group.borrow_mut(), |slot, timestamp| {
             let mut operations = Operations::with_capacity(writes.len());
             for (write, item) in writes.iter().zip(items) {
                 write.add_to(item, &self.system, slot, timestamp, &mut operations);

@@ -17,12 +17,13 @@ use crate::replication::Group;
 use crate::sessions::{RequestToken, TokenMetadata, size_only};
 use evenkeel_expression::ConditionView;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::changes::Cause;
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::limits::ENCODED_KEY_BYTES_MAX;
 use evenkeel_model::{ItemError, Slot, StoredHeader, Timestamp, stamp_item};
 use evenkeel_paxos as paxos;
-use evenkeel_storage::{self as storage, Entry, LatestImage, Operation, Operations};
+use evenkeel_storage::{self as storage, Entry, LatestImage, Operation, Operations, Source};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
@@ -103,18 +104,6 @@ impl Outcome {
             Outcome::Written(Written { sizes, .. }) | Outcome::ConditionFailed { sizes, .. } => *sizes,
         }
     }
-}
-
-/// How an entry is checked against the free disk space.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Admission {
-    /// It is new work, which a full disk rejects.
-    #[default]
-    New,
-    /// Another partition has admitted its cause, as with the rows of an index. It may use a part of the reserve.
-    Upstream,
-    /// It belongs to work that is already admitted, and may use the reserve.
-    Granted,
 }
 
 /// Why an entry was not proposed; nothing was done.
@@ -413,11 +402,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         self.global().check_serving()?;
         let mut versioning = None;
+        let mut source = Source::Proposal;
         let derived = match (self.work.newest(), before) {
             (Some(plan), _) if plan.is_deleted => return Err(WriteError::NotOwned(self.row.id)),
             (Some(plan), _) if plan.is_index() => return Err(WriteError::NotForClients),
             (Some(plan), PreviousItem::Read(old, read) | PreviousItem::Full(old, read)) => {
                 versioning = read.copied();
+                // The ledger's rows were admitted when they were created. Locks are held until their decisions are written.
+                if plan.table.features.role == Role::Ledger && old.is_some() {
+                    source = Source::Decided;
+                }
                 self.global().check_versioning(versioning)?;
                 self.changelog()
                     .derive_rows(&plan, key, old, item.map(|(bytes, _)| bytes), Cause::Request)?
@@ -435,7 +429,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let mut group = self.group.borrow_mut();
         let mut image = None;
         let token = note.as_ref().map(|note| note.token);
-        let proposed = self.propose_next(&mut group, |slot, timestamp| {
+        let proposed = self.propose_next_as(source, &mut group, |slot, timestamp| {
             image = item.map(|(bytes, header)| stamped(bytes, header, slot, timestamp));
             if let (Some(versioning), Some(image)) = (versioning, &mut image) {
                 versioning.stamp(image, timestamp);
@@ -519,13 +513,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         group: &mut Group,
         make: impl FnOnce(Slot, Timestamp) -> Entry,
     ) -> Result<Slot, ProposalRejected> {
-        self.propose_next_as(Admission::New, group, make)
+        self.propose_next_as(Source::Proposal, group, make)
     }
 
-    /// The same for an entry that may not be new work.
+    /// The same for an entry that may have been admitted before.
     pub(crate) fn propose_next_as(
         &self,
-        admission: Admission,
+        source: Source,
         group: &mut Group,
         make: impl FnOnce(Slot, Timestamp) -> Entry,
     ) -> Result<Slot, ProposalRejected> {
@@ -540,15 +534,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let mut entry = make(slot, clock.tick(wall_ns));
         self.pack_if_large(group, &mut entry);
         // Storage must agree first: once consensus has assigned the slot, the entry cannot be withdrawn.
-        let admitted = match admission {
-            Admission::New => self.engine.admits(self.row.id, [&entry]),
-            Admission::Upstream => self.engine.admits_from(storage::Source::Upstream, self.row.id, [&entry]),
-            Admission::Granted => self
-                .engine
-                .admits_replicated(self.row.id, [&entry])
-                .map_err(|refused| self.engine.count_refusal(refused)),
-        };
-        admitted.map_err(ProposalRejected::Engine)?;
+        self.engine.admits_from(source, self.row.id, [&entry]).map_err(ProposalRejected::Engine)?;
         let checksum = entry.checksum(self.row.id, self.row.generation, end.checksum);
         self.replication().propose_entry(group, entry, checksum, now_ns).map_err(ProposalRejected::Group)?;
         self.clock.set(clock);

@@ -89,6 +89,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                 self.partition.vectors().start(&meta.kept);
             }
             group.meta = meta;
+            self.partition.transactions().update_reservation(group);
             group.retained.begin(membership);
         }
         self.partition.observe(end.timestamp);

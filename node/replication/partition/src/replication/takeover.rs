@@ -37,6 +37,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let mut standing = kept.standing;
         if self.mutant_enabled(mutants::LOCKS_FORGOTTEN) {
             standing.prepared = 0;
+            standing.reserved_bytes = 0;
         }
         self.partition.locks.begin_term(standing, (end, self.partition.last_timestamp()));
         self.partition.regions.begin_term(kept.global, end);

@@ -340,6 +340,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
             } else {
                 self.partition.vectors().start(&meta.kept);
                 group.meta = meta;
+                self.partition.transactions().update_reservation(group);
                 self.partition.observe(end.timestamp);
             }
             (group.resume(), is_news)

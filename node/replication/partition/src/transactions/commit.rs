@@ -8,11 +8,11 @@ use crate::mutants;
 use crate::partition::Image;
 use crate::partition::entry_size::{BATCH_BYTES_MAX, WriteSize};
 use crate::partition::multi_write::{ExtraRows, Write};
-use crate::partition::write::Admission;
 use crate::transactions::prepared_row::{CommitAction, PreparedItem, row_key};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
 use evenkeel_model::changes::Cause;
+use evenkeel_storage::Source;
 use std::rc::Rc;
 
 /// A commit time further ahead than a century comes from no clock, and is ignored. Any other is recorded exactly: another
@@ -174,10 +174,11 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let standing = TransactionState {
             prepared: before.prepared - keys.len() as u32,
             has_tokens: before.has_tokens || !extra.put.is_empty(),
+            reserved_bytes: self.locks.reserved_after(transaction, keys.len()),
             decided,
         };
         extra.standing = Some(standing);
-        extra.admission = Admission::Granted;
+        extra.source = Source::Decided;
         let proposal = self.partition.propose_many(&writes, extra, term)?;
         self.locks.set_has_tokens(standing.has_tokens);
         let is_early = self.mutant_enabled(mutants::LOCK_RELEASED_EARLY);
@@ -185,6 +186,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         // it could combine their old values with new ones from another partition.
         let until = if is_early { self.partition.applied() } else { proposal.slot };
         self.locks.release(transaction, &keys, until, self.partition.applied());
+        self.update_reservation(&self.partition.group.borrow());
         Ok(())
     }
 }

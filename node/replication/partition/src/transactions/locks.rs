@@ -41,6 +41,8 @@ pub(crate) struct Locks {
     adopted: Cell<Slot>,
     /// Whether there may be transaction tokens.
     has_tokens: Cell<bool>,
+    /// The disk space that the commits of the locked items will take.
+    reserved_bytes: Cell<u64>,
     /// The slot of the last delete, or of the start of the term.
     last_delete: Cell<Slot>,
     /// Prepares are rejected until this time, because a split or the table's deletion is pending.
@@ -62,6 +64,9 @@ struct LockTable {
     others_until: Timestamp,
     /// No transaction has a later commit time here.
     last_commit: Timestamp,
+    /// The bytes that earlier leaders reserved. Only the total is replicated, so it stays until the last of their
+    /// transactions ends.
+    inherited_bytes: u64,
 }
 
 /// A prepared item.
@@ -74,6 +79,7 @@ struct LockedItem {
 }
 
 /// A prepared transaction.
+#[derive(Default)]
 struct OpenTransaction {
     /// Since when this leader has known of it.
     since_ns: u64,
@@ -82,11 +88,15 @@ struct OpenTransaction {
     items: Vec<(u16, Image)>,
     /// Whether its commit might not fit into an entry if the table gained a stream or an index first.
     pins_features: bool,
+    /// The disk space that this leader has reserved for its commit.
+    reserved_bytes: u64,
+    /// Whether an earlier leader prepared some of its items.
+    is_inherited: bool,
 }
 
 impl LockTable {
     fn add(&mut self, LockedItem { transaction, token, ordinal, key }: LockedItem, now_ns: u64) {
-        let new = || OpenTransaction { since_ns: now_ns, token, items: Vec::new(), pins_features: false };
+        let new = || OpenTransaction { since_ns: now_ns, token, ..OpenTransaction::default() };
         self.transactions.entry(transaction).or_insert_with(new).items.push((ordinal, key.clone()));
         self.keys.insert(key, transaction);
     }
@@ -128,20 +138,52 @@ impl Locks {
         self.count.set(standing.prepared);
         self.are_unread.set(standing.prepared > 0);
         self.has_tokens.set(standing.has_tokens);
+        self.reserved_bytes.set(standing.reserved_bytes);
         self.adopted.set(end);
         self.last_delete.set(end);
         self.closed_until_ns.set(0);
         self.held.replace(LockTable {
             others_until: timestamp,
             last_commit: timestamp,
+            inherited_bytes: standing.reserved_bytes,
             ..LockTable::default()
         });
     }
 
     /// The transaction state as last proposed. An entry that changes it must carry the new state.
     pub fn standing(&self) -> TransactionState {
-        let (prepared, has_tokens) = (self.count.get(), self.has_tokens.get());
-        TransactionState { prepared, has_tokens, decided: Timestamp(0) }
+        TransactionState {
+            prepared: self.count.get(),
+            has_tokens: self.has_tokens.get(),
+            reserved_bytes: self.reserved_bytes.get(),
+            decided: Timestamp(0),
+        }
+    }
+
+    /// The disk space that the commits of the locked items will take.
+    pub fn reserved_bytes(&self) -> u64 {
+        self.reserved_bytes.get()
+    }
+
+    /// Adds to the reservation of a transaction that has locked items.
+    pub fn reserve(&self, transaction: u128, bytes: u64) {
+        let mut held = self.held.borrow_mut();
+        held.transactions.get_mut(&transaction).expect("it has just locked items").reserved_bytes += bytes;
+        self.reserved_bytes.set(self.reserved_bytes.get() + bytes);
+    }
+
+    /// The bytes that stay reserved once this many of a transaction's items are unlocked. It keeps all of its own until
+    /// the last item.
+    pub fn reserved_after(&self, transaction: u128, items: usize) -> u64 {
+        let held = self.held.borrow();
+        let Some(ending) = held.transactions.get(&transaction).filter(|open| open.items.len() <= items)
+        else {
+            return self.reserved_bytes.get();
+        };
+        let is_last_inherited =
+            ending.is_inherited && held.transactions.values().filter(|open| open.is_inherited).count() == 1;
+        let inherited_bytes = if is_last_inherited { held.inherited_bytes } else { 0 };
+        self.reserved_bytes.get() - ending.reserved_bytes - inherited_bytes
     }
 
     /// Records a proposed change to whether there may be transaction tokens.
@@ -226,6 +268,7 @@ impl Locks {
 
     /// Unlocks a transaction's keys. Transactional reads still wait until `slot` is applied.
     pub fn release(&self, transaction: u128, keys: &[Image], slot: Slot, applied: Slot) {
+        self.reserved_bytes.set(self.reserved_after(transaction, keys.len()));
         let mut held = self.held.borrow_mut();
         let LockTable { transactions, keys: locked, ending, .. } = &mut *held;
         for key in keys {
@@ -272,7 +315,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let (now_ns, mut held) = (self.hub().runtime.now_ns(), self.locks.held.borrow_mut());
         waiting.into_iter().for_each(|item| held.add(item, now_ns));
         // Only the leader that prepared them knew the sizes of their old items.
-        held.transactions.values_mut().for_each(|open| open.pins_features = true);
+        for open in held.transactions.values_mut() {
+            open.pins_features = true;
+            open.is_inherited = true;
+        }
         self.locks.recount(&held);
         self.locks.are_unread.set(false);
         Ok(())

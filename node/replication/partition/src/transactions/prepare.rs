@@ -17,6 +17,7 @@ use crate::partition::entry_size::{ROW_OVERHEAD_BYTES, WriteSize, check_item_key
 use crate::partition::multi_write::{ExtraRows, Write};
 use crate::partition::write::Proposal;
 use crate::transactions::prepared_row::{CommitAction, PreparedItem, row_key};
+use crate::transactions::reservation::CommitSpace;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::changes::Cause;
@@ -24,17 +25,15 @@ use evenkeel_model::compact::Format;
 use evenkeel_model::index::IndexFault;
 use evenkeel_model::item::packed::{is_packed, pack, unpacked_bytes};
 use evenkeel_model::item::{HEADER_BYTES, stored_item_bytes};
-use evenkeel_model::limits::{ENCODED_KEY_BYTES_MAX, STORED_ITEM_BYTES_MAX, TRANSACTION_ITEMS_MAX};
+use evenkeel_model::limits::{STORED_ITEM_BYTES_MAX, TRANSACTION_ITEMS_MAX};
 use evenkeel_model::vector::WriteFault;
-use evenkeel_model::{ItemError, PartitionId, Slot, Timestamp};
+use evenkeel_model::{ItemError, PartitionId, Timestamp};
 use evenkeel_storage::limits::ENTRY_BYTES_MAX;
-use evenkeel_storage::{Entry, LatestImage, MetadataBytes, Operation, Operations, Refused};
+use evenkeel_storage::{LatestImage, Refused};
 use std::rc::Rc;
 
 /// How far a coordinator's clock may lead the partition's, in nanoseconds. The partition's clock advances to it.
 const AHEAD_NS_MAX: u64 = 500_000_000;
-/// Space reserved in an item's commit entry for its prepared row and the request token.
-const EXTRA_BYTES_MAX: usize = 4 * ENCODED_KEY_BYTES_MAX;
 
 /// The most that the compact items of a one-phase update may cost: about three lists of digits at the item limit.
 const ONE_PHASE_COST_MAX: Cost = Cost::of_work(2 * 1024 * 1024);
@@ -58,6 +57,7 @@ struct EvaluatedAction {
     /// The size by which it is charged.
     bytes: u64,
     versioning: Option<Versioning>,
+    commit: CommitSpace,
 }
 
 impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
@@ -160,7 +160,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             self.hub().take_turn_in_loop(&mut spent, cost).await;
             let newest =
                 LatestImage { image: stored.image.map(|row| self.partition.for_write(row)), ..stored };
-            evaluated.push(self.evaluate(key, action, newest).await?);
+            evaluated.push(self.evaluate(key, action, newest, asked.is_alone).await?);
         }
         let has_fault = evaluated.iter().any(|one| one.fault != FaultKind::None);
         let rows = if asked.is_alone || has_fault {
@@ -226,6 +226,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         key: &Image,
         action: &Action<'_>,
         newest: LatestImage,
+        is_alone: bool,
     ) -> Result<EvaluatedAction, WriteError> {
         let before = newest.image.as_ref();
         let deletes = matches!(action.change, Some(Change::Delete));
@@ -241,11 +242,20 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             // The prepared row holds the key too.
             self.partition.check_item(item, key.len() + ROW_OVERHEAD_BYTES)?;
         }
-        let (mut index_fault, mut is_full) = (None, false);
-        if action.change.is_some() && self.partition.work.is_any() {
-            is_full = self.partition.changelog().is_full_for(key).await?;
-            if let Ok(item) = &encoded {
-                index_fault = self.index_fault(key, before, item.as_deref())?;
+        let mut index_fault = None;
+        let mut is_full = false;
+        let mut commit = CommitSpace::default();
+        if action.change.is_some() {
+            is_full = self.partition.work.is_any() && self.partition.changelog().is_full_for(key).await?;
+            // A one-phase commit is checked as a whole when it is proposed.
+            if let Ok(item) = &encoded
+                && (!is_alone || self.partition.work.is_any())
+            {
+                match self.check_commit(key, before, item.as_deref()) {
+                    Ok(space) => commit = space,
+                    Err(WriteError::IndexKey(fault)) => index_fault = Some(*fault),
+                    Err(error) => return Err(error),
+                }
             }
         }
         let is_update = matches!(action.change, Some(Change::Update { .. }));
@@ -273,34 +283,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let item = encoded.unwrap_or_default();
         let size = |image: Option<&[u8]>| image.map_or(0, stored_item_bytes);
         let bytes = size(before.map(|image| &image[..])).max(size(item.as_deref()));
-        Ok(EvaluatedAction { fault, is_mistyped, before: newest.image, item, bytes, versioning })
-    }
-
-    /// Why an item is invalid for an index, if it is.
-    ///
-    /// # Errors
-    /// The item's entry with its derived rows could not be written. A decided commit must never fail.
-    fn index_fault(
-        self,
-        key: &Image,
-        before: Option<&Image>,
-        item: Option<&[u8]>,
-    ) -> Result<Option<WriteFault>, WriteError> {
-        let Some(plan) = self.partition.work.newest() else { return Ok(None) };
-        let more = match self.partition.changelog().derive_rows(&plan, key, before, item, Cause::Request) {
-            Err(WriteError::IndexKey(fault)) => return Ok(Some(*fault)),
-            more => more?,
-        };
-        let mut operations = Operations::from([match item {
-            Some(item) => Operation::Put { key: key.clone(), image: Rc::from(item) },
-            None => Operation::Delete { key: key.clone() },
-        }]);
-        more.add_to(&self.partition.system, Slot(0), Timestamp(0), &mut operations);
-        let mut entry =
-            Entry { operations, note: MetadataBytes::from_elem(0, EXTRA_BYTES_MAX), ..Entry::default() };
-        self.partition.pack_if_large(&self.partition.group.borrow(), &mut entry);
-        self.engine().admits(self.id(), [&entry])?;
-        Ok(None)
+        Ok(EvaluatedAction { fault, is_mistyped, before: newest.image, item, bytes, versioning, commit })
     }
 
     /// The timestamp to retry above, if the prepare may be a late duplicate or its clock is far ahead.
@@ -396,8 +379,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         {
             return Err(NotReady::FormatsNotAdopted.into());
         }
-        let standing = self.locks.standing();
-        let standing = TransactionState { prepared: standing.prepared + keys.len() as u32, ..standing };
+        let reserved_bytes = self.admit_commit(keys, evaluated.iter().map(|one| &one.commit), &rows)?;
+        let mut standing = self.locks.standing();
+        standing.prepared += keys.len() as u32;
+        standing.reserved_bytes += reserved_bytes;
         let key_of = |ordinal| row_key(&self.partition.system, asked.transaction, ordinal);
         let put = rows.into_iter().zip(first..).map(|(row, ordinal)| (key_of(ordinal), row)).collect();
         let extra = ExtraRows { put, standing: Some(standing), ..ExtraRows::default() };
@@ -409,6 +394,8 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let is_known = asked.has_first || !self.mutant_enabled(mutants::NAME_IN_FIRST_GROUP_ONLY);
         let token = if is_known { asked.request.0 } else { asked.transaction };
         self.locks.lock(asked.transaction, token, first, keys, now_ns);
+        self.locks.reserve(asked.transaction, reserved_bytes);
+        self.update_reservation(&self.partition.group.borrow());
         let size = |(key, one): (&Image, &EvaluatedAction)| {
             WriteSize::of(key, one.before.as_deref(), one.item.as_deref())
         };
