@@ -10,6 +10,7 @@ mod indexes;
 mod leader_zone;
 mod liveness;
 mod metadata;
+mod no_space;
 mod placement;
 mod rebuild;
 mod replicas;

@@ -75,6 +75,8 @@ pub struct Fleet {
     pub ordered: RefCell<Vec<(PartitionId, MemberId)>>,
     /// The grace period of dead nodes, if they are removed.
     pub remove_after: Rc<Cell<Option<Duration>>>,
+    /// Limits of page files, which apply from a node's next start.
+    pub page_bytes_max: RefCell<BTreeMap<u32, u64>>,
     pub archive: Archive,
 }
 
@@ -311,7 +313,11 @@ impl Topic for Rc<Fleet> {
     }
 
     fn configure(&self, config: &mut CoreConfig) -> EngineConfig {
-        small_engine(config.place, 8 << 20)
+        let mut engine = small_engine(config.place, 8 << 20);
+        if let Some(&bytes_max) = self.page_bytes_max.borrow().get(&config.place.node.0) {
+            engine.pages.bytes_max = bytes_max;
+        }
+        engine
     }
 
     fn start(&mut self, node: u32, boot: Boot) -> Rc<TestShard> {
