@@ -19,6 +19,7 @@ mod faults;
 mod features;
 mod feed;
 mod flow_control;
+mod full_quorum;
 mod global;
 mod idempotency;
 mod inline;

@@ -1,0 +1,223 @@
+//! Disks of unequal size: a leader rejects what its quorum could not take, and leaves a disk that alone is full.
+
+use super::world::{World, descriptor, item, partition_key, place, renew, stream};
+use crate::harness::{SECOND, holds_unless};
+use evenkeel_host::Runtime;
+use evenkeel_model::key::encode_key;
+use evenkeel_model::{KeyValue, MemberKind, ReplicaDescriptor};
+use evenkeel_partition::mutants::FULL_FOLLOWERS_IGNORED;
+use evenkeel_partition::{CoreConfig, WriteError};
+use evenkeel_storage::{EngineConfig, Limits};
+use std::time::Duration;
+
+const ITEM_BYTES: usize = 64 << 10;
+const ITEMS_PER_MIB: u64 = 16;
+/// Page file limits in MiB.
+const SMALL: u64 = 20;
+const LARGE: u64 = 96;
+/// The core that leads first.
+const LEADER: usize = 2;
+const SPARE: usize = 3;
+
+/// The result of a write; `None` if it got no response.
+type Response = Option<Result<(), WriteError>>;
+
+/// Limits the page files of cores 0 to 2.
+fn limits<const A: u64, const B: u64, const C: u64>(engine: &mut EngineConfig, config: &mut CoreConfig) {
+    let core = (0..=SPARE).find(|&core| place(core) == config.place).unwrap();
+    engine.pages.bytes_max = [A, B, C, LARGE][core] << 20;
+    engine.pages.limits = Limits::default();
+    engine.table_bytes_max = 2 << 20;
+}
+
+fn key(number: u64) -> Vec<u8> {
+    encode_key(&partition_key("full"), Some(&KeyValue::N(number.into())))
+}
+
+/// A group, and a client that writes numbered items.
+struct Table {
+    world: World,
+    /// Incompressible. Items are too large to share a page, so they can all be alike.
+    item: Vec<u8>,
+    /// The items from 0 up to this number were written.
+    count: u64,
+}
+
+impl Table {
+    fn new<const A: u64, const B: u64, const C: u64>() -> Table {
+        let mut world = World::tuned(1, 1 << 20, None, limits::<A, B, C>);
+        world.schedule.instant_disks = true;
+        let letter = |_| char::from(b' ' + (world.runtime.random() % 95) as u8);
+        let item = item(&(0..ITEM_BYTES).map(letter).collect::<String>());
+        let mut table = Table { world, item, count: 0 };
+        table.lead_at(LEADER);
+        table
+    }
+
+    fn lead_at(&mut self, leader: usize) {
+        let leads = |world: &World| {
+            (0..3).for_each(|core| _ = world.partition(core).pass_lead(descriptor(leader).member));
+            world.partition(leader).serves()
+        };
+        assert!(self.world.until(10 * SECOND, leads), "{}", self.world.describe(leader));
+    }
+
+    /// Puts the next item, once.
+    fn put(&mut self, core: usize) -> Response {
+        let partition = self.world.partition(core);
+        let (key, item) = (key(self.count), self.item.clone());
+        let response = self.world.run(5 * SECOND, async move { partition.put(&key, &item).await });
+        self.count += u64::from(matches!(response, Some(Ok(()))));
+        response
+    }
+
+    fn delete(&mut self, core: usize, number: u64) -> Response {
+        let partition = self.world.partition(core);
+        self.world.run(5 * SECOND, async move { partition.delete(&key(number)).await })
+    }
+
+    /// Puts items until there are `mib` of them, or retries do not help. Returns the last response.
+    fn fill(&mut self, core: usize, mib: u64) -> Response {
+        let mut failures = 0;
+        while self.count < mib * ITEMS_PER_MIB {
+            match self.put(core) {
+                Some(Ok(())) => failures = 0,
+                // A flush may still free some space.
+                Some(Err(_)) if failures < 5 => {
+                    failures += 1;
+                    self.world.pass(Duration::from_millis(300));
+                }
+                last => return last,
+            }
+        }
+        Some(Ok(()))
+    }
+
+    /// Fills the followers, and checks that puts are rejected before anything is written.
+    #[track_caller]
+    fn fill_quorum(&mut self) {
+        let last = self.fill(LEADER, LARGE);
+        assert!(matches!(last, Some(Err(WriteError::QuorumFull))), "{last:?}; {}", self.describe());
+        self.assert_quorum_full();
+    }
+
+    #[track_caller]
+    fn assert_quorum_full(&mut self) {
+        let end = self.world.partition(LEADER).report().end;
+        let response = self.put(LEADER);
+        assert!(matches!(response, Some(Err(WriteError::QuorumFull))), "{response:?}; {}", self.describe());
+        assert_eq!(self.world.partition(LEADER).report().end, end);
+        assert!(self.world.partition(LEADER).rejects_puts() && !self.world.shard(LEADER).is_disk_full());
+    }
+
+    fn describe(&self) -> String {
+        let world = &self.world;
+        let cores = (0..3).filter(|&core| world.is_up(core));
+        let states = cores.map(|core| (world.describe(core), world.shard(core).is_disk_full()));
+        format!("{} items, and whether each core is full: {:#?}", self.count, states.collect::<Vec<_>>())
+    }
+}
+
+#[test]
+fn two_full_followers_reject_puts_and_take_all_deletes() {
+    let mut table = Table::new::<64, 64, 96>();
+    table.fill_quorum();
+    assert!(table.count > 40 * ITEMS_PER_MIB, "{}", table.describe());
+    for number in 0..table.count {
+        let response = table.delete(LEADER, number);
+        assert!(matches!(response, Some(Ok(()))), "delete {number}: {response:?}; {}", table.describe());
+    }
+    let has_space = table.world.until(30 * SECOND, |world| !world.partition(LEADER).rejects_puts());
+    assert!(has_space, "{}", table.describe());
+    table.put(LEADER).unwrap().unwrap();
+    table.world.settle(&[0, 1, 2]);
+}
+
+#[test]
+fn no_put_blocks_the_deletes_behind_it() {
+    holds_unless(&[FULL_FOLLOWERS_IGNORED], |mutants| {
+        let mut table = Table::new::<SMALL, SMALL, LARGE>();
+        table.world.runtime.set_mutants(mutants);
+        table.fill(LEADER, LARGE);
+        matches!(table.delete(LEADER, 0), Some(Ok(())))
+    });
+}
+
+#[test]
+fn a_restarted_leader_learns_of_idle_full_followers() {
+    let mut table = Table::new::<SMALL, SMALL, LARGE>();
+    table.fill_quorum();
+    table.world.restart(LEADER);
+    table.world.pass(3 * SECOND);
+    table.lead_at(LEADER);
+    table.assert_quorum_full();
+    // Any member may take over from a draining leader, since none would have a quorum with space.
+    table.lead_at(0);
+    table.world.pass(15 * SECOND);
+    assert!(table.world.partition(0).serves(), "{}", table.describe());
+}
+
+#[test]
+fn one_full_follower_stops_puts_only_while_the_other_is_down() {
+    let mut table = Table::new::<SMALL, LARGE, LARGE>();
+    let last = table.fill(LEADER, SMALL + 1);
+    assert!(
+        matches!(last, Some(Ok(()))) && table.world.shard(0).is_disk_full(),
+        "{last:?}; {}",
+        table.describe()
+    );
+    table.world.crash(1);
+    table.world.pass(2 * SECOND);
+    table.assert_quorum_full();
+    table.world.start(1);
+    table.world.pass(5 * SECOND);
+    let leader = table.world.leader();
+    let response = table.put(leader);
+    assert!(matches!(response, Some(Ok(()))), "{response:?}; {}", table.describe());
+}
+
+#[test]
+fn a_log_replica_does_not_stand_in_for_a_full_follower() {
+    let mut table = Table::new::<SMALL, LARGE, LARGE>();
+    let world = &mut table.world;
+    world.crash(1);
+    world.start(SPARE);
+    let member = world.reserve_number(LEADER);
+    let add = ReplicaDescriptor { member, kind: MemberKind::Log, place: place(SPARE) };
+    world.create(SPARE, add.into());
+    world.swap(LEADER, descriptor(1).member, add, 10 * SECOND);
+    table.fill_quorum();
+    table.delete(LEADER, 0).unwrap().unwrap();
+}
+
+#[test]
+fn a_delete_whose_stream_record_does_not_fit_on_the_quorum_is_rejected() {
+    let mut table = Table::new::<SMALL, SMALL, LARGE>();
+    renew(&mut table.world, LEADER, 1, stream(1)).unwrap();
+    table.fill_quorum();
+    let response = table.delete(LEADER, 0);
+    assert!(matches!(response, Some(Err(WriteError::StreamFull))), "{response:?}; {}", table.describe());
+}
+
+#[test]
+fn a_full_leader_hands_over_and_does_not_get_leadership_back() {
+    let mut table = Table::new::<LARGE, LARGE, SMALL>();
+    table.fill(LEADER, LARGE);
+    let leader = table.world.leader();
+    assert_ne!(leader, LEADER, "{}", table.describe());
+    let term = table.world.partition(leader).term();
+    assert!(!table.world.partition(leader).pass_lead(descriptor(LEADER).member));
+    let last = table.fill(leader, SMALL + 1);
+    assert!(matches!(last, Some(Ok(()))), "{last:?}; {}", table.describe());
+    table.world.pass(15 * SECOND);
+    assert_eq!(table.world.partition(leader).term(), term, "{}", table.describe());
+}
+
+#[test]
+fn a_full_leader_stays_while_its_followers_cannot_report() {
+    let mut table = Table::new::<LARGE, LARGE, SMALL>();
+    table.world.network.old.set(Some(0));
+    let last = table.fill(LEADER, LARGE);
+    assert!(matches!(&last, Some(Err(error)) if error.is_disk_full()), "{last:?}; {}", table.describe());
+    assert_eq!(table.world.leader(), LEADER);
+}
