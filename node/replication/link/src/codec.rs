@@ -14,7 +14,7 @@ use evenkeel_partition::{
 };
 use evenkeel_paxos::{EntryKind, Message, Support, Vote};
 use evenkeel_storage::limits::FRAME_BYTES_MAX;
-use evenkeel_storage::{Entry, LogEnd, MetadataBytes, Operation};
+use evenkeel_storage::{Entry, Fullness, LogEnd, MetadataBytes, Operation};
 use evenkeel_wire::{Frame, Kind, decode, encode, encode_into};
 use rkyv::api::high::HighDeserializer;
 use rkyv::{Archived, Deserialize, rancor};
@@ -159,8 +159,23 @@ pub fn encode_wal_report(report: WalReport) -> Bytes {
     encode(&report, 0, 0)
 }
 
-pub fn encode_disk_space(is_full: bool) -> Bytes {
-    encode(&wire::DiskSpace { is_full }, 0, 0)
+pub fn encode_disk_space(fullness: Fullness) -> Bytes {
+    let fullness = match fullness {
+        Fullness::HasSpace => 0,
+        Fullness::Full => 1,
+        Fullness::RejectsUpstream => 2,
+        Fullness::RejectsStreamKeys => 3,
+    };
+    encode(&wire::DiskSpace { fullness }, 0, 0)
+}
+
+fn read_disk_space(report: &wire::ArchivedDiskSpace) -> Fullness {
+    match report.fullness {
+        0 => Fullness::HasSpace,
+        1 => Fullness::Full,
+        2 => Fullness::RejectsUpstream,
+        _ => Fullness::RejectsStreamKeys,
+    }
 }
 
 fn read_wal_report(report: &wire::ArchivedWalReport) -> WalReport {
@@ -196,7 +211,7 @@ pub fn decode_message(frame: &Frame) -> Result<CoreMessage, CodecError> {
         Some(Kind::Group) => Ok(CoreMessage::Group(read_group(decode::<wire::Group>(frame)?)?)),
         Some(Kind::WalReport) => Ok(CoreMessage::Log(read_wal_report(decode::<wire::WalReport>(frame)?))),
         Some(Kind::DiskSpace) => {
-            Ok(CoreMessage::DiskSpace { is_full: decode::<wire::DiskSpace>(frame)?.is_full })
+            Ok(CoreMessage::DiskSpace(read_disk_space(decode::<wire::DiskSpace>(frame)?)))
         }
         Some(Kind::Inspection) => {
             let inspection = decode::<wire::Inspection>(frame)?;

@@ -11,7 +11,7 @@ use evenkeel_partition::{
 };
 use evenkeel_paxos::{Anchor, Answer, EntryKind, MemberId, MemberKind, Message, Support, Time, Vote};
 use evenkeel_storage::space::{Extent, PageKind, PageReference, RootReference};
-use evenkeel_storage::{ConsistencyPoint, Entry, LogEnd, Operation};
+use evenkeel_storage::{ConsistencyPoint, Entry, Fullness, LogEnd, Operation};
 use evenkeel_wire::message::Members;
 use evenkeel_wire::{Frame, HEADER_BYTES, encode, frame};
 use std::rc::Rc;
@@ -183,9 +183,9 @@ fn wal_reports_round_trip() {
 
 #[test]
 fn disk_reports_round_trip() {
-    for sent in [false, true] {
+    for sent in [Fullness::HasSpace, Fullness::Full, Fullness::RejectsUpstream, Fullness::RejectsStreamKeys] {
         let found = decode_message(&frame::open(encode_disk_space(sent)).unwrap()).unwrap();
-        assert!(matches!(found, CoreMessage::DiskSpace { is_full } if is_full == sent), "{found:?}");
+        assert!(matches!(found, CoreMessage::DiskSpace(fullness) if fullness == sent), "{found:?}");
     }
 }
 

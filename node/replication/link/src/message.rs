@@ -238,11 +238,12 @@ pub struct ChunksTaken {
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct NoRoom {}
 
-/// Whether the sender's disk is full, apart from its reserve. Sent only to cores with WAL version
+/// How full the sender's disk is. Sent only to cores with WAL version
 /// [`DISK_SPACE_FROM`](evenkeel_storage::DISK_SPACE_FROM).
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct DiskSpace {
-    pub is_full: bool,
+    /// A [`Fullness`](evenkeel_storage::Fullness), from 0 for a disk with space. An unknown value reads as the highest.
+    pub fullness: u8,
 }
 
 evenkeel_wire::messages! {

@@ -8,7 +8,7 @@ use crate::hub::witness::WalReport;
 use evenkeel_model::{Generation, PartitionId, ShardAddr, Slot, TableId, Timestamp};
 use evenkeel_paxos::{Anchor, MemberId, Message, Support, Vote};
 use evenkeel_storage::space::{PageKind, PageReference, RootReference};
-use evenkeel_storage::{ConsistencyPoint, Entry, Operation};
+use evenkeel_storage::{ConsistencyPoint, Entry, Fullness, Operation};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -99,10 +99,8 @@ pub enum CoreMessage {
     Group(GroupMessage),
     /// A message of the stale-disk check.
     Log(WalReport),
-    /// Whether the sender's disk is full, apart from its reserve. Requires [`Outbox::reads_disk_space`].
-    DiskSpace {
-        is_full: bool,
-    },
+    /// How full the sender's disk is. Requires [`Outbox::reads_disk_space`].
+    DiskSpace(Fullness),
 }
 
 /// A message from one member of a group to another.

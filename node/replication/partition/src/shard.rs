@@ -30,8 +30,8 @@ use evenkeel_model::compact::Format;
 use evenkeel_model::{Generation, NodeId, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_paxos::{Member, MemberId, MemberKind, Time};
 use evenkeel_storage::{
-    AdoptError, Attribution, CheckpointError, Engine, EngineStatistics, FlushCounts, PartitionError,
-    RecoveredPartition, Recovery, ScrubCounts,
+    AdoptError, Attribution, CheckpointError, Engine, EngineStatistics, FlushCounts, Fullness,
+    PartitionError, RecoveredPartition, Recovery, ScrubCounts,
 };
 use rustc_hash::FxHashMap;
 use std::borrow::Cow;
@@ -395,7 +395,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         match message {
             CoreMessage::Group(message) => self.deliver(from, message),
             CoreMessage::Log(report) => self.handle_wal_report(from, report),
-            CoreMessage::DiskSpace { is_full } => self.hub.peers.handle_disk_report(from, is_full),
+            CoreMessage::DiskSpace(fullness) => self.hub.peers.handle_disk_report(from, fullness),
             CoreMessage::Support { support, chosen } => {
                 let began = self.hub.peers.supported(from, &support);
                 began.into_iter().for_each(|core| self.liveness_changed(core));
@@ -480,10 +480,10 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Updates the disk state that the next heartbeats report, and moves leaders off a full disk.
     fn check_disk(&self) {
-        let is_full = self.engine.is_disk_full();
-        self.hub.peers.set_disk_full(is_full);
+        let fullness = self.engine.fullness();
+        self.hub.peers.set_fullness(fullness);
         self.hub.peers.full_disks.borrow_mut().expire(self.hub.now());
-        if is_full {
+        if fullness != Fullness::HasSpace {
             self.listed(|registry| &registry.led).iter().for_each(|partition| partition.leave_full_disk());
         }
     }

@@ -20,6 +20,10 @@ use crate::{
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 
+/// The parts of the page file's reserve that a leader keeps free of upstream data, and of stream records with keys.
+const UPSTREAM_SIXTEENTHS: u64 = 10;
+const STREAM_KEYS_SIXTEENTHS: u64 = 7;
+
 /// Who has admitted an entry before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Source {
@@ -33,6 +37,19 @@ pub enum Source {
     Leader,
     /// It ends a transaction, whose space is [reserved](Engine::set_reserved).
     Decided,
+}
+
+/// How much of its reserve a shard has used, by the entries that it would no longer propose. Followers report this, so
+/// that a leader with more space stops where they would.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fullness {
+    HasSpace,
+    /// New data is rejected; see [`Engine::is_disk_full`].
+    Full,
+    /// So is data from [`Source::Upstream`].
+    RejectsUpstream,
+    /// So are deletes that write [`Purpose::StreamKeys`].
+    RejectsStreamKeys,
 }
 
 /// The properties of an entry that decide its limits.
@@ -68,9 +85,9 @@ impl Claim {
         match (self.purpose, self.source) {
             (Purpose::Metadata, _) | (_, Source::Decided) => None,
             (Purpose::Put | Purpose::StreamCopy, Source::Proposal) => Some(16),
-            (Purpose::Put | Purpose::StreamCopy, Source::Upstream) => Some(10),
+            (Purpose::Put | Purpose::StreamCopy, Source::Upstream) => Some(UPSTREAM_SIXTEENTHS),
             (Purpose::Put | Purpose::StreamCopy, Source::Leader) => Some(8),
-            (Purpose::StreamKeys, Source::Proposal | Source::Upstream) => Some(7),
+            (Purpose::StreamKeys, Source::Proposal | Source::Upstream) => Some(STREAM_KEYS_SIXTEENTHS),
             (Purpose::StreamKeys, Source::Leader) => Some(6),
             // Rejected transactions write to the ledger too, and must not take the space of real deletes.
             (Purpose::Delete, Source::Proposal) if self.is_for_deletes => Some(6),
@@ -166,6 +183,34 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let claim = Claim::new(&self.inner.state.partitions.borrow(), id, Source::Proposal, purpose);
         self.check_page_file(claim, &self.inner.reclaimer.watch(), bytes)
             .map_err(|refused| self.count_refusal(claim.explain(refused)))
+    }
+
+    /// How full this shard is.
+    pub fn fullness(&self) -> Fullness {
+        if !self.is_disk_full() {
+            return Fullness::HasSpace;
+        }
+        let headroom = self.inner.state.headroom();
+        let rejects = |kept_sixteenths| headroom.is_kept() && !headroom.fits(0, kept_sixteenths);
+        if rejects(STREAM_KEYS_SIXTEENTHS) {
+            Fullness::RejectsStreamKeys
+        } else if rejects(UPSTREAM_SIXTEENTHS) {
+            Fullness::RejectsUpstream
+        } else {
+            Fullness::Full
+        }
+    }
+
+    /// The least fullness at which a replica should not be sent such an entry; `None` if the entry always goes on.
+    pub fn rejected_from(&self, id: PartitionId, source: Source, purpose: Purpose) -> Option<Fullness> {
+        let claim = Claim::new(&self.inner.state.partitions.borrow(), id, source, purpose);
+        match (claim.purpose, source) {
+            _ if claim.is_catalogue() => None,
+            (Purpose::Put | Purpose::StreamCopy, Source::Proposal) => Some(Fullness::Full),
+            (Purpose::Put | Purpose::StreamCopy, Source::Upstream) => Some(Fullness::RejectsUpstream),
+            (Purpose::StreamKeys, Source::Proposal | Source::Upstream) => Some(Fullness::RejectsStreamKeys),
+            _ => None,
+        }
     }
 
     /// Sets the total bytes that a partition's prepared transactions will write. Proposals cannot take that space. The

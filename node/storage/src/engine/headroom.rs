@@ -180,11 +180,6 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// The size of the page file's reserve; 0 on a small shard.
-    pub fn reserve_bytes(&self) -> u64 {
-        self.inner.state.headroom().reserve
-    }
-
     /// Whether new puts are rejected for lack of disk space. The reserves are still there when this turns true, for
     /// deletes and for the writes that were admitted elsewhere.
     pub fn is_disk_full(&self) -> bool {

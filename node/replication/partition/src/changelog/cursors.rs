@@ -144,11 +144,6 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         batch: &Batch<'_>,
         term: u64,
     ) -> Result<Proposal, WriteError> {
-        let put_bytes = |(key, item): &ValidatedWrite<'_>| Some(key.len() + item.as_ref()?.0.len());
-        let bytes = rows.iter().filter_map(put_bytes).sum::<usize>() as u64;
-        if bytes > 0 && !self.partition.quorum_takes_upstream(&self.partition.group.borrow(), bytes) {
-            return Err(WriteError::QuorumFull);
-        }
         let (key, image) = row(&self.partition.system, batch.feed, batch.upto);
         let cursor = (key, Some((image.as_slice().into(), header_of(&image))));
         if self.mutant_enabled(mutants::CURSOR_APART) {

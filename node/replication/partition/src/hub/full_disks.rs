@@ -5,14 +5,13 @@
 //! space again. Time alone never does: a silent core stays full.
 
 use evenkeel_paxos::Time;
+use evenkeel_storage::Fullness;
 use std::collections::BTreeMap;
 
 /// A peer has space again after this many heartbeats without a report.
 const REPORT_HEARTBEATS: u8 = 10;
 /// A nearly full disk has space after each flush. Leaders avoid it for this long, or they would move back and forth.
 const HOLD_DOWN_NS: u64 = 10_000_000_000;
-/// For this long after its first report, a peer's reserve is assumed to be intact. Other groups may use it up later.
-const GRACE_NS: u64 = 1_000_000_000;
 
 /// The cores that are full or recently were, by peer number. `None` is this core.
 #[derive(Default)]
@@ -22,25 +21,14 @@ pub(crate) struct FullDisks {
 
 #[derive(Clone, Copy)]
 enum State {
-    Full { heartbeats_left: u8, grace: Grace },
+    Full { fullness: Fullness, heartbeats_left: u8 },
     Freed { hold_until: Time },
 }
 
-/// The use that this core makes of a full core's reserve.
-#[derive(Clone, Copy)]
-struct Grace {
-    until: Time,
-    used_bytes: u64,
-}
-
 impl FullDisks {
-    pub fn record(&mut self, core: Option<usize>, is_full: bool, now: Time) {
-        if is_full {
-            let grace = match self.cores.get(&core) {
-                Some(State::Full { grace, .. }) => *grace,
-                _ => Grace { until: now.after(GRACE_NS), used_bytes: 0 },
-            };
-            self.cores.insert(core, State::Full { heartbeats_left: REPORT_HEARTBEATS, grace });
+    pub fn record(&mut self, core: Option<usize>, fullness: Fullness, now: Time) {
+        if fullness != Fullness::HasSpace {
+            self.cores.insert(core, State::Full { fullness, heartbeats_left: REPORT_HEARTBEATS });
         } else if self.is_full(core) {
             self.cores.insert(core, State::Freed { hold_until: now.after(HOLD_DOWN_NS) });
         }
@@ -51,19 +39,9 @@ impl FullDisks {
         if let Some(State::Full { heartbeats_left, .. }) = self.cores.get_mut(&Some(core)) {
             *heartbeats_left -= 1;
             if *heartbeats_left == 0 {
-                self.record(Some(core), false, now);
+                self.record(Some(core), Fullness::HasSpace, now);
             }
         }
-    }
-
-    /// Claims a part of the reserve of a core that has just become full. All claims together stay within `bytes_max`.
-    pub fn claim_reserve(&mut self, core: Option<usize>, bytes: u64, bytes_max: u64, now: Time) -> bool {
-        let Some(State::Full { grace, .. }) = self.cores.get_mut(&core) else { return false };
-        if now > grace.until || grace.used_bytes + bytes > bytes_max {
-            return false;
-        }
-        grace.used_bytes += bytes;
-        true
     }
 
     /// Forgets the cores whose hold-down has ended.
@@ -77,8 +55,15 @@ impl FullDisks {
         self.cores.is_empty()
     }
 
+    pub fn fullness(&self, core: Option<usize>) -> Fullness {
+        match self.cores.get(&core) {
+            Some(State::Full { fullness, .. }) => *fullness,
+            Some(State::Freed { .. }) | None => Fullness::HasSpace,
+        }
+    }
+
     pub fn is_full(&self, core: Option<usize>) -> bool {
-        matches!(self.cores.get(&core), Some(State::Full { .. }))
+        self.fullness(core) != Fullness::HasSpace
     }
 
     /// Whether a core is full, or within its hold-down.
@@ -97,11 +82,11 @@ mod tests {
     fn only_heartbeats_without_a_report_clear_it() {
         let mut disks = FullDisks::default();
         let later = Time(100 * HOLD_DOWN_NS);
-        disks.record(Some(PEER), true, Time(0));
+        disks.record(Some(PEER), Fullness::Full, Time(0));
         disks.expire(later);
         assert!(disks.is_full(Some(PEER)), "silence is not space");
         for _ in 0..2 * REPORT_HEARTBEATS {
-            disks.record(Some(PEER), true, later);
+            disks.record(Some(PEER), Fullness::Full, later);
             disks.heartbeat(PEER, later);
         }
         for _ in 1..REPORT_HEARTBEATS {
@@ -112,25 +97,13 @@ mod tests {
     }
 
     #[test]
-    fn a_reserve_is_claimed_only_in_part_and_soon_after_the_first_report() {
-        let mut disks = FullDisks::default();
-        assert!(!disks.claim_reserve(Some(PEER), 1, 10, Time(0)));
-        disks.record(Some(PEER), true, Time(0));
-        assert!(disks.claim_reserve(Some(PEER), 6, 10, Time(0)));
-        disks.record(Some(PEER), true, Time(GRACE_NS));
-        assert!(!disks.claim_reserve(Some(PEER), 6, 10, Time(GRACE_NS)));
-        assert!(disks.claim_reserve(Some(PEER), 1, 10, Time(GRACE_NS)));
-        assert!(!disks.claim_reserve(Some(PEER), 1, 10, Time(GRACE_NS + 1)));
-    }
-
-    #[test]
     fn a_freed_disk_is_held_down_once() {
         let mut disks = FullDisks::default();
-        disks.record(None, false, Time(0));
+        disks.record(None, Fullness::HasSpace, Time(0));
         assert!(disks.is_empty());
-        disks.record(None, true, Time(0));
-        disks.record(None, false, Time(1));
-        disks.record(None, false, Time(HOLD_DOWN_NS));
+        disks.record(None, Fullness::Full, Time(0));
+        disks.record(None, Fullness::HasSpace, Time(1));
+        disks.record(None, Fullness::HasSpace, Time(HOLD_DOWN_NS));
         disks.expire(Time(HOLD_DOWN_NS));
         assert!(!disks.is_full(None) && disks.was_recently_full(None));
         disks.expire(Time(HOLD_DOWN_NS + 1));

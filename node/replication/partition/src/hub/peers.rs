@@ -20,7 +20,7 @@ use crate::sessions::OUTCOMES_BYTES_MAX;
 use evenkeel_host::Runtime;
 use evenkeel_model::{NodeId, ShardAddr, ShardId, TableId};
 use evenkeel_paxos::{Grant, Settings, Support, SupportSettings, SupportTable, Time};
-use evenkeel_storage::LogEnd;
+use evenkeel_storage::{Fullness, LogEnd};
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -399,31 +399,32 @@ impl<R: Runtime> Peers<R> {
         true
     }
 
-    /// Records whether this core's disk is full, and reports a change to all peers.
-    pub fn set_disk_full(&self, is_full: bool) {
-        if is_full == self.full_disks.borrow().is_full(None) {
+    /// Records how full this core's disk is, and reports a change to all peers.
+    pub fn set_fullness(&self, fullness: Fullness) {
+        if fullness == self.full_disks.borrow().fullness(None) {
             return;
         }
-        self.full_disks.borrow_mut().record(None, is_full, self.now());
-        self.recipients().into_iter().for_each(|(_, place)| self.send_disk_report(place, is_full));
+        self.full_disks.borrow_mut().record(None, fullness, self.now());
+        self.recipients().into_iter().for_each(|(_, place)| self.send_disk_report(place, fullness));
     }
 
     /// Precedes each heartbeat, so that a peer that has just started knows of a full disk before it can lead.
     fn repeat_disk_report(&self, to: ShardAddr) {
-        if self.full_disks.borrow().is_full(None) {
-            self.send_disk_report(to, true);
+        let fullness = self.full_disks.borrow().fullness(None);
+        if fullness != Fullness::HasSpace {
+            self.send_disk_report(to, fullness);
         }
     }
 
-    fn send_disk_report(&self, to: ShardAddr, is_full: bool) {
+    fn send_disk_report(&self, to: ShardAddr, fullness: Fullness) {
         if self.config.outbox.reads_disk_space(to) {
-            self.config.outbox.send(to, CoreMessage::DiskSpace { is_full });
+            self.config.outbox.send(to, CoreMessage::DiskSpace(fullness));
         }
     }
 
-    pub fn handle_disk_report(&self, from: ShardAddr, is_full: bool) {
+    pub fn handle_disk_report(&self, from: ShardAddr, fullness: Fullness) {
         if let Some(core) = self.sender(from) {
-            self.full_disks.borrow_mut().record(Some(core), is_full, self.now());
+            self.full_disks.borrow_mut().record(Some(core), fullness, self.now());
         }
     }
 

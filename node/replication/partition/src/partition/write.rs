@@ -109,6 +109,8 @@ impl Outcome {
 /// Why an entry was not proposed; nothing was done.
 pub(crate) enum ProposalRejected {
     Engine(storage::Refused),
+    /// The followers that a quorum needs have no disk space for it.
+    QuorumFull,
     Group(paxos::ProposeError),
 }
 
@@ -493,6 +495,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub(crate) fn propose_error(&self, refused: ProposalRejected) -> WriteError {
         match refused {
             ProposalRejected::Engine(refused) => refused.into(),
+            ProposalRejected::QuorumFull => WriteError::QuorumFull,
             ProposalRejected::Group(paxos::ProposeError::SwapPending | paxos::ProposeError::Full) => {
                 NotReady::AwaitingQuorum.into()
             }
@@ -535,6 +538,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.pack_if_large(group, &mut entry);
         // Storage must agree first: once consensus has assigned the slot, the entry cannot be withdrawn.
         self.engine.admits_from(source, self.row.id, [&entry]).map_err(ProposalRejected::Engine)?;
+        self.check_quorum_space(group, source, || storage::Purpose::of(&entry))?;
         let checksum = entry.checksum(self.row.id, self.row.generation, end.checksum);
         self.replication().propose_entry(group, entry, checksum, now_ns).map_err(ProposalRejected::Group)?;
         self.clock.set(clock);

@@ -202,7 +202,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                     self.append_or_park(Append { from, message, entries, end });
                     self.report_room();
                     // This precedes the acknowledgement, which lets the leader's writers go on.
-                    self.hub().peers.set_disk_full(self.engine().is_disk_full());
+                    self.hub().peers.set_fullness(self.engine().fullness());
                 }
             }
             Body::PieceRequest { base: None, .. } => self.partition.sender().start(from, None),

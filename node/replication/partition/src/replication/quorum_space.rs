@@ -7,49 +7,63 @@
 use super::Group;
 use crate::mutants;
 use crate::partition::Partition;
+use crate::partition::write::ProposalRejected;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::{MemberId, MemberKind};
-
-/// A core sends a full follower at most 1/N of a reserve. The follower's own is unknown, and other leaders send to it too.
-const UPSTREAM_PART: u64 = 16;
+use evenkeel_storage::{Fullness, Purpose, Refused, Source};
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Whether new data is rejected here, because this replica's disk is full or it leads a quorum that is.
     pub fn rejects_puts(&self) -> bool {
-        self.engine.is_disk_full() || self.is_quorum_full(&self.group.borrow())
+        self.engine.is_disk_full() || self.is_quorum_at(&self.group.borrow(), Fullness::Full)
     }
 
-    /// Whether this replica leads, and has no quorum without a follower whose disk is full. Its own disk is not
-    /// considered.
+    /// Checks that a quorum has disk space for an entry, apart from this leader, whose engine decides that. `purpose` is
+    /// called only if some disk is full.
     #[inline]
-    pub(crate) fn is_quorum_full(&self, group: &Group) -> bool {
+    pub(crate) fn check_quorum_space(
+        &self,
+        group: &Group,
+        source: Source,
+        purpose: impl FnOnce() -> Purpose,
+    ) -> Result<(), ProposalRejected> {
+        if self.hub.peers.full_disks.borrow().is_empty() {
+            return Ok(());
+        }
+        let purpose = purpose();
+        let limit = self.engine.rejected_from(self.row().id, source, purpose);
+        if !limit.is_some_and(|limit| self.is_quorum_at(group, limit)) {
+            return Ok(());
+        }
+        if source == Source::Proposal && purpose.is_streamed_delete() {
+            return Err(ProposalRejected::Engine(self.engine.count_refusal(Refused::StreamFull)));
+        }
+        self.engine.count_refusal(Refused::DiskFull);
+        Err(ProposalRejected::QuorumFull)
+    }
+
+    /// Whether this replica leads, and has no quorum without a follower that is at least this full.
+    fn is_quorum_at(&self, group: &Group, limit: Fullness) -> bool {
         let disks = self.hub.peers.full_disks.borrow();
         if disks.is_empty() || !group.leads() || self.mutant_enabled(mutants::FULL_FOLLOWERS_IGNORED) {
             return false;
         }
         let own = group.replica.member().id;
         let members = group.replica.configuration();
-        let is_full = |id: MemberId| id != own && disks.is_full(group.places.core(id));
+        let fullness = |id: MemberId| disks.fullness(group.places.core(id));
+        if members.ids().iter().all(|&id| id == own || fullness(id) < limit) {
+            return false;
+        }
+        // A full follower that lags may be stuck at an earlier put.
+        let is_current = |id: MemberId| {
+            group.replica.replication(id).is_some_and(|peer| peer.matched >= group.replica.chosen().slot)
+        };
+        let has_space =
+            |id: MemberId| fullness(id) == Fullness::HasSpace || fullness(id) < limit && is_current(id);
         // A log replica cannot stand in for a full storage replica. It would keep every entry that the other lacks, and
         // once that backlog is at its limit, deletes are rejected too.
-        let has_space = |id: MemberId| id == own || !is_full(id) && self.is_storage_follower(group, id);
-        members.ids().iter().any(|&id| is_full(id)) && !members.quorum(has_space)
-    }
-
-    /// Whether a quorum can take `bytes` of data that another partition has admitted. A full one can for a short while,
-    /// in the reserve of the follower that filled last.
-    pub(crate) fn quorum_takes_upstream(&self, group: &Group, bytes: u64) -> bool {
-        if !self.is_quorum_full(group) {
-            return true;
-        }
-        let bytes_max = self.engine.reserve_bytes() / UPSTREAM_PART;
-        let mut disks = self.hub.peers.full_disks.borrow_mut();
-        let members = group.replica.configuration();
-        members.ids().iter().any(|&id| {
-            self.is_storage_follower(group, id)
-                && disks.claim_reserve(group.places.core(id), bytes, bytes_max, self.hub.now())
-        })
+        !members.quorum(|id| id == own || has_space(id) && self.is_storage_follower(group, id))
     }
 
     /// Hands leadership over if this member's disk is full, and the others form a quorum that has had space for a while.

@@ -14,7 +14,9 @@ use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::changes::Cause;
 use evenkeel_model::limits::ENCODED_KEY_BYTES_MAX;
 use evenkeel_model::{ShardAddr, Slot, Timestamp};
-use evenkeel_storage::{DISK_SPACE_FROM, Entry, MetadataBytes, Operation, Operations, Purpose, Refused};
+use evenkeel_storage::{
+    DISK_SPACE_FROM, Entry, MetadataBytes, Operation, Operations, Purpose, Refused, Source,
+};
 use std::rc::Rc;
 
 /// Space reserved in an item's commit entry for its prepared row and the request token.
@@ -100,6 +102,9 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         }
         let prepared_bytes: u64 = rows.iter().map(|row| (row.len() + ROW_OVERHEAD_BYTES) as u64).sum();
         self.engine().admits_reservation(self.id(), purpose, prepared_bytes + commit_bytes)?;
+        let quorum =
+            self.partition.check_quorum_space(&self.partition.group.borrow(), Source::Proposal, || purpose);
+        quorum.map_err(|refused| self.partition.propose_error(refused))?;
         Ok(commit_bytes)
     }
 
