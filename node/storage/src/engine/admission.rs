@@ -209,6 +209,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             (Purpose::Put | Purpose::StreamCopy, Source::Proposal) => Some(Fullness::Full),
             (Purpose::Put | Purpose::StreamCopy, Source::Upstream) => Some(Fullness::RejectsUpstream),
             (Purpose::StreamKeys, Source::Proposal | Source::Upstream) => Some(Fullness::RejectsStreamKeys),
+            // Otherwise a leader with space would let the ledger take all of its followers' reserves.
+            (Purpose::Delete, Source::Proposal) if claim.is_for_deletes => Some(Fullness::RejectsStreamKeys),
             _ => None,
         }
     }
