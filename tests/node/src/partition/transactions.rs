@@ -1,5 +1,6 @@
 //! Prepared writes are committed or discarded as decided, across leader changes.
 
+mod full_disk;
 mod retries;
 
 use crate::harness::SECOND;
