@@ -176,7 +176,7 @@ pub enum Body {
         /// How many it should hold at most.
         bytes_max: u64,
     },
-    /// The sender, a follower, reports its memtable space.
+    /// The sender, a follower, reports its memtable space, or that of a nearly full disk.
     Room {
         /// How many more bytes it can take; `None` if it has plenty again.
         bytes: Option<u64>,

@@ -21,7 +21,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 
 /// The parts of the page file's reserve that a leader keeps free of upstream data, and of stream records with keys.
-const UPSTREAM_SIXTEENTHS: u64 = 10;
+pub(super) const UPSTREAM_SIXTEENTHS: u64 = 10;
 const STREAM_KEYS_SIXTEENTHS: u64 = 7;
 
 /// Who has admitted an entry before.

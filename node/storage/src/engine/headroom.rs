@@ -71,8 +71,16 @@ impl Headroom {
 
     /// Whether `bytes` more in the memtables can be flushed, leaving these sixteenths of the reserve.
     pub fn fits(&self, bytes: u64, kept_sixteenths: u64) -> bool {
-        let kept = self.manifests + self.reserve.saturating_sub(self.manifests) * kept_sixteenths / 16;
-        self.free() >= self.flush_space + FLUSH_EXPANSION * bytes + kept
+        self.free() >= self.flush_space + FLUSH_EXPANSION * bytes + self.kept(kept_sixteenths)
+    }
+
+    /// The most bytes that [fit](Self::fits).
+    pub fn memtable_room(&self, kept_sixteenths: u64) -> u64 {
+        self.free().saturating_sub(self.flush_space + self.kept(kept_sixteenths)) / FLUSH_EXPANSION
+    }
+
+    fn kept(&self, sixteenths: u64) -> u64 {
+        self.manifests + self.reserve.saturating_sub(self.manifests) * sixteenths / 16
     }
 
     /// The headroom after a flush of all memtables that takes no space.

@@ -4,10 +4,12 @@ use super::world::{World, descriptor, item, partition_key, place, renew, stream}
 use crate::harness::{SECOND, holds_unless};
 use evenkeel_host::Runtime;
 use evenkeel_model::key::encode_key;
-use evenkeel_model::{KeyValue, MemberKind, ReplicaDescriptor};
+use evenkeel_model::{KeyValue, MemberKind, ReplicaDescriptor, Timestamp};
 use evenkeel_partition::mutants::FULL_FOLLOWERS_IGNORED;
-use evenkeel_partition::{CoreConfig, WriteError};
+use evenkeel_partition::{Action, Change, CoreConfig, Preparation, PrepareOutcome, WriteDemand, WriteError};
 use evenkeel_storage::{EngineConfig, Limits};
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 const ITEM_BYTES: usize = 64 << 10;
@@ -18,6 +20,8 @@ const LARGE: u64 = 96;
 /// The core that leads first.
 const LEADER: usize = 2;
 const SPARE: usize = 3;
+/// Their items together exceed the reserve of a small disk.
+const WRITERS: u64 = 64;
 
 /// The result of a write; `None` if it got no response.
 type Response = Option<Result<(), WriteError>>;
@@ -27,7 +31,7 @@ fn limits<const A: u64, const B: u64, const C: u64>(engine: &mut EngineConfig, c
     let core = (0..=SPARE).find(|&core| place(core) == config.place).unwrap();
     engine.pages.bytes_max = [A, B, C, LARGE][core] << 20;
     engine.pages.limits = Limits::default();
-    engine.table_bytes_max = 2 << 20;
+    engine.table_bytes_max = 8 << 20;
 }
 
 fn key(number: u64) -> Vec<u8> {
@@ -74,6 +78,28 @@ impl Table {
     fn delete(&mut self, core: usize, number: u64) -> Response {
         let partition = self.world.partition(core);
         self.world.run(5 * SECOND, async move { partition.delete(&key(number)).await })
+    }
+
+    /// Prepares to put this item, or to delete one.
+    fn prepare(&mut self, transaction: u128, item: Option<Vec<u8>>) -> Result<PrepareOutcome, WriteError> {
+        let partition = self.world.partition(LEADER);
+        let time = Timestamp(self.world.runtime.wall_ns());
+        let prepared = async move {
+            let key = key(0);
+            let change = Some(item.as_deref().map_or(Change::Delete, Change::Put));
+            let action = Action { key: &key, change, condition: None, return_old_on_failure: false };
+            let preparation = Preparation {
+                transaction,
+                time,
+                is_alone: false,
+                request: (transaction, 1),
+                has_first: false,
+                call: Some(1),
+                actions: vec![action],
+            };
+            partition.transactions().prepare(&preparation).await
+        };
+        self.world.run(5 * SECOND, prepared).expect("it is answered")
     }
 
     /// Puts items until there are `mib` of them, or retries do not help. Returns the last response.
@@ -141,6 +167,42 @@ fn no_put_blocks_the_deletes_behind_it() {
         table.fill(LEADER, LARGE);
         matches!(table.delete(LEADER, 0), Some(Ok(())))
     });
+}
+
+#[test]
+fn many_writers_do_not_overrun_the_reserve() {
+    let mut table = Table::new::<SMALL, SMALL, LARGE>();
+    let writers = Rc::new(Cell::new(WRITERS));
+    for writer in 0..WRITERS {
+        let partition = table.world.partition(LEADER);
+        let runtime = table.world.runtime.clone();
+        let (item, writers) = (table.item.clone(), writers.clone());
+        table.world.runtime.spawn(async move {
+            for number in (writer..).step_by(WRITERS as usize) {
+                while partition.is_congested(WriteDemand::Heavy(ITEM_BYTES as u64)) {
+                    runtime.sleep(Duration::from_millis(1)).await;
+                }
+                if partition.put(&key(number), &item).await.is_err_and(|error| error.is_disk_full()) {
+                    break;
+                }
+            }
+            writers.update(|count| count - 1);
+        });
+    }
+    let is_over = table.world.until(10 * SECOND, |_| writers.get() == 0);
+    assert!(is_over, "{} writers are stuck; {}", writers.get(), table.describe());
+    let response = table.delete(LEADER, 0);
+    assert!(matches!(response, Some(Ok(()))), "{response:?}; {}", table.describe());
+}
+
+#[test]
+fn a_transaction_is_rejected_at_prepare_unless_it_only_deletes() {
+    let mut table = Table::new::<SMALL, SMALL, LARGE>();
+    table.fill_quorum();
+    let put = table.prepare(1, Some(item("new")));
+    assert!(matches!(put, Err(WriteError::QuorumFull)), "{:?}", put.err());
+    let delete = table.prepare(2, None);
+    assert!(delete.is_ok() && table.world.partition(LEADER).rejects_puts(), "{:?}", delete.err());
 }
 
 #[test]

@@ -156,10 +156,14 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let (now, environment) = (self.hub().now(), self.partition.environment(&group.places));
         let (members, mut followers) = (group.replica.configuration(), group.room.received.borrow_mut());
         followers.retain(|one| members.contains(one.id) && now < one.reported_at.after(SATURATED_NS));
-        // A member that is down or catching up cannot stand in for another.
+        let disks = self.hub().peers.full_disks.borrow();
+        let has_full_disk =
+            |id: MemberId| group.places.core(id).is_some_and(|core| disks.is_full(Some(core)));
+        // A member that is down, is catching up or has a full disk cannot stand in for another.
         let has_quorum_without = |is_excluded: &dyn Fn(&Follower) -> bool| {
             members.quorum(|id| {
                 group.replica.lags(id, Slot(0), now, &environment).is_some()
+                    && !has_full_disk(id)
                     && !followers.iter().any(|one| one.id == id && is_excluded(one))
             })
         };

@@ -200,9 +200,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                     self.handle_input(Input::Message { from, message, entries: &votes });
                 } else {
                     self.append_or_park(Append { from, message, entries, end });
-                    self.report_room();
-                    // This precedes the acknowledgement, which lets the leader's writers go on.
+                    // These precede the acknowledgement, which lets the leader's writers go on.
                     self.hub().peers.set_fullness(self.engine().fullness());
+                    self.report_room();
                 }
             }
             Body::PieceRequest { base: None, .. } => self.partition.sender().start(from, None),
