@@ -137,7 +137,8 @@ pub enum WriteError {
     #[error(
         "the disk is full, and this delete would copy the item into the table's stream: disable the stream and \
          discard its records (`evenkeel table stream TABLE off`, `evenkeel table discard-stream TABLE`), delete a \
-         table, or add disk space"
+         table, or add disk space; a global table keeps its stream, so discard its records and delete single items in \
+         turn"
     )]
     StreamFull,
     /// The partition belongs to an index, which only its base table writes.

@@ -23,7 +23,7 @@ use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::limits::ENCODED_KEY_BYTES_MAX;
 use evenkeel_model::{ItemError, Slot, StoredHeader, Timestamp, stamp_item};
 use evenkeel_paxos as paxos;
-use evenkeel_storage::{self as storage, Entry, LatestImage, Operation, Operations, Source};
+use evenkeel_storage::{self as storage, Entry, LatestImage, Operation, Operations, Purpose, Source};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
@@ -537,12 +537,34 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let mut entry = make(slot, clock.tick(wall_ns));
         self.pack_if_large(group, &mut entry);
         // Storage must agree first: once consensus has assigned the slot, the entry cannot be withdrawn.
-        self.engine.admits_from(source, self.row.id, [&entry]).map_err(ProposalRejected::Engine)?;
-        self.check_quorum_space(group, source, || storage::Purpose::of(&entry))?;
+        self.admit_entry(source, group, &entry)?;
         let checksum = entry.checksum(self.row.id, self.row.generation, end.checksum);
         self.replication().propose_entry(group, entry, checksum, now_ns).map_err(ProposalRejected::Group)?;
         self.clock.set(clock);
         Ok(slot)
+    }
+
+    /// Checks that this replica and a quorum have space for an entry.
+    #[inline]
+    fn admit_entry(&self, source: Source, group: &Group, entry: &Entry) -> Result<(), ProposalRejected> {
+        let admit = |source| {
+            self.engine.admits_from(source, self.row.id, [entry]).map_err(ProposalRejected::Engine)?;
+            self.check_quorum_space(group, source, || Purpose::of(entry))
+        };
+        // A global table cannot disable its stream, and may have no records to discard. So its deletes may use a part of
+        // the reserve, which moves items into records that can be discarded.
+        let may_use_reserve = source == Source::Proposal
+            && self.global().has_peers()
+            && Purpose::of(entry) == Purpose::StreamCopy;
+        if !may_use_reserve {
+            return admit(source);
+        }
+        admit(Source::Upstream).map_err(|rejected| match rejected {
+            ProposalRejected::QuorumFull | ProposalRejected::Engine(storage::Refused::DiskFull) => {
+                ProposalRejected::Engine(storage::Refused::StreamFull)
+            }
+            other => other,
+        })
     }
 
     pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), WriteError> {
