@@ -191,10 +191,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             return Fullness::HasSpace;
         }
         let headroom = self.inner.state.headroom();
-        let rejects = |kept_sixteenths| headroom.is_kept() && !headroom.fits(0, kept_sixteenths);
-        if rejects(STREAM_KEYS_SIXTEENTHS) {
+        if !headroom.is_kept() {
+            Fullness::Full
+        } else if !self.inner.state.headroom_for_deletes(&headroom).fits(0, STREAM_KEYS_SIXTEENTHS) {
             Fullness::RejectsStreamKeys
-        } else if rejects(UPSTREAM_SIXTEENTHS) {
+        } else if !headroom.fits(0, UPSTREAM_SIXTEENTHS) {
             Fullness::RejectsUpstream
         } else {
             Fullness::Full

@@ -210,16 +210,4 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let claimed = headroom.after_flush().flush_space + headroom.memtable_bytes;
         free.saturating_sub(claimed + reserve + reserve / HYSTERESIS_PART)
     }
-
-    /// The free bytes of the page file, including its headroom and what it can probably grow by.
-    pub fn free_bytes(&self) -> u64 {
-        self.inner.state.headroom().free()
-    }
-
-    /// Whether a snapshot whose pages take `bytes` leaves the headroom free, once pages of `freed_bytes` are released. A
-    /// file system is taken to have space until the file has failed to grow.
-    pub fn has_space_for_snapshot(&self, bytes: u64, freed_bytes: u64) -> bool {
-        let headroom = self.inner.state.headroom();
-        headroom.free().saturating_add(freed_bytes) >= headroom.bytes().saturating_add(bytes)
-    }
 }
