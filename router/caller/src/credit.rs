@@ -16,7 +16,7 @@ use window::Window;
 
 /// A queue that has stood for this long means overload.
 const STANDING_US: u64 = 500_000;
-/// A pause between completions counts for at most this much of that.
+/// A pause between completions counts for at most this much of that, or this much per MiB of a larger request.
 const PAUSE_US_MAX: u64 = 50_000;
 
 /// The credit of one destination, and the requests that wait for it. Times are monotonic microseconds.
@@ -106,17 +106,25 @@ impl Credit {
         lock(&self.0).waiting.len()
     }
 
-    /// How long a new request would wait, by the progress of the oldest one; 0 unless there is overload.
+    /// How long a new request would wait, by the progress of the oldest one.
+    pub fn expected_wait_us(&self, now_us: u64) -> u64 {
+        lock(&self.0).expected_wait_us(now_us)
+    }
+
+    /// The same, but 0 unless there is overload.
     pub fn overload_wait_us(&self, now_us: u64) -> u64 {
         let state = lock(&self.0);
-        let oldest = state.waiting.values().next().filter(|_| state.standing_us >= STANDING_US);
-        oldest.map_or(0, |oldest| {
-            now_us.saturating_sub(oldest.arrived_us) * state.waiting.len() as u64 / oldest.position
-        })
+        if state.standing_us >= STANDING_US { state.expected_wait_us(now_us) } else { 0 }
     }
 }
 
 impl State {
+    fn expected_wait_us(&self, now_us: u64) -> u64 {
+        self.waiting.values().next().map_or(0, |oldest| {
+            now_us.saturating_sub(oldest.arrived_us) * self.waiting.len() as u64 / oldest.position
+        })
+    }
+
     fn has_room(&self) -> bool {
         self.used_bytes < self.window.bytes || self.in_flight < 2
     }
@@ -125,9 +133,10 @@ impl State {
         (self.used_bytes, self.in_flight) = (self.used_bytes + bytes, self.in_flight + 1);
     }
 
-    fn complete(&mut self, granted_us: u64, now_us: u64) {
+    fn complete(&mut self, bytes: u64, granted_us: u64, now_us: u64) {
         self.window.record(now_us.saturating_sub(granted_us), self.used_bytes, now_us);
-        self.standing_us += now_us.saturating_sub(self.completed_us).min(PAUSE_US_MAX);
+        let pause_us_max = PAUSE_US_MAX * (bytes >> 20).max(1);
+        self.standing_us += now_us.saturating_sub(self.completed_us).min(pause_us_max);
         (self.completed_us, self.now_us) = (now_us, self.now_us.max(now_us));
     }
 
@@ -199,7 +208,7 @@ impl Drop for CreditPermit<'_> {
         if let Stage::Granted { at_us } = self.stage {
             if let Some(now_us) = self.completed_us {
                 state.window.is_long_path = self.is_long_path;
-                state.complete(at_us, now_us);
+                state.complete(self.bytes, at_us, now_us);
             }
             state.release(self.bytes);
         }

@@ -28,18 +28,24 @@ const CREDIT_BYTES_MIN: u64 = 256 * 1024;
 pub const TIMEOUT: Duration = Duration::from_secs(8);
 /// Under overload, a request is rejected at once if it would wait longer than this.
 const WAIT_US_MAX: u64 = 3_500_000;
-/// Clients that give up lower that limit to half of their wait, but not below this.
+/// Each client that gives up lowers that limit by a quarter, towards this part of its own wait.
+const TIMED_OUT_WAIT_DIVISOR: u64 = 4;
 const WAIT_US_MIN: u64 = 50_000;
 /// The limit then rises again by a second in this many.
 const WAIT_RECOVERY_DIVISOR: u64 = 20;
 /// It is restored at once after a pause of this length.
 const IDLE_US: u64 = 1_000_000;
+/// A queue stays overloaded for this long after a rejection or a timeout, even if it runs empty meanwhile.
+const OVERLOAD_US_MIN: u64 = 1_000_000;
 /// More waiting requests than this are not taken for a fixed number of clients, and get a shorter limit.
 const PACED_REQUESTS_MAX: usize = 512;
 const UNPACED_WAIT_US_MAX: u64 = 200_000;
 /// A request returns its credit after this long if it waits for some partition. It must not hold up the table's other
 /// partitions.
-const HOLD_MAX: Duration = Duration::from_millis(250);
+const HOLD_MIN: Duration = Duration::from_millis(250);
+/// A costlier request takes longer on a healthy cluster too. Returning its credit early would admit more than completes.
+const HOLD_PER_MIB: Duration = Duration::from_millis(500);
+const HOLD_MAX: Duration = Duration::from_secs(4);
 
 const _: () = assert!(WAIT_US_MAX < TIMEOUT.as_micros() as u64 / 2, "a request that joins gets its turn");
 
@@ -57,12 +63,15 @@ struct Queue {
     lowered_wait_us: Cell<u64>,
     lowered_at_us: Cell<u64>,
     last_arrival_us: Cell<u64>,
+    overloaded_until_us: Cell<u64>,
 }
 
 /// A costly request that has not joined its queue yet.
 pub struct CostlyRequest<'a> {
     queue: &'a Queue,
     cost: Cost,
+    /// How long its body has waited for memory. That time counts towards its client's timeout too.
+    waited_us: u64,
 }
 
 /// Tells a queue if the client of a request that has waited in it is gone when the request ends.
@@ -70,6 +79,7 @@ struct TimeoutWatch<'a, F: Fn() -> bool> {
     admission: &'a Admission,
     queue: &'a Queue,
     arrived_us: u64,
+    granted_us: Cell<Option<u64>>,
     has_closed: F,
     /// HTTP/2 cancels a request by dropping it.
     is_cancelled: Cell<bool>,
@@ -82,6 +92,7 @@ impl Admission {
             lowered_wait_us: Cell::new(WAIT_US_MAX),
             lowered_at_us: Cell::new(0),
             last_arrival_us: Cell::new(0),
+            overloaded_until_us: Cell::new(0),
         };
         Admission {
             queues: (0..QUEUES).map(queue).collect(),
@@ -111,12 +122,15 @@ impl Admission {
             return Ok(None);
         }
         let class = class_of(operation, body);
-        let queue = &self.queues[(class % QUEUES) as usize];
-        if queue.is_full(now_us()) {
-            return Err(overloaded());
-        }
+        let queue = self.queue(class);
+        let waited_us = ticket::body_wait().as_micros() as u64;
+        queue.check_room(waited_us, now_us())?;
         ticket::set_class(class);
-        Ok(Some(CostlyRequest { queue, cost }))
+        Ok(Some(CostlyRequest { queue, cost, waited_us }))
+    }
+
+    fn queue(&self, class: u64) -> &Queue {
+        &self.queues[(class % QUEUES) as usize]
     }
 
     /// Records what a request has cost.
@@ -139,21 +153,25 @@ impl Admission {
         has_closed: impl Fn() -> bool,
         running: impl Future<Output = Result<T, ApiError>> + Unpin,
     ) -> Result<T, ApiError> {
-        let arrived_us = self.now_us();
-        let mut permit = request.join(arrived_us);
-        if permit.is_granted() {
+        let joined_us = self.now_us();
+        let mut permit = request.join(joined_us);
+        if permit.is_granted() && request.waited_us == 0 {
             return self.run_admitted(permit, request.cost, body, is_stretched, running).await;
         }
+        let arrived_us = joined_us.saturating_sub(request.waited_us);
         let watch = TimeoutWatch {
             admission: self,
             queue: request.queue,
             arrived_us,
+            granted_us: Cell::new(None),
             has_closed,
             is_cancelled: Cell::new(true),
         };
         let turn = in_router_queue(timeout(TIMEOUT, self.turn(&mut permit, operation, body))).await;
+        let granted_us = self.now_us();
+        watch.granted_us.set(Some(granted_us));
         let result = match turn {
-            Ok(Turn::Granted) if !request.queue.is_too_late(arrived_us, self.now_us()) => {
+            Ok(Turn::Granted) if !request.queue.is_too_late(arrived_us, granted_us) => {
                 let cost = self.costs.estimate(operation, body);
                 self.run_admitted(permit, cost, body, is_stretched, running).await
             }
@@ -161,7 +179,7 @@ impl Admission {
                 drop(permit);
                 running.await
             }
-            Ok(Turn::Granted | Turn::Rejected) | Err(_) => Err(overloaded()),
+            Ok(Turn::Granted | Turn::Rejected) | Err(_) => Err(request.queue.reject(granted_us)),
         };
         watch.is_cancelled.set(false);
         result
@@ -189,16 +207,19 @@ impl Admission {
         let body = body.clone();
         let request_bytes = sized(body.len(), move || parsed_bytes(&body)).await;
         ticket::reserve(request_bytes, cost.response_bytes).await;
+        let hold = (HOLD_PER_MIB * (cost.bytes >> 20) as u32).clamp(HOLD_MIN, HOLD_MAX);
         let response = loop {
-            match timeout(HOLD_MAX, &mut running).await {
-                Ok(result) => break Some(result?),
+            match timeout(hold, &mut running).await {
+                Ok(Err(error)) if error.status() >= 500 => return Err(error),
+                // A failed condition, for example, has been served like a success.
+                Ok(result) => break Some(result),
                 Err(_) if ticket::is_in_step() => {}
                 Err(_) => break None,
             }
         };
         permit.complete_on_path(self.now_us(), is_stretched);
         match response {
-            Some(response) => Ok(response),
+            Some(response) => response,
             None => running.await,
         }
     }
@@ -226,29 +247,48 @@ impl Queue {
         WAIT_US_MAX.min(self.lowered_wait_us.get() + recovered_us)
     }
 
-    fn is_full(&self, now_us: u64) -> bool {
-        let wait_us = self.credit.overload_wait_us(now_us);
-        wait_us > self.wait_us_max(now_us)
-            || wait_us > UNPACED_WAIT_US_MAX && self.credit.waiting_count() >= PACED_REQUESTS_MAX
+    /// How long a new request would wait; 0 unless there is overload.
+    fn overload_wait_us(&self, now_us: u64) -> u64 {
+        if now_us < self.overloaded_until_us.get() {
+            self.credit.expected_wait_us(now_us)
+        } else {
+            self.credit.overload_wait_us(now_us)
+        }
     }
 
-    /// Whether a request has waited for most of the time after which other clients gave up.
+    fn check_room(&self, waited_us: u64, now_us: u64) -> Result<(), ApiError> {
+        let wait_us = self.overload_wait_us(now_us);
+        let is_slow = wait_us > 0 && waited_us + wait_us > self.wait_us_max(now_us);
+        let is_long = wait_us > UNPACED_WAIT_US_MAX && self.credit.waiting_count() >= PACED_REQUESTS_MAX;
+        if is_slow || is_long { Err(self.reject(now_us)) } else { Ok(()) }
+    }
+
+    fn reject(&self, now_us: u64) -> ApiError {
+        self.overloaded_until_us.set(now_us + OVERLOAD_US_MIN);
+        overloaded()
+    }
+
+    /// Whether a request has waited so long that another one should have its turn.
     fn is_too_late(&self, arrived_us: u64, now_us: u64) -> bool {
-        let is_overloaded = self.credit.overload_wait_us(now_us) > 0;
-        is_overloaded && now_us - arrived_us > self.wait_us_max(now_us) * 3 / 2
+        self.overload_wait_us(now_us) > 0 && now_us - arrived_us > self.wait_us_max(now_us) * 3 / 2
     }
 
-    fn record_timeout(&self, arrived_us: u64, now_us: u64) {
-        let wait_us = WAIT_US_MIN.max((now_us - arrived_us) / 2);
-        self.lowered_wait_us.set(wait_us.min(self.wait_us_max(now_us)));
+    /// Records that a client has given up on a request that waited for this long. The time to serve the request is left
+    /// out, because no limit can shorten it.
+    fn record_timeout(&self, waited_us: u64, now_us: u64) {
+        let limit_us = self.wait_us_max(now_us);
+        let target_us = WAIT_US_MIN.max(waited_us / TIMED_OUT_WAIT_DIVISOR);
+        self.lowered_wait_us.set(target_us.clamp(limit_us * 3 / 4, limit_us));
         self.lowered_at_us.set(now_us);
+        self.overloaded_until_us.set(now_us + OVERLOAD_US_MIN);
     }
 }
 
 impl<F: Fn() -> bool> Drop for TimeoutWatch<'_, F> {
     fn drop(&mut self) {
         if self.is_cancelled.get() || (self.has_closed)() {
-            self.queue.record_timeout(self.arrived_us, self.admission.now_us());
+            let now_us = self.admission.now_us();
+            self.queue.record_timeout(self.granted_us.get().unwrap_or(now_us) - self.arrived_us, now_us);
         }
     }
 }

@@ -32,6 +32,13 @@ const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Bodies are collected in blocks, because a growing buffer would be copied on the worker.
 const BLOCK_BYTES: usize = 64 * 1024;
 
+#[derive(Debug)]
+pub struct ReceivedBody {
+    pub bytes: Bytes,
+    /// How long it has waited for memory.
+    pub waited: Duration,
+}
+
 /// How far a client is behind the rate for contended memory. Waits for memory do not count.
 #[derive(Default)]
 struct Lag(Duration);
@@ -55,7 +62,7 @@ pub async fn read_body(
     head: &Head<'_>,
     body: impl Body<Data = Bytes, Error: Display> + Unpin,
     pool: &MemoryPool,
-) -> Result<Bytes, ApiError> {
+) -> Result<ReceivedBody, ApiError> {
     let announced = head.text("content-length").and_then(|length| length.parse::<u64>().ok());
     let least = announced.unwrap_or(0).max(body.size_hint().lower());
     if least > REQUEST_BODY_BYTES_MAX as u64 {
@@ -73,11 +80,12 @@ async fn collect(
     mut body: impl Body<Data = Bytes, Error: Display> + Unpin,
     expected_bytes: usize,
     pool: &MemoryPool,
-) -> Result<Bytes, ApiError> {
+) -> Result<ReceivedBody, ApiError> {
     let mut blocks: Vec<Vec<u8>> = Vec::new();
     let mut total_bytes = 0;
     let mut permit = None;
     let mut lag = Lag::default();
+    let mut waited = Duration::ZERO;
     loop {
         let began = Instant::now();
         let data = match timeout(LAG_CHECK_INTERVAL, body.frame()).await {
@@ -86,7 +94,7 @@ async fn collect(
             Err(_) => Bytes::new(),
         };
         if blocks.is_empty() && data.len() <= UNCHARGED_BYTES_MAX && body.is_end_stream() {
-            return Ok(data);
+            return Ok(ReceivedBody { bytes: data, waited });
         }
         lag.record(began.elapsed(), data.len());
         total_bytes += data.len();
@@ -97,9 +105,13 @@ async fn collect(
             if lag.must_yield(pool) {
                 return Err(refused("The body arrives too slowly while other requests wait for memory"));
             }
-            let growing = permit.get_or_insert_with(|| pool.permit(expected_bytes)).grow_to(total_bytes);
-            let grown = timeout(MEMORY_TIMEOUT, growing).await;
-            grown.map_err(|_| refused("Not enough memory for more large requests"))?;
+            let permit = permit.get_or_insert_with(|| pool.permit(expected_bytes));
+            if !permit.try_grow_to(total_bytes) {
+                let blocked = Instant::now();
+                let grown = timeout(MEMORY_TIMEOUT.saturating_sub(waited), permit.grow_to(total_bytes)).await;
+                grown.map_err(|_| refused("Not enough memory for more large requests"))?;
+                waited += blocked.elapsed();
+            }
         }
         match blocks.last_mut() {
             Some(block) if block.len() + data.len() <= BLOCK_BYTES => block.extend_from_slice(&data),
@@ -110,10 +122,11 @@ async fn collect(
         1 => blocks.remove(0),
         _ => sized(total_bytes, move || blocks.concat()).await,
     });
-    Ok(match permit {
+    let bytes = match permit {
         Some(permit) => permit.attach(body),
         None => body,
-    })
+    };
+    Ok(ReceivedBody { bytes, waited })
 }
 
 fn unreadable(error: impl Display) -> ApiError {
@@ -150,14 +163,16 @@ mod tests {
     #[tokio::test]
     async fn a_body_without_a_length_waits_for_memory_unless_it_is_small() {
         let (head, pool) = (post([]), MemoryPool::new(400_000));
-        let first = read_body(&head, Chunks(25), &pool).await.unwrap();
+        let first = read_body(&head, Chunks(25), &pool).await.unwrap().bytes;
         assert!(first.iter().copied().eq((0..25u8).rev().flat_map(|byte| [byte; 10_000])));
         let mut second = Box::pin(read_body(&head, Chunks(100), &pool));
         assert!(poll_now(&mut second).is_none());
         assert_eq!((pool.used_bytes(), pool.has_waiters()), (300_000, true));
-        assert_eq!(read_body(&head, Chunks(1), &pool).await.unwrap().len(), 10_000);
+        assert_eq!(read_body(&head, Chunks(1), &pool).await.unwrap().bytes.len(), 10_000);
         drop(first);
-        assert_eq!(second.await.unwrap().len(), 1_000_000);
+        let second = second.await.unwrap();
+        assert_eq!((second.bytes.len(), second.waited.is_zero()), (1_000_000, false));
+        drop(second);
         assert_eq!(read_body(&head, Chunks(2000), &pool).await.unwrap_err().status(), 413);
         assert_eq!(pool.used_bytes(), 0);
     }

@@ -17,7 +17,7 @@ use crate::memory::MemoryPool;
 use crate::operations::{self, Call};
 use crate::readiness::Health;
 use crate::request_id::{RequestId, RequestIds};
-use crate::response::{AMZ_JSON, ApiResponse, JSON, Response, error_response, of_retry};
+use crate::response::{AMZ_JSON, ApiResponse, JSON, Response, error_response, item_bytes_of, of_retry};
 use crate::scratch::Scratch;
 use crate::settings::LiveSettings;
 use crate::slow_requests::{Answered, SlowRequests};
@@ -38,7 +38,7 @@ use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// What all requests of a worker share.
 pub struct Frontend {
@@ -130,10 +130,10 @@ impl Frontend {
         let operation = Operation::from_target(head.text("x-amz-target"));
         let counted = operation.as_ref().ok().copied();
         let may_repeat_a_write = attempts.is_repeated() && !counted.is_some_and(Operation::is_read_only);
-        let (body, received) = match content {
-            Content::Complete(body) => (body, began),
+        let (body, received, body_wait) = match content {
+            Content::Complete(body) => (body, began, Duration::ZERO),
             Content::Streaming(body) => match read_body(head, body, &self.resources.memory.bodies).await {
-                Ok(body) => (body, Instant::now()),
+                Ok(body) => (body.bytes, Instant::now(), body.waited),
                 Err(error) => {
                     let answer = ApiResponse::from(if may_repeat_a_write { of_retry(error) } else { error });
                     self.counts.answered(
@@ -155,7 +155,7 @@ impl Frontend {
             InFlight::begin(self.throughput.consumption(), &subject, operation, attempts, received)
         });
         let mut times = RequestTimes::default();
-        let mut ticket = Ticket::new(&self.resources, received);
+        let mut ticket = Ticket::new(&self.resources, received).with_body_wait(body_wait);
         let result = match operation {
             Ok(operation) => {
                 let (audit, address, progress) = (&self.audit, peer.address, Default::default());
@@ -263,7 +263,8 @@ impl Frontend {
             let result = operations::run(&call, scratch).await;
             // A failure of the cluster says nothing about the cost.
             if !result.as_ref().is_err_and(|error| error.status() >= 500) {
-                let response_bytes = result.as_ref().map_or(0, |response| response.body.len());
+                let response_bytes =
+                    result.as_ref().map_or_else(item_bytes_of, |response| response.body.len());
                 self.admission.record(operation, body, ticket::cost(response_bytes));
             }
             result
@@ -282,7 +283,9 @@ impl Frontend {
         let &Request { head, ref id, began, .. } = request;
         let body = match content {
             Content::Complete(body) => Some(body),
-            Content::Streaming(body) => read_body(head, body, &self.resources.memory.bodies).await.ok(),
+            Content::Streaming(body) => {
+                read_body(head, body, &self.resources.memory.bodies).await.ok().map(|body| body.bytes)
+            }
         };
         let Some(body) = body.filter(|body| body.len() <= sts::BODY_BYTES_MAX) else {
             return Response { closes: true, ..self.unsupported(began, id) };

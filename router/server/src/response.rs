@@ -128,8 +128,12 @@ impl From<ApiError> for ApiResponse {
 
 /// The response for an error. The items of its failed conditions can be tens of megabytes of JSON.
 pub async fn error_response(error: ApiError) -> ApiResponse {
-    let bytes = error.item.as_deref().or(error.reasons.as_deref()).map_or(0, str::len);
-    sized(bytes, move || error.into()).await
+    sized(item_bytes_of(&error), move || error.into()).await
+}
+
+/// The size of the items that an error returns, as JSON.
+pub fn item_bytes_of(error: &ApiError) -> usize {
+    error.item.as_deref().or(error.reasons.as_deref()).map_or(0, str::len)
 }
 
 /// The default mapping from a client error to an API error.

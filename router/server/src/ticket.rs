@@ -49,6 +49,8 @@ pub struct Resources {
 pub struct Ticket {
     resources: Rc<Resources>,
     received: Instant,
+    /// How long its body has waited for memory.
+    body_wait: Duration,
     deadline: Cell<Instant>,
     stage: Cell<Stage>,
     class: Cell<u64>,
@@ -92,6 +94,7 @@ impl Ticket {
         Ticket {
             resources: resources.clone(),
             received,
+            body_wait: Duration::ZERO,
             deadline: Cell::new(received + TIMEOUT),
             stage: Cell::new(Stage::Arrived),
             class: Cell::new(0),
@@ -103,6 +106,10 @@ impl Ticket {
             response_memory: Cell::new(None),
             is_admitted: Cell::new(false),
         }
+    }
+
+    pub fn with_body_wait(self, body_wait: Duration) -> Ticket {
+        Ticket { body_wait, ..self }
     }
 
     /// Runs a request with this ticket. `has_closed` says whether its client has disconnected.
@@ -164,6 +171,11 @@ impl Ticket {
 
 fn with<T>(access: impl FnOnce(&Ticket) -> T) -> Option<T> {
     CURRENT.try_with(access).ok()
+}
+
+/// How long the request's body has waited for memory.
+pub fn body_wait() -> Duration {
+    with(|ticket| ticket.body_wait).unwrap_or_default()
 }
 
 /// Selects the lane of the request's steps.

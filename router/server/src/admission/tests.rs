@@ -132,9 +132,12 @@ struct Simulation<'a> {
     operation: Operation,
     body: &'a [u8],
     timeout_us: u64,
+    /// The cluster completes one request in this many ticks.
+    service_ticks: u64,
     /// Each with its time of arrival.
     waiting: VecDeque<(CreditPermit<'a>, u64)>,
-    running: VecDeque<(CreditPermit<'a>, u64)>,
+    /// Each with its times of arrival and admission.
+    running: VecDeque<(CreditPermit<'a>, u64, u64)>,
     succeeded: u64,
     failed: u64,
 }
@@ -146,6 +149,7 @@ impl<'a> Simulation<'a> {
             operation,
             body: body.as_bytes(),
             timeout_us,
+            service_ticks: SERVICE_TICKS,
             waiting: VecDeque::new(),
             running: VecDeque::new(),
             succeeded: 0,
@@ -167,13 +171,13 @@ impl<'a> Simulation<'a> {
     }
 
     fn advance(&mut self, now_us: u64) {
-        let queue = &self.admission.queues[(class_of(self.operation, self.body) % QUEUES) as usize];
-        if now_us.is_multiple_of(SERVICE_TICKS * TICK_US)
-            && let Some((permit, arrived_us)) = self.running.pop_front()
+        let queue = self.admission.queue(class_of(self.operation, self.body));
+        if now_us.is_multiple_of(self.service_ticks * TICK_US)
+            && let Some((permit, arrived_us, granted_us)) = self.running.pop_front()
         {
             permit.complete(now_us);
             if now_us - arrived_us > self.timeout_us {
-                queue.record_timeout(arrived_us, now_us);
+                queue.record_timeout(granted_us - arrived_us, now_us);
                 self.failed += 1;
             } else {
                 self.succeeded += 1;
@@ -185,10 +189,10 @@ impl<'a> Simulation<'a> {
             let (permit, arrived_us) = self.waiting.pop_front().unwrap();
             let has_closed = now_us - arrived_us > self.timeout_us;
             if has_closed {
-                queue.record_timeout(arrived_us, now_us);
+                queue.record_timeout(now_us - arrived_us, now_us);
             }
             if is_granted && !has_closed && !queue.is_too_late(arrived_us, now_us) {
-                self.running.push_back((permit, arrived_us));
+                self.running.push_back((permit, arrived_us, now_us));
             } else {
                 self.failed += 1;
             }
@@ -245,6 +249,61 @@ fn goodput_holds_whatever_the_timeout_of_the_clients() {
     for timeout_ms in [500, 1_000, 3_000, 60_000] {
         check_overload(Scan, r#"{"TableName":"ships"}"#, cost, timeout_ms * 1000);
     }
+}
+
+#[test]
+fn goodput_holds_if_a_request_takes_a_large_part_of_the_timeout() {
+    const SLOW_TICKS: u64 = 250;
+    let body = format!(r#"{{"TableName":"ships"{}}}"#, " ".repeat(4_000_000));
+    let admission = Admission::new();
+    let mut simulation = Simulation::new(&admission, TransactWriteItems, &body, 4 * SECOND_US);
+    simulation.service_ticks = SLOW_TICKS;
+    let load_us = 10 * LOAD_US;
+    for now_us in ticks(0, load_us) {
+        if now_us.is_multiple_of(SLOW_TICKS / 5 * TICK_US) {
+            simulation.arrive(now_us);
+        }
+        simulation.advance(now_us);
+    }
+    let capacity = load_us / TICK_US / SLOW_TICKS;
+    assert!(simulation.succeeded >= capacity * 8 / 10, "{} of {capacity}", simulation.succeeded);
+}
+
+#[test]
+fn one_impatient_client_does_not_get_the_others_rejected() {
+    let body = format!(r#"{{"TableName":"ships"{}}}"#, " ".repeat(100_000));
+    let admission = Admission::new();
+    let mut simulation = Simulation::new(&admission, PutItem, &body, 5 * SECOND_US);
+    for now_us in ticks(0, LOAD_US) {
+        (simulation.in_flight()..100).for_each(|_| simulation.arrive(now_us));
+        simulation.advance(now_us);
+        if now_us == LOAD_US / 2 {
+            admission.queue(class_of(PutItem, body.as_bytes())).record_timeout(1_000, now_us);
+        }
+    }
+    assert_eq!(simulation.failed, 0);
+}
+
+#[tokio::test]
+async fn requests_that_end_in_a_client_error_overload_their_queue_too() {
+    let (admission, body) = (Admission::new(), Bytes::from_static(b"{}"));
+    let classify = || admission.classify(Scan, &body, || 0).unwrap().unwrap();
+    let _running = classify().join(0);
+    let (finish, finished) = tokio::sync::oneshot::channel();
+    let invalid = Box::pin(async { Err::<(), _>(finished.await.unwrap()) });
+    let mut invalid = Box::pin(admission.run(classify(), (Scan, &body), false, || false, invalid));
+    assert!(poll_now(&mut invalid).is_none());
+    let mut waiting: VecDeque<_> = (0..20).map(|_| classify().join(0)).collect();
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    finish.send(ApiError::validation("invalid")).unwrap();
+    invalid.await.unwrap_err();
+    // With that one, ten completions have each ended a pause of 50 ms.
+    for second in 1..10 {
+        let mut permit = waiting.pop_front().unwrap();
+        assert!(permit.granted().await);
+        permit.complete(1000 * second * SECOND_US);
+    }
+    assert!(admission.classify(Scan, &body, || 10_000 * SECOND_US).is_err());
 }
 
 #[test]
