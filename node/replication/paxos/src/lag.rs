@@ -14,6 +14,8 @@ pub struct Replication {
     pub known: Slot,
     /// Entries have been sent up to here.
     pub sent: Slot,
+    /// Entries were resent after a timeout, and it has acknowledged none since.
+    pub is_stalled: bool,
 }
 
 impl Replica {
@@ -24,6 +26,7 @@ impl Replica {
             matched: peer.matched,
             known: peer.resend_after,
             sent: peer.sent,
+            is_stalled: peer.is_stalled(),
         })
     }
 

@@ -114,6 +114,11 @@ impl Peer {
         (self.loading, self.awaits_snapshot, self.rewound) = (false, false, false);
     }
 
+    /// Whether entries were resent after a timeout, and the member has acknowledged none since.
+    pub fn is_stalled(&self) -> bool {
+        self.backoff != Backoff::default() && self.resend_after == self.resend_after_last_tick
+    }
+
     /// Whether to hold back a few unsent entries for batching. True while the member has two unacknowledged messages:
     /// its WAL has at most two writes in flight, so more would only queue there.
     fn is_batching(&self, now: Time, end: Slot, settings: &Settings) -> bool {

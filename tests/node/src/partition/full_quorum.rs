@@ -220,7 +220,7 @@ fn a_restarted_leader_learns_of_idle_full_followers() {
 }
 
 #[test]
-fn one_full_follower_stops_puts_only_while_the_other_is_down() {
+fn one_full_follower_stops_puts_only_while_the_other_is_stalled_or_down() {
     let mut table = Table::new::<SMALL, LARGE, LARGE>();
     let last = table.fill(LEADER, SMALL + 1);
     assert!(
@@ -228,6 +228,13 @@ fn one_full_follower_stops_puts_only_while_the_other_is_down() {
         "{last:?}; {}",
         table.describe()
     );
+    // Its heartbeats go on.
+    table.world.network.shaper.replace(Some(Box::new(|_, to, _| (to != 1).then_some(Duration::ZERO))));
+    table.delete(LEADER, 0);
+    table.world.pass(SECOND);
+    table.assert_quorum_full();
+    table.world.network.shaper.take();
+    table.world.pass(2 * SECOND);
     table.world.crash(1);
     table.world.pass(2 * SECOND);
     table.assert_quorum_full();

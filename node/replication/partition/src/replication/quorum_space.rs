@@ -103,9 +103,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         disks.was_recently_full(group.places.core(member)) && group.replica.configuration().quorum(has_space)
     }
 
-    /// Whether a member is another storage replica that follows this leader, and is neither down nor catching up.
+    /// Whether a member is another storage replica that follows this leader, and is not down, stalled or catching up.
     fn is_storage_follower(&self, group: &Group, id: MemberId) -> bool {
-        id != group.replica.member().id
+        group.replica.replication(id).is_some_and(|peer| !peer.is_stalled)
             && group.replica.configuration().kind(id) == Some(MemberKind::Storage)
             && group.replica.lags(id, Slot(0), self.hub.now(), &self.environment(&group.places)).is_some()
     }
