@@ -9,6 +9,7 @@
 
 #[cfg(test)]
 mod tests;
+mod wait_limit;
 
 use crate::cost::{Cost, Costs, class_of, parsed_bytes};
 use crate::offload::sized;
@@ -20,6 +21,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout;
+pub use wait_limit::WaitLimit;
 
 const QUEUES: u64 = 256;
 /// A queue's least credit: about two batches of small items.
@@ -28,13 +30,11 @@ const CREDIT_BYTES_MIN: u64 = 256 * 1024;
 pub const TIMEOUT: Duration = Duration::from_secs(8);
 /// Under overload, a request is rejected at once if it would wait longer than this.
 const WAIT_US_MAX: u64 = 3_500_000;
-/// Each client that gives up lowers that limit by a quarter, towards this part of its own wait.
-const TIMED_OUT_WAIT_DIVISOR: u64 = 4;
+/// Clients that give up lower that limit, but not below this.
 const WAIT_US_MIN: u64 = 50_000;
-/// The limit then rises again by a second in this many.
-const WAIT_RECOVERY_DIVISOR: u64 = 20;
-/// It is restored at once after a pause of this length.
-const IDLE_US: u64 = 1_000_000;
+/// The same two limits for a body that waits for memory.
+const BODY_WAIT_US_MAX: u64 = 8_000_000;
+const BODY_WAIT_US_MIN: u64 = 500_000;
 /// A queue stays overloaded for this long after a rejection or a timeout, even if it runs empty meanwhile.
 const OVERLOAD_US_MIN: u64 = 1_000_000;
 /// More waiting requests than this are not taken for a fixed number of clients, and get a shorter limit.
@@ -51,6 +51,8 @@ const _: () = assert!(WAIT_US_MAX < TIMEOUT.as_micros() as u64 / 2, "a request t
 
 pub struct Admission {
     queues: Vec<Queue>,
+    /// A body's table is unknown until it has been read, so all tables share this.
+    pub body_wait_limit: WaitLimit,
     costs: Costs,
     /// Notified when requests of some class have become cheap, so that they stop waiting.
     became_cheap: Notify,
@@ -59,10 +61,7 @@ pub struct Admission {
 
 struct Queue {
     credit: Credit,
-    /// The limit for waits that the last client to give up has left, and when it did.
-    lowered_wait_us: Cell<u64>,
-    lowered_at_us: Cell<u64>,
-    last_arrival_us: Cell<u64>,
+    wait_limit: WaitLimit,
     overloaded_until_us: Cell<u64>,
 }
 
@@ -79,6 +78,7 @@ struct TimeoutWatch<'a, F: Fn() -> bool> {
     admission: &'a Admission,
     queue: &'a Queue,
     arrived_us: u64,
+    body_waited_us: u64,
     granted_us: Cell<Option<u64>>,
     has_closed: F,
     /// HTTP/2 cancels a request by dropping it.
@@ -89,13 +89,12 @@ impl Admission {
     pub fn new() -> Admission {
         let queue = |_| Queue {
             credit: Credit::new(CREDIT_BYTES_MIN),
-            lowered_wait_us: Cell::new(WAIT_US_MAX),
-            lowered_at_us: Cell::new(0),
-            last_arrival_us: Cell::new(0),
+            wait_limit: WaitLimit::new(WAIT_US_MIN..=WAIT_US_MAX),
             overloaded_until_us: Cell::new(0),
         };
         Admission {
             queues: (0..QUEUES).map(queue).collect(),
+            body_wait_limit: WaitLimit::new(BODY_WAIT_US_MIN..=BODY_WAIT_US_MAX),
             costs: Costs::new(),
             became_cheap: Notify::new(),
             started: Instant::now(),
@@ -163,6 +162,7 @@ impl Admission {
             admission: self,
             queue: request.queue,
             arrived_us,
+            body_waited_us: request.waited_us,
             granted_us: Cell::new(None),
             has_closed,
             is_cancelled: Cell::new(true),
@@ -234,19 +234,12 @@ enum Turn {
 
 impl<'a> CostlyRequest<'a> {
     fn join(&self, now_us: u64) -> CreditPermit<'a> {
-        if now_us > self.queue.last_arrival_us.replace(now_us) + IDLE_US {
-            self.queue.lowered_wait_us.set(WAIT_US_MAX);
-        }
+        self.queue.wait_limit.record_arrival(now_us);
         self.queue.credit.request(self.cost.bytes as u64, now_us, now_us + TIMEOUT.as_micros() as u64)
     }
 }
 
 impl Queue {
-    fn wait_us_max(&self, now_us: u64) -> u64 {
-        let recovered_us = now_us.saturating_sub(self.lowered_at_us.get()) / WAIT_RECOVERY_DIVISOR;
-        WAIT_US_MAX.min(self.lowered_wait_us.get() + recovered_us)
-    }
-
     /// How long a new request would wait; 0 unless there is overload.
     fn overload_wait_us(&self, now_us: u64) -> u64 {
         if now_us < self.overloaded_until_us.get() {
@@ -258,7 +251,7 @@ impl Queue {
 
     fn check_room(&self, waited_us: u64, now_us: u64) -> Result<(), ApiError> {
         let wait_us = self.overload_wait_us(now_us);
-        let is_slow = wait_us > 0 && waited_us + wait_us > self.wait_us_max(now_us);
+        let is_slow = wait_us > 0 && waited_us + wait_us > self.wait_limit.at(now_us);
         let is_long = wait_us > UNPACED_WAIT_US_MAX && self.credit.waiting_count() >= PACED_REQUESTS_MAX;
         if is_slow || is_long { Err(self.reject(now_us)) } else { Ok(()) }
     }
@@ -270,16 +263,11 @@ impl Queue {
 
     /// Whether a request has waited so long that another one should have its turn.
     fn is_too_late(&self, arrived_us: u64, now_us: u64) -> bool {
-        self.overload_wait_us(now_us) > 0 && now_us - arrived_us > self.wait_us_max(now_us) * 3 / 2
+        self.overload_wait_us(now_us) > 0 && now_us - arrived_us > self.wait_limit.at(now_us) * 3 / 2
     }
 
-    /// Records that a client has given up on a request that waited for this long. The time to serve the request is left
-    /// out, because no limit can shorten it.
     fn record_timeout(&self, waited_us: u64, now_us: u64) {
-        let limit_us = self.wait_us_max(now_us);
-        let target_us = WAIT_US_MIN.max(waited_us / TIMED_OUT_WAIT_DIVISOR);
-        self.lowered_wait_us.set(target_us.clamp(limit_us * 3 / 4, limit_us));
-        self.lowered_at_us.set(now_us);
+        self.wait_limit.record_timeout(waited_us, now_us);
         self.overloaded_until_us.set(now_us + OVERLOAD_US_MIN);
     }
 }
@@ -289,6 +277,9 @@ impl<F: Fn() -> bool> Drop for TimeoutWatch<'_, F> {
         if self.is_cancelled.get() || (self.has_closed)() {
             let now_us = self.admission.now_us();
             self.queue.record_timeout(self.granted_us.get().unwrap_or(now_us) - self.arrived_us, now_us);
+            if self.body_waited_us > 0 {
+                self.admission.body_wait_limit.record_timeout(self.body_waited_us, now_us);
+            }
         }
     }
 }

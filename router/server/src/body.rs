@@ -3,9 +3,9 @@
 //! A body is charged as it arrives. Without room the router stops reading, so the rest waits at the client. A slow
 //! client would keep its memory from all others, so it is cut off as soon as another body waits.
 
-use crate::admission::refused;
+use crate::admission::{Admission, refused};
 use crate::head::Head;
-use crate::memory::MemoryPool;
+use crate::memory::{MemoryPermit, MemoryPool};
 use crate::offload::sized;
 use bytes::Bytes;
 use evenkeel_authentication::RequestHead;
@@ -23,12 +23,11 @@ pub const UNCHARGED_BYTES_MAX: usize = 16 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// A body that arrives more slowly than this times out.
 const BYTES_PER_SECOND_MIN: u64 = 16 * 1024;
-/// The longest wait for memory.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(8);
 /// While others wait for memory, a body may fall behind this rate by at most [`LAG_MAX`].
 const CONTENDED_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 const LAG_MAX: Duration = Duration::from_secs(1);
-const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often a body that makes no progress checks its limits.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Bodies are collected in blocks, because a growing buffer would be copied on the worker.
 const BLOCK_BYTES: usize = 64 * 1024;
 
@@ -54,6 +53,46 @@ impl Lag {
     }
 }
 
+/// The time that a body has waited for memory.
+///
+/// A client's disconnect is queued behind its unread bytes, so it shows only when the body breaks off. Unless that lowered
+/// the limit, every body would get its memory just as its client gives up.
+struct MemoryWait<'a> {
+    admission: &'a Admission,
+    waited: Duration,
+    /// False once the router has ended the body itself. HTTP/2 cancels a request by dropping it.
+    is_abandoned: bool,
+}
+
+impl MemoryWait<'_> {
+    /// Returns false if the body has waited too long.
+    async fn grow(&mut self, permit: &MemoryPermit, total_bytes: usize) -> bool {
+        if permit.try_grow_to(total_bytes) {
+            return true;
+        }
+        let limit = &self.admission.body_wait_limit;
+        while self.waited < Duration::from_micros(limit.at(self.admission.now_us())) {
+            limit.record_arrival(self.admission.now_us());
+            let blocked = Instant::now();
+            let grown = timeout(CHECK_INTERVAL, permit.grow_to(total_bytes)).await;
+            self.waited += blocked.elapsed();
+            if grown.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+impl Drop for MemoryWait<'_> {
+    fn drop(&mut self) {
+        if self.is_abandoned && !self.waited.is_zero() {
+            let waited_us = self.waited.as_micros() as u64;
+            self.admission.body_wait_limit.record_timeout(waited_us, self.admission.now_us());
+        }
+    }
+}
+
 /// Reads a body to its end. It holds its memory until it is dropped.
 ///
 /// # Errors
@@ -62,6 +101,7 @@ pub async fn read_body(
     head: &Head<'_>,
     body: impl Body<Data = Bytes, Error: Display> + Unpin,
     pool: &MemoryPool,
+    admission: &Admission,
 ) -> Result<ReceivedBody, ApiError> {
     let announced = head.text("content-length").and_then(|length| length.parse::<u64>().ok());
     let least = announced.unwrap_or(0).max(body.size_hint().lower());
@@ -70,31 +110,35 @@ pub async fn read_body(
     }
     let max_wait = TIMEOUT + Duration::from_secs(least / BYTES_PER_SECOND_MIN);
     let expected_bytes = if announced.is_some() { least as usize } else { REQUEST_BODY_BYTES_MAX };
-    timeout(max_wait, collect(body, expected_bytes, pool)).await.unwrap_or_else(|_| {
+    let mut wait = MemoryWait { admission, waited: Duration::ZERO, is_abandoned: true };
+    let collected = timeout(max_wait, collect(body, expected_bytes, pool, &mut wait)).await;
+    let collected = collected.unwrap_or_else(|_| {
         let text = format!("The body did not arrive within {} seconds", max_wait.as_secs());
         Err(ApiError::new(ErrorKind::Serialization, text))
-    })
+    });
+    wait.is_abandoned = collected.as_ref().is_err_and(|error| error.kind == ErrorKind::Serialization);
+    Ok(ReceivedBody { bytes: collected?, waited: wait.waited })
 }
 
 async fn collect(
     mut body: impl Body<Data = Bytes, Error: Display> + Unpin,
     expected_bytes: usize,
     pool: &MemoryPool,
-) -> Result<ReceivedBody, ApiError> {
+    wait: &mut MemoryWait<'_>,
+) -> Result<Bytes, ApiError> {
     let mut blocks: Vec<Vec<u8>> = Vec::new();
     let mut total_bytes = 0;
     let mut permit = None;
     let mut lag = Lag::default();
-    let mut waited = Duration::ZERO;
     loop {
         let began = Instant::now();
-        let data = match timeout(LAG_CHECK_INTERVAL, body.frame()).await {
+        let data = match timeout(CHECK_INTERVAL, body.frame()).await {
             Ok(None) => break,
             Ok(Some(frame)) => frame.map_err(unreadable)?.into_data().unwrap_or_default(),
             Err(_) => Bytes::new(),
         };
         if blocks.is_empty() && data.len() <= UNCHARGED_BYTES_MAX && body.is_end_stream() {
-            return Ok(ReceivedBody { bytes: data, waited });
+            return Ok(data);
         }
         lag.record(began.elapsed(), data.len());
         total_bytes += data.len();
@@ -106,11 +150,8 @@ async fn collect(
                 return Err(refused("The body arrives too slowly while other requests wait for memory"));
             }
             let permit = permit.get_or_insert_with(|| pool.permit(expected_bytes));
-            if !permit.try_grow_to(total_bytes) {
-                let blocked = Instant::now();
-                let grown = timeout(MEMORY_TIMEOUT.saturating_sub(waited), permit.grow_to(total_bytes)).await;
-                grown.map_err(|_| refused("Not enough memory for more large requests"))?;
-                waited += blocked.elapsed();
+            if !wait.grow(permit, total_bytes).await {
+                return Err(refused("Not enough memory for more large requests"));
             }
         }
         match blocks.last_mut() {
@@ -122,11 +163,10 @@ async fn collect(
         1 => blocks.remove(0),
         _ => sized(total_bytes, move || blocks.concat()).await,
     });
-    let bytes = match permit {
+    Ok(match permit {
         Some(permit) => permit.attach(body),
         None => body,
-    };
-    Ok(ReceivedBody { bytes, waited })
+    })
 }
 
 fn unreadable(error: impl Display) -> ApiError {
@@ -138,6 +178,7 @@ mod tests {
     use super::*;
     use crate::head::post;
     use crate::memory::tests::poll_now;
+    use evenkeel_host::join::all;
     use hyper::body::Frame;
     use std::convert::Infallible;
     use std::pin::Pin;
@@ -162,19 +203,43 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_without_a_length_waits_for_memory_unless_it_is_small() {
-        let (head, pool) = (post([]), MemoryPool::new(400_000));
-        let first = read_body(&head, Chunks(25), &pool).await.unwrap().bytes;
+        let head = post([]);
+        let pool = MemoryPool::new(400_000);
+        let admission = Admission::new();
+        let first = read_body(&head, Chunks(25), &pool, &admission).await.unwrap().bytes;
         assert!(first.iter().copied().eq((0..25u8).rev().flat_map(|byte| [byte; 10_000])));
-        let mut second = Box::pin(read_body(&head, Chunks(100), &pool));
+        let mut second = Box::pin(read_body(&head, Chunks(100), &pool, &admission));
         assert!(poll_now(&mut second).is_none());
         assert_eq!((pool.used_bytes(), pool.has_waiters()), (300_000, true));
-        assert_eq!(read_body(&head, Chunks(1), &pool).await.unwrap().bytes.len(), 10_000);
+        assert_eq!(read_body(&head, Chunks(1), &pool, &admission).await.unwrap().bytes.len(), 10_000);
         drop(first);
         let second = second.await.unwrap();
         assert_eq!((second.bytes.len(), second.waited.is_zero()), (1_000_000, false));
         drop(second);
-        assert_eq!(read_body(&head, Chunks(2000), &pool).await.unwrap_err().status(), 413);
+        assert_eq!(read_body(&head, Chunks(2000), &pool, &admission).await.unwrap_err().status(), 413);
         assert_eq!(pool.used_bytes(), 0);
+    }
+
+    #[tokio::test]
+    async fn bodies_whose_clients_give_up_shorten_the_wait_of_the_others() {
+        let head = post([]);
+        let pool = MemoryPool::new(0);
+        let admission = Admission::new();
+        let limit_us = || admission.body_wait_limit.at(admission.now_us());
+        let patient_us = limit_us();
+        let oldest = pool.permit(1);
+        let mut waiting = Box::pin(read_body(&head, Chunks(2), &pool, &admission));
+        assert!(poll_now(&mut waiting).is_none());
+        drop(oldest);
+        waiting.await.unwrap();
+        assert_eq!(limit_us(), patient_us);
+
+        let _oldest = pool.permit(1);
+        let impatient =
+            (0..12).map(|_| timeout(CHECK_INTERVAL * 3 / 2, read_body(&head, Chunks(2), &pool, &admission)));
+        assert!(all(impatient).await.iter().all(Result::is_err));
+        assert!(limit_us() < patient_us / 8, "{}", limit_us());
+        assert_eq!(read_body(&head, Chunks(2), &pool, &admission).await.unwrap_err().status(), 503);
     }
 
     #[test]

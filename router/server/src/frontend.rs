@@ -5,7 +5,7 @@ use crate::admission::Admission;
 use crate::archive::Archive;
 use crate::audit::{Audit, AuditedRequest};
 use crate::availability::{InFlight, RequestOutcome, RequestTarget};
-use crate::body::read_body;
+use crate::body::{ReceivedBody, read_body};
 use crate::connection::{Content, Handler};
 use crate::counts::Counts;
 use crate::date::Date;
@@ -32,6 +32,7 @@ use evenkeel_authentication::{RequestHead, claimed_region};
 use evenkeel_client_core::{Client, RequestTimes};
 use evenkeel_dynamodb::{ApiError, Operation};
 use evenkeel_policy::Origin;
+use hyper::body::Incoming;
 use hyper::{Method, StatusCode, Version};
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -132,7 +133,7 @@ impl Frontend {
         let may_repeat_a_write = attempts.is_repeated() && !counted.is_some_and(Operation::is_read_only);
         let (body, received, body_wait) = match content {
             Content::Complete(body) => (body, began, Duration::ZERO),
-            Content::Streaming(body) => match read_body(head, body, &self.resources.memory.bodies).await {
+            Content::Streaming(body) => match self.read_body(head, body).await {
                 Ok(body) => (body.bytes, Instant::now(), body.waited),
                 Err(error) => {
                     let answer = ApiResponse::from(if may_repeat_a_write { of_retry(error) } else { error });
@@ -275,6 +276,10 @@ impl Frontend {
             .await
     }
 
+    async fn read_body(&self, head: &Head<'_>, body: Incoming) -> Result<ReceivedBody, ApiError> {
+        read_body(head, body, &self.resources.memory.bodies, &self.admission).await
+    }
+
     fn origin(&self, peer: &Peer) -> Origin {
         Origin { address: peer.address.map(|address| address.ip()), is_secure: Some(self.is_secure) }
     }
@@ -283,9 +288,7 @@ impl Frontend {
         let &Request { head, ref id, began, .. } = request;
         let body = match content {
             Content::Complete(body) => Some(body),
-            Content::Streaming(body) => {
-                read_body(head, body, &self.resources.memory.bodies).await.ok().map(|body| body.bytes)
-            }
+            Content::Streaming(body) => self.read_body(head, body).await.ok().map(|body| body.bytes),
         };
         let Some(body) = body.filter(|body| body.len() <= sts::BODY_BYTES_MAX) else {
             return Response { closes: true, ..self.unsupported(began, id) };
