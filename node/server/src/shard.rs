@@ -214,7 +214,6 @@ async fn work(
     let mut reporter = Reporter::new(core, plan.config.node.id, plan.shard, plan.config.stall_threshold());
     let mut sampler = Sampler::new(plan.measurements.clone());
     let (mut stop, mut phase) = (plan.stop.clone(), PhaseTracker::default());
-    let disk_report = service.context.shard.health().retry(Job::DiskFull, None);
     let on_round = async |has_joined: bool| {
         if plan.shard == ShardId(0) {
             revocations::copy_from_catalogue(service);
@@ -240,9 +239,8 @@ async fn work(
         }
         let is_full = service.context.shard.is_disk_full();
         if is_full {
-            disk_report.failed(plan.storage().directory.display());
-        } else {
-            disk_report.succeeded();
+            let directory = plan.storage().directory.display();
+            service.context.shard.health().record(Job::DiskFull, None, &Err::<(), _>(directory));
         }
         if is_full != was_full {
             log_disk(plan, is_full);

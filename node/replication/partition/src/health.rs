@@ -22,6 +22,8 @@ const EXPIRES_AFTER: Duration = Duration::from_secs(60);
 /// The same two times for a broken path. A client reconnects to a restarted node sooner.
 const PATH_REPORTED_AFTER: Duration = Duration::from_secs(3);
 const PATH_EXPIRES_AFTER: Duration = Duration::from_secs(5);
+/// A flush can make room for a few more puts. The disk is still reported meanwhile, because clients are still rejected.
+const DISK_FULL_EXPIRES_AFTER: Duration = Duration::from_secs(5);
 /// Longer error messages are truncated, which bounds the size of reports.
 const TEXT_BYTES_MAX: usize = 400;
 
@@ -102,7 +104,11 @@ impl Job {
     }
 
     fn expires_after(self) -> Duration {
-        if self == Job::Path { PATH_EXPIRES_AFTER } else { EXPIRES_AFTER }
+        match self {
+            Job::Path => PATH_EXPIRES_AFTER,
+            Job::DiskFull => DISK_FULL_EXPIRES_AFTER,
+            _ => EXPIRES_AFTER,
+        }
     }
 
     /// The name in logs, metrics and `evenkeel status`.
