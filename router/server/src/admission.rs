@@ -105,7 +105,7 @@ impl Admission {
         self.started.elapsed().as_micros() as u64
     }
 
-    /// Finds the queue of a request, unless it is cheap. Changes nothing, so it may precede authentication.
+    /// Finds the queue of a request, unless it is cheap. Takes no credit, so it may precede authentication.
     ///
     /// # Errors
     /// If that queue is overloaded.
@@ -257,6 +257,8 @@ impl Queue {
     }
 
     fn reject(&self, now_us: u64) -> ApiError {
+        // A queue of slow requests admits few, but is not idle.
+        self.wait_limit.record_arrival(now_us);
         self.overloaded_until_us.set(now_us + OVERLOAD_US_MIN);
         overloaded()
     }

@@ -293,17 +293,19 @@ async fn requests_that_end_in_a_client_error_overload_their_queue_too() {
     let invalid = Box::pin(async { Err::<(), _>(finished.await.unwrap()) });
     let mut invalid = Box::pin(admission.run(classify(), (Scan, &body), false, || false, invalid));
     assert!(poll_now(&mut invalid).is_none());
-    let mut waiting: VecDeque<_> = (0..20).map(|_| classify().join(0)).collect();
+    // So far ahead of the real clock that no request becomes stale on a slow machine.
+    let joined_us = 1000 * SECOND_US;
+    let mut waiting: VecDeque<_> = (0..500).map(|_| classify().join(joined_us)).collect();
     tokio::time::sleep(Duration::from_millis(50)).await;
     finish.send(ApiError::validation("invalid")).unwrap();
     invalid.await.unwrap_err();
     // With that one, ten completions have each ended a pause of 50 ms.
-    for second in 1..10 {
+    for pause in 1..10 {
         let mut permit = waiting.pop_front().unwrap();
         assert!(permit.granted().await);
-        permit.complete(1000 * second * SECOND_US);
+        permit.complete(joined_us + pause * 50_000);
     }
-    assert!(admission.classify(Scan, &body, || 10_000 * SECOND_US).is_err());
+    assert!(admission.classify(Scan, &body, || 2 * joined_us).is_err());
 }
 
 #[test]
