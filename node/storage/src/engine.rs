@@ -53,7 +53,7 @@ pub use crate::partition::frozen::ConsistencyPoint;
 pub(crate) use crate::partition::frozen::{Frozen, Isolation};
 pub use crate::wal::recovery::TornTail;
 pub use crate::wal::split::Child;
-pub use admission::{Fullness, Source};
+pub use admission::{DiskReport, Fullness, Source};
 pub use checkpoint::TreeWriter;
 pub use checkpoint::commit::Committer;
 pub use checkpoint::error::CheckpointError;

@@ -37,11 +37,11 @@ pub use background::{BackgroundQueue, DriveBudget, IoClass, IoCounts};
 pub use engine::congestion::WriteDemand;
 pub use engine::{
     CheckpointError, Child, Committer, ConsistencyPoint, ConsistencyTree, Counts, Damage, DamageTracker,
-    Engine, EngineConfig, EngineStatistics, Entry, FlushCounts, Fullness, InstalledSnapshot, ItemReader,
-    KeyAndImage, KeyRotation, LatestImage, LoadError, LogRead, MetadataBytes, NewPartition, Operation,
-    Operations, Page, PageSettings, PendingTreeSplit, Pinned, Position, PreparedSnapshot, RangeQuery,
-    ReadBack, Reclaimer, RecoveredPartition, Recovery, Schedule, ScrubCounts, ScrubFault, Scrubber, Source,
-    Spilled, TornTail, TreeWriter, WalReader,
+    DiskReport, Engine, EngineConfig, EngineStatistics, Entry, FlushCounts, Fullness, InstalledSnapshot,
+    ItemReader, KeyAndImage, KeyRotation, LatestImage, LoadError, LogRead, MetadataBytes, NewPartition,
+    Operation, Operations, Page, PageSettings, PendingTreeSplit, Pinned, Position, PreparedSnapshot,
+    RangeQuery, ReadBack, Reclaimer, RecoveredPartition, Recovery, Schedule, ScrubCounts, ScrubFault,
+    Scrubber, Source, Spilled, TornTail, TreeWriter, WalReader,
 };
 pub use error::{
     AdoptError, OpenError, PartitionError, ReadError, Refused, SharedResource, TooManyFrozen, WalFailed,

@@ -65,7 +65,7 @@ impl FramedLinks {
         match message {
             CoreMessage::Group(message) => self.offer(table, to, &message),
             CoreMessage::Log(report) => self.transmit(to, Some(encode_wal_report(report))),
-            CoreMessage::DiskSpace(fullness) => self.transmit(to, Some(encode_disk_space(fullness))),
+            CoreMessage::DiskSpace(report) => self.transmit(to, Some(encode_disk_space(report))),
             CoreMessage::Support { support, chosen } => {
                 let (frame, rest) = encode_support(&support, chosen, DATAGRAM_BYTES);
                 self.transmit(to, Some(frame));

@@ -14,7 +14,7 @@ use evenkeel_partition::{
 };
 use evenkeel_paxos::{EntryKind, Message, Support, Vote};
 use evenkeel_storage::limits::FRAME_BYTES_MAX;
-use evenkeel_storage::{Entry, Fullness, LogEnd, MetadataBytes, Operation};
+use evenkeel_storage::{DiskReport, Entry, Fullness, LogEnd, MetadataBytes, Operation};
 use evenkeel_wire::{Frame, Kind, decode, encode, encode_into};
 use rkyv::api::high::HighDeserializer;
 use rkyv::{Archived, Deserialize, rancor};
@@ -159,23 +159,24 @@ pub fn encode_wal_report(report: WalReport) -> Bytes {
     encode(&report, 0, 0)
 }
 
-pub fn encode_disk_space(fullness: Fullness) -> Bytes {
-    let fullness = match fullness {
+pub fn encode_disk_space(report: DiskReport) -> Bytes {
+    let fullness = match report.fullness {
         Fullness::HasSpace => 0,
         Fullness::Full => 1,
         Fullness::RejectsUpstream => 2,
         Fullness::RejectsStreamKeys => 3,
     };
-    encode(&wire::DiskSpace { fullness }, 0, 0)
+    encode(&wire::DiskSpace { fullness, room_bytes: report.room_bytes }, 0, 0)
 }
 
-fn read_disk_space(report: &wire::ArchivedDiskSpace) -> Fullness {
-    match report.fullness {
+fn read_disk_space(report: &wire::ArchivedDiskSpace) -> DiskReport {
+    let fullness = match report.fullness {
         0 => Fullness::HasSpace,
         1 => Fullness::Full,
         2 => Fullness::RejectsUpstream,
         _ => Fullness::RejectsStreamKeys,
-    }
+    };
+    DiskReport { fullness, room_bytes: report.room_bytes.as_ref().map(|&bytes| bytes.into()) }
 }
 
 fn read_wal_report(report: &wire::ArchivedWalReport) -> WalReport {

@@ -11,7 +11,7 @@ use evenkeel_partition::{
 };
 use evenkeel_paxos::{Anchor, Answer, EntryKind, MemberId, MemberKind, Message, Support, Time, Vote};
 use evenkeel_storage::space::{Extent, PageKind, PageReference, RootReference};
-use evenkeel_storage::{ConsistencyPoint, Entry, Fullness, LogEnd, Operation};
+use evenkeel_storage::{ConsistencyPoint, DiskReport, Entry, Fullness, LogEnd, Operation};
 use evenkeel_wire::message::Members;
 use evenkeel_wire::{Frame, HEADER_BYTES, encode, frame};
 use std::rc::Rc;
@@ -183,9 +183,16 @@ fn wal_reports_round_trip() {
 
 #[test]
 fn disk_reports_round_trip() {
-    for sent in [Fullness::HasSpace, Fullness::Full, Fullness::RejectsUpstream, Fullness::RejectsStreamKeys] {
+    for (fullness, room_bytes) in [
+        (Fullness::HasSpace, None),
+        (Fullness::HasSpace, Some(1 << 33)),
+        (Fullness::Full, Some(4096)),
+        (Fullness::RejectsUpstream, Some(0)),
+        (Fullness::RejectsStreamKeys, Some(0)),
+    ] {
+        let sent = DiskReport { fullness, room_bytes };
         let found = decode_message(&frame::open(encode_disk_space(sent)).unwrap()).unwrap();
-        assert!(matches!(found, CoreMessage::DiskSpace(fullness) if fullness == sent), "{found:?}");
+        assert!(matches!(found, CoreMessage::DiskSpace(report) if report == sent), "{found:?}");
     }
 }
 

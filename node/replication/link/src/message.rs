@@ -244,6 +244,8 @@ pub struct NoRoom {}
 pub struct DiskSpace {
     /// A [`Fullness`](evenkeel_storage::Fullness), from 0 for a disk with space. An unknown value reads as the highest.
     pub fullness: u8,
+    /// The bytes that it can still take; `None` if there is plenty.
+    pub room_bytes: Option<u64>,
 }
 
 evenkeel_wire::messages! {

@@ -8,7 +8,7 @@ use crate::hub::witness::WalReport;
 use evenkeel_model::{Generation, PartitionId, ShardAddr, Slot, TableId, Timestamp};
 use evenkeel_paxos::{Anchor, MemberId, Message, Support, Vote};
 use evenkeel_storage::space::{PageKind, PageReference, RootReference};
-use evenkeel_storage::{ConsistencyPoint, Entry, Fullness, Operation};
+use evenkeel_storage::{ConsistencyPoint, DiskReport, Entry, Operation};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -100,7 +100,7 @@ pub enum CoreMessage {
     /// A message of the stale-disk check.
     Log(WalReport),
     /// How full the sender's disk is. Requires [`Outbox::reads_disk_space`].
-    DiskSpace(Fullness),
+    DiskSpace(DiskReport),
 }
 
 /// A message from one member of a group to another.
@@ -176,7 +176,7 @@ pub enum Body {
         /// How many it should hold at most.
         bytes_max: u64,
     },
-    /// The sender, a follower, reports its memtable space, or that of a nearly full disk.
+    /// The sender, a follower, reports its memtable space.
     Room {
         /// How many more bytes it can take; `None` if it has plenty again.
         bytes: Option<u64>,

@@ -395,7 +395,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         match message {
             CoreMessage::Group(message) => self.deliver(from, message),
             CoreMessage::Log(report) => self.handle_wal_report(from, report),
-            CoreMessage::DiskSpace(fullness) => self.hub.peers.handle_disk_report(from, fullness),
+            CoreMessage::DiskSpace(report) => self.hub.peers.handle_disk_report(from, report),
             CoreMessage::Support { support, chosen } => {
                 let began = self.hub.peers.supported(from, &support);
                 began.into_iter().for_each(|core| self.liveness_changed(core));
@@ -480,10 +480,10 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Updates the disk state that the next heartbeats report, and moves leaders off a full disk.
     fn check_disk(&self) {
-        let fullness = self.engine.fullness();
-        self.hub.peers.set_fullness(fullness);
+        let report = self.engine.disk_report();
+        self.hub.peers.set_disk_report(report);
         self.hub.peers.full_disks.borrow_mut().expire(self.hub.now());
-        if fullness != Fullness::HasSpace {
+        if report.fullness != Fullness::HasSpace {
             self.listed(|registry| &registry.led).iter().for_each(|partition| partition.leave_full_disk());
         }
     }

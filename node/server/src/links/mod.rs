@@ -470,7 +470,7 @@ impl Outbox for Links {
                 }
             }
             CoreMessage::Log(report) => up.send_frame(encode_wal_report(report)),
-            CoreMessage::DiskSpace(fullness) => up.send_frame(encode_disk_space(fullness)),
+            CoreMessage::DiskSpace(report) => up.send_frame(encode_disk_space(report)),
             CoreMessage::Support { support, chosen } => {
                 link.used_ns.set(Some(self.core.runtime().now_ns()));
                 up.send_support(&support, chosen);

@@ -8,7 +8,7 @@ use super::records::can_move;
 use super::{Engine, Entry, Operation};
 use crate::{
     error::Refused,
-    limits::{PROPOSED_BYTES_MIN, PROPOSED_PART},
+    limits::{PENDING_MEMORY_PART, PROPOSED_BYTES_MIN, PROPOSED_PART},
     partition::cost,
     partitions::{Overdraft, Partitions},
     purpose::Purpose,
@@ -21,7 +21,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 
 /// The parts of the page file's reserve that a leader keeps free of upstream data, and of stream records with keys.
-pub(super) const UPSTREAM_SIXTEENTHS: u64 = 10;
+const UPSTREAM_SIXTEENTHS: u64 = 10;
 const STREAM_KEYS_SIXTEENTHS: u64 = 7;
 
 /// Who has admitted an entry before.
@@ -50,6 +50,19 @@ pub enum Fullness {
     RejectsUpstream,
     /// So are deletes that write [`Purpose::StreamKeys`].
     RejectsStreamKeys,
+}
+
+/// What a shard tells the leaders of its replicas about its disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskReport {
+    pub fullness: Fullness,
+    /// The bytes of admitted data that it can still take, with a part of its reserve. `None` if that is more than a leader
+    /// has in flight.
+    pub room_bytes: Option<u64>,
+}
+
+impl DiskReport {
+    pub const PLENTY: DiskReport = DiskReport { fullness: Fullness::HasSpace, room_bytes: None };
 }
 
 /// The properties of an entry that decide its limits.
@@ -186,14 +199,24 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// How full this shard is.
-    pub fn fullness(&self) -> Fullness {
+    pub fn disk_report(&self) -> DiskReport {
+        let headroom = self.inner.state.headroom();
+        let room = headroom.memtable_room(UPSTREAM_SIXTEENTHS);
+        // A leader with a similar budget never has more pending.
+        let pending_max = self.inner.state.partitions.borrow().bytes_max() / PENDING_MEMORY_PART;
+        // Rounded down, so that few appends change the figure.
+        let rounded = room.checked_ilog2().map_or(0, |bits| 1 << bits);
+        let is_short = headroom.is_kept() && room < pending_max;
+        DiskReport { fullness: self.fullness(&headroom), room_bytes: is_short.then_some(rounded) }
+    }
+
+    fn fullness(&self, headroom: &Headroom) -> Fullness {
         if !self.is_disk_full() {
             return Fullness::HasSpace;
         }
-        let headroom = self.inner.state.headroom();
         if !headroom.is_kept() {
             Fullness::Full
-        } else if !self.inner.state.headroom_for_deletes(&headroom).fits(0, STREAM_KEYS_SIXTEENTHS) {
+        } else if !self.inner.state.headroom_for_deletes(headroom).fits(0, STREAM_KEYS_SIXTEENTHS) {
             Fullness::RejectsStreamKeys
         } else if !headroom.fits(0, UPSTREAM_SIXTEENTHS) {
             Fullness::RejectsUpstream

@@ -1,7 +1,6 @@
 //! Tells writers when to wait, before the engine would have to reject them.
 
 use super::Engine;
-use super::admission::UPSTREAM_SIXTEENTHS;
 use super::records::can_move;
 use crate::Refused;
 use crate::limits::{PACED_PART, PENDING_MEMORY_PART};
@@ -59,28 +58,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             && partitions.get(id).is_some_and(|partition| partition.tail.pending_bytes() > 0)
     }
 
-    /// The bytes that a partition's leader may still send here, after the `queued_bytes` that have arrived already. `None`
-    /// if there is plenty, and if waiting cannot help.
+    /// The memtable bytes that a partition's leader may still fill here, after the `queued_bytes` that have arrived
+    /// already. `None` if there is plenty, and on a full disk.
     #[inline]
     pub fn room_for_leader(&self, id: PartitionId, queued_bytes: u64) -> Option<u64> {
-        [self.memtable_room(id, queued_bytes), self.disk_room(queued_bytes)].into_iter().flatten().min()
-    }
-
-    /// What is in flight when this disk turns full must fit into its reserve, or it would block the deletes behind it.
-    fn disk_room(&self, queued_bytes: u64) -> Option<u64> {
-        let state = &self.inner.state;
-        let headroom = state.headroom();
-        let room = headroom.memtable_room(UPSTREAM_SIXTEENTHS).saturating_sub(queued_bytes);
-        // A leader with a similar budget never has more pending.
-        let pending_max = state.partitions.borrow().bytes_max() / PENDING_MEMORY_PART;
-        if !headroom.is_kept() || room >= pending_max || self.is_waiting_futile() {
-            return None;
-        }
-        // Rounded down, so that few appends change the figure. Without any room it is full, and deletes must not wait.
-        room.checked_ilog2().map(|bits| 1 << bits)
-    }
-
-    fn memtable_room(&self, id: PartitionId, queued_bytes: u64) -> Option<u64> {
         let partitions = self.inner.state.partitions.borrow();
         let (room, max) =
             (partitions.room_until_flush(id)?.saturating_sub(queued_bytes), partitions.bytes_max());

@@ -172,6 +172,9 @@ fn no_put_blocks_the_deletes_behind_it() {
 #[test]
 fn many_writers_do_not_overrun_the_reserve() {
     let mut table = Table::new::<SMALL, SMALL, LARGE>();
+    // On a link, a report arrives before the acknowledgement that follows it. This network's jitter is less than this.
+    let delay = Duration::from_micros(200);
+    table.world.network.shaper.replace(Some(Box::new(move |_, _, _| Some(delay))));
     let writers = Rc::new(Cell::new(WRITERS));
     for writer in 0..WRITERS {
         let partition = table.world.partition(LEADER);
@@ -182,8 +185,10 @@ fn many_writers_do_not_overrun_the_reserve() {
                 while partition.is_congested(WriteDemand::Heavy(ITEM_BYTES as u64)) {
                     runtime.sleep(Duration::from_millis(1)).await;
                 }
-                if partition.put(&key(number), &item).await.is_err_and(|error| error.is_disk_full()) {
-                    break;
+                match partition.put(&key(number), &item).await {
+                    Ok(()) => {}
+                    Err(error) if error.is_disk_full() => break,
+                    Err(_) => runtime.sleep(Duration::from_millis(1)).await,
                 }
             }
             writers.update(|count| count - 1);

@@ -132,7 +132,7 @@ impl fmt::Display for Envelope {
                 }
                 CoreMessage::Group(message) => write!(f, "[{}]", Description(message)),
                 CoreMessage::Log(report) => write!(f, "WAL position: {report:?}"),
-                CoreMessage::DiskSpace(fullness) => write!(f, "disk: {fullness:?}"),
+                CoreMessage::DiskSpace(report) => write!(f, "disk: {report:?}"),
             }),
             Payload::Request(frame) | Payload::Response(frame) => {
                 let kind = Kind::from_number(frame.header.kind).expect("all nodes run one version");

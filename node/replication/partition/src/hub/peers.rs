@@ -20,7 +20,7 @@ use crate::sessions::OUTCOMES_BYTES_MAX;
 use evenkeel_host::Runtime;
 use evenkeel_model::{NodeId, ShardAddr, ShardId, TableId};
 use evenkeel_paxos::{Grant, Settings, Support, SupportSettings, SupportTable, Time};
-use evenkeel_storage::{Fullness, LogEnd};
+use evenkeel_storage::{DiskReport, LogEnd};
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -400,31 +400,31 @@ impl<R: Runtime> Peers<R> {
     }
 
     /// Records how full this core's disk is, and reports a change to all peers.
-    pub fn set_fullness(&self, fullness: Fullness) {
-        if fullness == self.full_disks.borrow().fullness(None) {
+    pub fn set_disk_report(&self, report: DiskReport) {
+        if report == self.full_disks.borrow().report(None) {
             return;
         }
-        self.full_disks.borrow_mut().record(None, fullness, self.now());
-        self.recipients().into_iter().for_each(|(_, place)| self.send_disk_report(place, fullness));
+        self.full_disks.borrow_mut().record(None, report, self.now());
+        self.recipients().into_iter().for_each(|(_, place)| self.send_disk_report(place, report));
     }
 
     /// Precedes each heartbeat, so that a peer that has just started knows of a full disk before it can lead.
     fn repeat_disk_report(&self, to: ShardAddr) {
-        let fullness = self.full_disks.borrow().fullness(None);
-        if fullness != Fullness::HasSpace {
-            self.send_disk_report(to, fullness);
+        let report = self.full_disks.borrow().report(None);
+        if report != DiskReport::PLENTY {
+            self.send_disk_report(to, report);
         }
     }
 
-    fn send_disk_report(&self, to: ShardAddr, fullness: Fullness) {
+    fn send_disk_report(&self, to: ShardAddr, report: DiskReport) {
         if self.config.outbox.reads_disk_space(to) {
-            self.config.outbox.send(to, CoreMessage::DiskSpace(fullness));
+            self.config.outbox.send(to, CoreMessage::DiskSpace(report));
         }
     }
 
-    pub fn handle_disk_report(&self, from: ShardAddr, fullness: Fullness) {
+    pub fn handle_disk_report(&self, from: ShardAddr, report: DiskReport) {
         if let Some(core) = self.sender(from) {
-            self.full_disks.borrow_mut().record(Some(core), fullness, self.now());
+            self.full_disks.borrow_mut().record(Some(core), report, self.now());
         }
     }
 

@@ -38,7 +38,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     #[inline]
     pub fn is_congested(&self, demand: crate::WriteDemand) -> bool {
         let is_heavy = matches!(demand, crate::WriteDemand::Heavy(_));
-        (self.engine.is_congested(self.row.id, demand) || is_heavy && self.replication().quorum_lacks_room())
+        (self.engine.is_congested(self.row.id, demand)
+            || is_heavy && self.replication().quorum_lacks_room()
+            || self.awaits_disk_room())
             && !self.is_closed()
     }
 

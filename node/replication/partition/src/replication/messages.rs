@@ -201,7 +201,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                 } else {
                     self.append_or_park(Append { from, message, entries, end });
                     // These precede the acknowledgement, which lets the leader's writers go on.
-                    self.hub().peers.set_fullness(self.engine().fullness());
+                    self.hub().peers.set_disk_report(self.engine().disk_report());
                     self.report_room();
                 }
             }

@@ -32,8 +32,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Ok(());
         }
         let purpose = purpose();
-        let limit = self.engine.rejected_from(self.row().id, source, purpose);
-        if !limit.is_some_and(|limit| self.is_quorum_at(group, limit)) {
+        let Some(limit) = self.engine.rejected_from(self.row().id, source, purpose) else { return Ok(()) };
+        if !self.is_quorum_at(group, limit) {
+            if limit < Fullness::RejectsStreamKeys && self.exceeds_disk_room(group, limit) {
+                return Err(ProposalRejected::Engine(self.engine.count_refusal(Refused::TooManyPending)));
+            }
             return Ok(());
         }
         if source == Source::Proposal && purpose.is_streamed_delete() {
@@ -41,6 +44,33 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         self.engine.count_refusal(Refused::DiskFull);
         Err(ProposalRejected::QuorumFull)
+    }
+
+    /// Whether new writes should wait, because the entries in flight may fill the disks that the quorum needs.
+    #[inline]
+    pub(crate) fn awaits_disk_room(&self) -> bool {
+        !self.hub.peers.full_disks.borrow().is_empty()
+            && self.exceeds_disk_room(&self.group.borrow(), Fullness::Full)
+    }
+
+    /// Whether there are followers below this fullness, but none is known to have room for the pending entries. What is in
+    /// flight when a follower turns full must fit into its reserve. One follower is enough for a quorum.
+    fn exceeds_disk_room(&self, group: &Group, limit: Fullness) -> bool {
+        let disks = self.hub.peers.full_disks.borrow();
+        let mut is_exceeded = false;
+        for &id in group.replica.configuration().ids() {
+            let report = disks.report(group.places.core(id));
+            if report.fullness >= limit || !self.is_storage_follower(group, id) {
+                continue;
+            }
+            // The report of a follower that lags does not include all chosen entries.
+            let fits = |bytes| is_current(group, id) && !self.engine.has_pending_above(self.row().id, bytes);
+            if report.room_bytes.is_none_or(fits) {
+                return false;
+            }
+            is_exceeded = true;
+        }
+        is_exceeded && !self.mutant_enabled(mutants::FULL_FOLLOWERS_IGNORED)
     }
 
     /// Whether this replica leads, and has no quorum without a follower that is at least this full.
@@ -51,16 +81,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         let own = group.replica.member().id;
         let members = group.replica.configuration();
-        let fullness = |id: MemberId| disks.fullness(group.places.core(id));
+        let fullness = |id: MemberId| disks.report(group.places.core(id)).fullness;
         if members.ids().iter().all(|&id| id == own || fullness(id) < limit) {
             return false;
         }
         // A full follower that lags may be stuck at an earlier put.
-        let is_current = |id: MemberId| {
-            group.replica.replication(id).is_some_and(|peer| peer.matched >= group.replica.chosen().slot)
+        let has_space = |id: MemberId| {
+            fullness(id) == Fullness::HasSpace || fullness(id) < limit && is_current(group, id)
         };
-        let has_space =
-            |id: MemberId| fullness(id) == Fullness::HasSpace || fullness(id) < limit && is_current(id);
         // A log replica cannot stand in for a full storage replica. It would keep every entry that the other lacks, and
         // once that backlog is at its limit, deletes are rejected too.
         !members.quorum(|id| id == own || has_space(id) && self.is_storage_follower(group, id))
@@ -109,4 +137,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             && group.replica.configuration().kind(id) == Some(MemberKind::Storage)
             && group.replica.lags(id, Slot(0), self.hub.now(), &self.environment(&group.places)).is_some()
     }
+}
+
+/// Whether a follower has all chosen entries.
+fn is_current(group: &Group, id: MemberId) -> bool {
+    group.replica.replication(id).is_some_and(|peer| peer.matched >= group.replica.chosen().slot)
 }
