@@ -200,9 +200,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.inner.state.partitions.borrow_mut().counted(id, |partition| partition.tail.keep(bytes_max));
     }
 
-    /// Charges `bytes` of the caller's per-partition state to the memtable budget. Returns how many bytes it may use.
+    /// Charges `bytes` of the caller's per-partition state to the memtable budget. Returns how many bytes it may use,
+    /// which are fewer on a full disk.
     pub fn remember(&self, id: PartitionId, bytes: u64) -> u64 {
-        self.inner.state.partitions.borrow_mut().remember(id, bytes)
+        let state = &self.inner.state;
+        state.partitions.borrow_mut().remember(id, bytes).min(state.state_bytes_max.get())
     }
 
     /// Charges a total of `bytes` of the caller's state to the page cache's budget. Returns how many bytes it may use.

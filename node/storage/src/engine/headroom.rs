@@ -18,6 +18,9 @@ const FLUSH_EXPANSION: u64 = 2;
 const LIMIT_PART: u64 = 8;
 /// A full shard accepts puts again once it has 1/N of the reserve to spare, so that its readiness does not flap.
 const HYSTERESIS_PART: u64 = 8;
+/// In a file that cannot grow, a partition's state takes at most 1/N of the free space, but may always take the minimum.
+const STATE_PART: u64 = 8;
+const STATE_BYTES_MIN: u64 = 32 * 1024;
 
 /// The page file's free space and the claims on it, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -100,6 +103,12 @@ impl Headroom {
         self.free().saturating_sub(self.flush_space)
     }
 
+    /// A state is one extent, and the [defragmenter](super::defragment) clears at most a quarter of the free space for it.
+    /// A larger state would fail every flush of its partition, so that no delete could free space.
+    fn state_bytes_max(&self) -> u64 {
+        if self.is_capped() { (self.free() / STATE_PART).max(STATE_BYTES_MIN) } else { u64::MAX }
+    }
+
     /// Lowers a memtable budget to what the free space covers, so that flushes are due before puts are rejected.
     pub fn limit_budget(&self, budget: u64) -> u64 {
         let covered = self.free().saturating_sub(self.reserve) / FLUSH_EXPANSION;
@@ -158,6 +167,7 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
         self.pages.set_headroom(headroom.bytes());
         let free = headroom.free() + headroom.gaps;
         self.capped_free_peak.update(|peak| if headroom.is_capped() { peak.max(free) } else { 0 });
+        self.state_bytes_max.set(headroom.state_bytes_max());
         headroom
     }
 

@@ -112,6 +112,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             flush_counts: Cell::default(),
             was_full: Cell::default(),
             capped_free_peak: Cell::default(),
+            state_bytes_max: Cell::new(u64::MAX),
         };
         let engine = Engine::assemble(Rc::new(state), bookmarks.scrub);
         flushed.into_iter().for_each(|batch| engine.inner.committer.add_finished(batch));

@@ -70,6 +70,8 @@ pub(crate) struct EngineState<D: Disk, R: Runtime> {
     pub was_full: Cell<bool>,
     /// The most free bytes that the page file has had since it stopped growing.
     pub capped_free_peak: Cell<u64>,
+    /// The size of a partition's state for which the page file can still make a free run.
+    pub state_bytes_max: Cell<u64>,
 }
 
 impl<D: Disk, R: Runtime> Drop for EngineState<D, R> {
