@@ -94,6 +94,15 @@ macro_rules! kinds {
                     $(Kind::$response)|* | $(Kind::$link)|* => None,
                 }
             }
+
+            /// Whether a number is that of a one-way message on a link between cores.
+            #[inline]
+            pub const fn is_link_message(number: u16) -> bool {
+                match number {
+                    $($link_number => Kind::$link.properties().one_way,)*
+                    _ => false,
+                }
+            }
         }
     };
     ($($name:ident = $number:literal, $rule:ident $(, $property:ident)*;)*) => {

@@ -141,7 +141,7 @@ impl Links {
 
     /// Whether frames of this kind are for links.
     pub fn handles(kind: u16) -> bool {
-        (Kind::CoreSupport as u16..=Kind::Records as u16).contains(&kind)
+        Kind::is_link_message(kind)
     }
 
     /// Handles a frame from a joined connection, and passes on its messages with their sender.
