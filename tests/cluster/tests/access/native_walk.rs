@@ -51,7 +51,8 @@ const BY_ROLE: [(&str, &str); 10] = [
     ),
 ];
 /// These get no response. Replication messages are dropped unless their connection has passed `Join`.
-const ONE_WAY: &str = "Ping CoreSupport Group Chunk ChunksTaken Inspection WalReport NoRoom Records";
+const ONE_WAY: &str =
+    "Ping CoreSupport Group Chunk ChunksTaken Inspection WalReport NoRoom Records DiskSpace";
 
 /// Who may send a request, and the request. An allowed one may still be invalid.
 type Case = (&'static str, Bytes);
