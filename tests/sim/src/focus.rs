@@ -81,6 +81,10 @@ impl Focus {
             // Coordinators must outlive the participants' timeouts.
             (swarm.fault_pause_ns, swarm.mass_crashes) = (800_000_000, false);
         }
+        if self == Focus::LateDecisions {
+            // They must also resume before the workload ends, or they never decide.
+            swarm.fault_pause_ns = 2_000_000_000;
+        }
         if self == Focus::Zones {
             let Swarm { drop, duplicate, delay, delay_ns_max, .. } = *swarm;
             *swarm = Swarm {
