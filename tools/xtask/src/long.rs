@@ -224,7 +224,8 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
             })
         }
         Part::Sim => {
-            let line = "cargo test --profile quick -p evenkeel-sim --test sim -- seeds:: full_disks:: --nocapture";
+            let line =
+                "cargo test --profile quick -p evenkeel-sim --test sim -- seeds:: full_disks:: --nocapture";
             vec![arguments.configure(Call::new(line).with("EVENKEEL_LONG", 1))]
         }
         Part::Chaos => {
