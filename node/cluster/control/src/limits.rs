@@ -39,8 +39,8 @@ pub const JOIN_SILENCE_MAX: Duration = Duration::from_secs(5);
 pub const JOIN_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a leader avoids an unreachable node for log replicas.
 pub const NODE_AVOIDED_FOR: Duration = Duration::from_secs(10);
-/// How long a replica is not recreated on a shard where it ran out of space, regardless of the requester. The command
-/// fails within seconds, and the next plan picks another shard.
+/// How long a replica is not recreated on a shard where it ran out of space, unless a member is missing there. The
+/// command fails within seconds, and the next plan picks another shard.
 pub const FULL_SHARD_AVOIDED_FOR: Duration = Duration::from_secs(300);
 /// A returning replica may preempt a rebuild once per this period. Its readmission may fail, for example if its shard
 /// rejects it, and then the rebuild must be able to finish. An hour suffices for the largest partition.

@@ -339,6 +339,11 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         }
     }
 
+    /// Allows another attempt on the shard where a replica of this group ran out of space.
+    pub(super) fn forget_full_shard(&self, id: PartitionId) {
+        self.full.borrow_mut().remove(&id);
+    }
+
     async fn execute(self: Rc<Self>, partition: Rc<Partition<D, R>>, change: Change, number: u64) {
         self.working.set(self.working.get() + 1);
         let _end = DropGuard(|| {
