@@ -63,8 +63,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             let derived = self.partition.changelog().derive_rows(&plan, key, before, item, Cause::Request)?;
             derived.add_to(&self.partition.system, Slot(0), Timestamp(0), &mut operations);
         }
+        // Without derived rows, a commit is no larger than its prepare, whose size is checked when it is proposed.
+        let extra_bytes = if self.partition.work.is_any() { EXTRA_BYTES_MAX } else { 0 };
         let mut entry =
-            Entry { operations, note: MetadataBytes::from_elem(0, EXTRA_BYTES_MAX), ..Entry::default() };
+            Entry { operations, note: MetadataBytes::from_elem(0, extra_bytes), ..Entry::default() };
         self.partition.pack_if_large(&self.partition.group.borrow(), &mut entry);
         match self.engine().admits(self.id(), [&entry]).err() {
             Some(too_large @ Refused::TooLarge { .. }) => Err(too_large.into()),
