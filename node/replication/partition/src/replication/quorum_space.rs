@@ -119,7 +119,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Whether a member should not be given leadership, because its disk is or was just full and the others form a quorum
-    /// with space. If they do not, puts are rejected whoever leads, and a draining leader must still be able to leave.
+    /// with space. If they do not, any leader rejects puts, and a draining leader must still be able to leave.
     pub(crate) fn is_too_full_to_lead(&self, group: &Group, member: MemberId) -> bool {
         let disks = self.hub.peers.full_disks.borrow();
         let own = group.replica.member().id;
