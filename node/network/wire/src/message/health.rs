@@ -66,11 +66,6 @@ pub struct FailingJob {
 }
 
 impl FailingJob {
-    /// Whether the replica of `partition` on `place` is behind, and waits for disk space there to catch up.
-    pub fn waits_for_disk_space(&self) -> bool {
-        self.kind == "disk_space"
-    }
-
     /// The data directory of the shard, if this reports that its disk is full.
     pub fn full_directory(&self) -> Option<&str> {
         (self.kind == "disk_full").then_some(self.error.as_str())
