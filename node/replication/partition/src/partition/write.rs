@@ -114,6 +114,20 @@ pub(crate) enum ProposalRejected {
     Group(paxos::ProposeError),
 }
 
+impl ProposalRejected {
+    /// Names the stream as the cause if a new delete lacks disk space, because discarding its records is the way out.
+    pub(crate) fn explain(self, source: Source, purpose: Purpose) -> ProposalRejected {
+        let is_full = matches!(
+            self,
+            ProposalRejected::QuorumFull | ProposalRejected::Engine(storage::Refused::DiskFull)
+        );
+        if is_full && source == Source::Proposal && purpose.is_streamed_delete() {
+            return ProposalRejected::Engine(storage::Refused::StreamFull);
+        }
+        self
+    }
+}
+
 #[derive(Clone, Copy, Default)]
 pub struct WriteOptions<'a> {
     /// The condition that the present item must meet.
@@ -547,24 +561,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Checks that this replica and a quorum have space for an entry.
     #[inline]
     fn admit_entry(&self, source: Source, group: &Group, entry: &Entry) -> Result<(), ProposalRejected> {
-        let admit = |source| {
-            self.engine.admits_from(source, self.row.id, [entry]).map_err(ProposalRejected::Engine)?;
-            self.check_quorum_space(group, source, || Purpose::of(entry))
-        };
         // A global table cannot disable its stream, and may have no records to discard. So its deletes may use a part of
         // the reserve, which moves items into records that can be discarded.
         let may_use_reserve = source == Source::Proposal
             && self.global().has_peers()
             && Purpose::of(entry) == Purpose::StreamCopy;
-        if !may_use_reserve {
-            return admit(source);
-        }
-        admit(Source::Upstream).map_err(|rejected| match rejected {
-            ProposalRejected::QuorumFull | ProposalRejected::Engine(storage::Refused::DiskFull) => {
-                ProposalRejected::Engine(storage::Refused::StreamFull)
-            }
-            other => other,
-        })
+        let admitted_as = if may_use_reserve { Source::Upstream } else { source };
+        self.engine
+            .admits_from(admitted_as, self.row.id, [entry])
+            .map_err(ProposalRejected::Engine)
+            .and_then(|()| self.check_quorum_space(group, admitted_as, || Purpose::of(entry)))
+            .map_err(|rejected| rejected.explain(source, Purpose::of(entry)))
     }
 
     pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), WriteError> {

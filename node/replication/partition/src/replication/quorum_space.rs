@@ -39,9 +39,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             }
             return Ok(());
         }
-        if source == Source::Proposal && purpose.is_streamed_delete() {
-            return Err(ProposalRejected::Engine(self.engine.count_refusal(Refused::StreamFull)));
-        }
         self.engine.count_refusal(Refused::DiskFull);
         Err(ProposalRejected::QuorumFull)
     }

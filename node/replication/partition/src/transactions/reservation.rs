@@ -106,7 +106,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         self.engine().admits_reservation(self.id(), purpose, prepared_bytes + commit_bytes)?;
         let quorum =
             self.partition.check_quorum_space(&self.partition.group.borrow(), Source::Proposal, || purpose);
-        quorum.map_err(|refused| self.partition.propose_error(refused))?;
+        quorum.map_err(|refused| self.partition.propose_error(refused.explain(Source::Proposal, purpose)))?;
         Ok(commit_bytes)
     }
 
