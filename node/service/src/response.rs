@@ -152,7 +152,7 @@ impl From<WriteError> for Rejection {
             WriteError::Behind(_) => Cause::IndexBehind,
             WriteError::QuorumFull => Cause::QuorumFull,
             WriteError::IndexFull(_) => Cause::IndexFull,
-            WriteError::StreamFull => Cause::StreamFull,
+            WriteError::StreamFull { .. } => Cause::StreamFull,
             WriteError::NotServing => Cause::RegionNotServing,
             WriteError::Fenced => Cause::RegionRemoved,
             WriteError::NotForClients => Cause::Invalid,
@@ -165,8 +165,11 @@ impl From<WriteError> for Rejection {
             WriteError::Read(evenkeel_storage::ReadError::Tree(_)) => Cause::Damaged,
         };
         let message = match error.retry_after() {
-            Some(after) => format!("{error}; try again after {} ms", after.as_millis()),
-            None => error.to_string(),
+            // Waiting does not free a disk.
+            Some(after) if !error.is_disk_full() => {
+                format!("{error}; try again after {} ms", after.as_millis())
+            }
+            _ => error.to_string(),
         };
         Rejection::new(cause, message)
     }
@@ -305,11 +308,21 @@ mod tests {
 
     #[test]
     fn every_kind_of_full_disk_has_the_released_code_and_gives_advice() {
+        let stream_full = |is_global| WriteError::StreamFull { table: "orders".into(), is_global };
         let errors = [
-            (Refused::DiskFull.into(), Cause::DiskFull, "delete items"),
+            (Refused::DiskFull.into(), Cause::DiskFull, "only deletes are accepted until space is freed"),
             (WriteError::QuorumFull, Cause::QuorumFull, "delete items"),
             (WriteError::IndexFull("byPort".to_owned()), Cause::IndexFull, "index byPort"),
-            (WriteError::StreamFull, Cause::StreamFull, "evenkeel table discard-stream"),
+            (
+                stream_full(false),
+                Cause::StreamFull,
+                "stream orders off`, `evenkeel table discard-stream orders`",
+            ),
+            (
+                stream_full(true),
+                Cause::StreamFull,
+                "(`evenkeel table discard-stream orders`) and deleting single",
+            ),
         ];
         for (error, cause, advice) in errors {
             assert!(error.is_disk_full() && cause.is_disk_full(), "{error}");
@@ -317,6 +330,7 @@ mod tests {
             assert_eq!((refusal.cause(), refusal.code), (Some(cause), 4));
             let message = &refusal.message;
             assert!(message.starts_with("the disk is full") && message.contains(advice), "{message}");
+            assert!(!message.contains("try again"), "{message}");
         }
     }
 

@@ -39,7 +39,7 @@ pub enum Refused {
     /// The disk is full, although the budgets are not exhausted.
     #[error(
         "the disk is full: only deletes are accepted until space is freed; delete items or tables, or add disk \
-         space; `evenkeel status` names the disk"
+         space; a table with a stream may reject deletes too; `evenkeel status` names the disk"
     )]
     DiskFull,
     /// The disk is too full for the stream record of a delete.

@@ -112,7 +112,7 @@ pub enum Error {
         message: String,
     },
     /// The cluster is too busy or full, and retries did not help; nothing was done.
-    #[error("the cluster is overloaded: {message}")]
+    #[error("{}{message}", overload_prefix(*.cause))]
     Overloaded {
         /// The cause.
         cause: Cause,
@@ -183,6 +183,11 @@ pub enum Error {
         /// What was found.
         message: String,
     },
+}
+
+/// A full disk is no overload: sending less does not help, and its message says what does.
+fn overload_prefix(cause: Cause) -> &'static str {
+    if cause.is_disk_full() { "" } else { "the cluster is overloaded: " }
 }
 
 /// A throughput quota.

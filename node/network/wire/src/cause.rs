@@ -109,7 +109,7 @@ causes! {
     HasOtherReplicas = 107, Invalid;
     /// The WAL is full, or the partition exceeds its share of it.
     WalFull = 108, LogFull;
-    /// The disk is full. Deletes are still accepted.
+    /// The disk is full. Deletes are still accepted, unless they get `StreamFull`.
     DiskFull = 109, LogFull;
     /// Only one replica is up to date, and its backlog for the others is full.
     ReplicationBacklogFull = 110, LogFull;

@@ -133,14 +133,13 @@ pub enum WriteError {
          names the disk"
     )]
     IndexFull(String),
-    /// A delete would copy its item into a stream record, for which there is no disk space; nothing was done.
+    /// There is no disk space for the stream record of a delete; nothing was done.
     #[error(
-        "the disk is full, and this delete would copy the item into the table's stream: disable the stream and \
-         discard its records (`evenkeel table stream TABLE off`, `evenkeel table discard-stream TABLE`), delete a \
-         table, or add disk space; a global table keeps its stream, so discard its records and delete single items in \
-         turn"
+        "the disk is full, and this delete would add a record to the table's stream: {}, delete a table, or add disk \
+         space",
+        stream_advice(.table, *.is_global)
     )]
-    StreamFull,
+    StreamFull { table: Box<str>, is_global: bool },
     /// The partition belongs to an index, which only its base table writes.
     #[error("an index cannot be written directly; write to its table")]
     NotForClients,
@@ -204,10 +203,17 @@ pub enum NotReady {
 
 impl From<storage::Refused> for WriteError {
     fn from(refused: storage::Refused) -> Self {
-        match refused {
-            storage::Refused::StreamFull => WriteError::StreamFull,
-            refused => WriteError::Refused(refused),
-        }
+        WriteError::Refused(refused)
+    }
+}
+
+/// How to free the disk space of a table's stream. A global table cannot disable it.
+fn stream_advice(table: &str, is_global: bool) -> String {
+    let discard = format!("`evenkeel table discard-stream {table}`");
+    if is_global {
+        format!("alternate between discarding its records ({discard}) and deleting single items")
+    } else {
+        format!("disable the stream and discard its records (`evenkeel table stream {table} off`, {discard})")
     }
 }
 
@@ -217,7 +223,7 @@ impl WriteError {
         match self {
             WriteError::Refused(refused) => refused.retry_after(),
             WriteError::NotReady(_) => Some(NOT_READY_DELAY),
-            WriteError::QuorumFull | WriteError::IndexFull(_) | WriteError::StreamFull => {
+            WriteError::QuorumFull | WriteError::IndexFull(_) | WriteError::StreamFull { .. } => {
                 storage::Refused::DiskFull.retry_after()
             }
             _ => None,
@@ -228,10 +234,10 @@ impl WriteError {
     pub fn is_disk_full(&self) -> bool {
         matches!(
             self,
-            WriteError::Refused(storage::Refused::DiskFull)
+            WriteError::Refused(storage::Refused::DiskFull | storage::Refused::StreamFull)
                 | WriteError::QuorumFull
                 | WriteError::IndexFull(_)
-                | WriteError::StreamFull
+                | WriteError::StreamFull { .. }
         )
     }
 

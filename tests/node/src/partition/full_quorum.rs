@@ -270,7 +270,11 @@ fn a_delete_whose_stream_record_does_not_fit_on_the_quorum_is_rejected() {
     renew(&mut table.world, LEADER, 1, stream(1)).unwrap();
     table.fill_quorum();
     let response = table.delete(LEADER, 0);
-    assert!(matches!(response, Some(Err(WriteError::StreamFull))), "{response:?}; {}", table.describe());
+    assert!(
+        matches!(response, Some(Err(WriteError::StreamFull { is_global: false, .. }))),
+        "{response:?}; {}",
+        table.describe()
+    );
 }
 
 #[test]

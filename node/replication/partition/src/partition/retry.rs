@@ -56,7 +56,7 @@ impl FinalError {
             | WriteError::Behind(_)
             | WriteError::QuorumFull
             | WriteError::IndexFull(_)
-            | WriteError::StreamFull
+            | WriteError::StreamFull { .. }
             | WriteError::NotServing
             | WriteError::Fenced
             | WriteError::Log(_)

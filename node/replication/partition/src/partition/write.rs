@@ -508,7 +508,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// The error for a command whose proposal was rejected.
     pub(crate) fn propose_error(&self, refused: ProposalRejected) -> WriteError {
         match refused {
-            ProposalRejected::Engine(refused) => refused.into(),
+            ProposalRejected::Engine(refused) => self.engine_error(refused),
             ProposalRejected::QuorumFull => WriteError::QuorumFull,
             ProposalRejected::Group(paxos::ProposeError::SwapPending | paxos::ProposeError::Full) => {
                 NotReady::AwaitingQuorum.into()
@@ -516,6 +516,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             ProposalRejected::Group(paxos::ProposeError::NotLeader(_) | paxos::ProposeError::BadSwap) => {
                 self.redirect().into()
             }
+        }
+    }
+
+    /// The error for a write that storage rejected. The advice for a full stream depends on the table.
+    pub(crate) fn engine_error(&self, refused: storage::Refused) -> WriteError {
+        match (refused, self.work.newest()) {
+            (storage::Refused::StreamFull, Some(plan)) => WriteError::StreamFull {
+                table: plan.table.name.as_str().into(),
+                is_global: self.global().has_peers(),
+            },
+            (refused, _) => refused.into(),
         }
     }
 

@@ -95,7 +95,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let mut commit_bytes = 0;
         for (key, commit) in keys.iter().zip(commits) {
             if let Some(refused) = &commit.refused {
-                return Err(refused.clone().into());
+                return Err(self.partition.engine_error(refused.clone()));
             }
             if let Some(own) = commit.purpose {
                 purpose = purpose.min(own);
@@ -103,7 +103,9 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             commit_bytes += commit.bytes + (EXTRA_ROWS * (key.len() + ROW_OVERHEAD_BYTES)) as u64;
         }
         let prepared_bytes: u64 = rows.iter().map(|row| (row.len() + ROW_OVERHEAD_BYTES) as u64).sum();
-        self.engine().admits_reservation(self.id(), purpose, prepared_bytes + commit_bytes)?;
+        self.engine()
+            .admits_reservation(self.id(), purpose, prepared_bytes + commit_bytes)
+            .map_err(|refused| self.partition.engine_error(refused))?;
         let quorum =
             self.partition.check_quorum_space(&self.partition.group.borrow(), Source::Proposal, || purpose);
         quorum.map_err(|refused| self.partition.propose_error(refused.explain(Source::Proposal, purpose)))?;

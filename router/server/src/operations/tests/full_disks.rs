@@ -104,7 +104,9 @@ async fn each_cause_reaches_each_kind_of_write_with_its_advice() {
             for (operation, body) in &writes {
                 let result = cluster.send(*operation, body, is_retry).await;
                 let is_advised = result.as_ref().is_err_and(|error| {
-                    error.kind == ErrorKind::ServiceUnavailable && error.message.contains(ADVICE)
+                    error.kind == ErrorKind::ServiceUnavailable
+                        && error.message.contains(ADVICE)
+                        && !error.message.contains("overloaded")
                 });
                 assert!(is_advised, "{cause:?}, {operation:?}, retry {is_retry}: {result:?}");
             }

@@ -186,7 +186,7 @@ fn a_stream_blocks_deleting_transactions_on_a_full_disk_until_it_is_disabled() {
     set_features(&mut world, 2, indexed);
     fill(&mut world, ID, ITEM_BYTES / 2);
     let refused = submit(&mut world, 1, false, [Delete(11), Delete(12)]);
-    assert!(matches!(refused, Err(WriteError::StreamFull)), "{refused:?}");
+    assert!(matches!(refused, Err(WriteError::StreamFull { is_global: false, .. })), "{refused:?}");
 
     // The index is deleted, and then the stream is disabled.
     set_features(&mut world, 3, stream(2));
