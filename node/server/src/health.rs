@@ -133,7 +133,8 @@ impl Health {
         let shards = self.lock();
         if shards.contains(&LastObserved::DiskFull) {
             return Err(
-                "its disk is full; the node serves only reads and deletes until space is freed".to_owned()
+                "its disk is full; the shards on it serve only reads and deletes until space is freed"
+                    .to_owned(),
             );
         }
         let is_cut_off = |seen: &LastObserved| matches!(seen, LastObserved::Isolated(_));

@@ -204,8 +204,8 @@ const STORAGE: &[Key] = &[
         "table_bytes_max",
         ValueKind::Number,
         "1073741824",
-        "Memtable memory limit. Near it, writes are paced, and rejected if they wait too long. The default follows \
-         `node.memory_bytes`, up to 1 GiB.",
+        "Memtable memory limit, at least 16 MiB. Near it, writes are paced, and rejected if they wait too long. The \
+         default follows `node.memory_bytes`, up to 1 GiB.",
     ),
     Key::default(
         "page_bytes_max",

@@ -575,7 +575,7 @@ pub const GAUGES: &[(Metric, Read)] = &[
     ),
     gauge(
         "evenkeel_disk_full",
-        "1 while the disk is full and the node serves only reads and deletes, else 0.",
+        "1 while the disk is full and the shard serves only reads and deletes, else 0.",
         |s| u64::from(s.shard.is_disk_full()),
     ),
     gauge("evenkeel_replicas_receiving_snapshot", "Replicas here that are receiving a snapshot.", |s| {

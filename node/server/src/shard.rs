@@ -276,7 +276,7 @@ fn room_bytes(plan: &ShardPlan, service: &CoreService) -> u64 {
 fn log_disk(plan: &ShardPlan, is_full: bool) {
     let (node, data) = (plan.config.node.id, plan.storage().directory.display());
     if is_full {
-        tracing::error!(node, %data, "the disk is full: this node serves only reads and deletes until space is freed");
+        tracing::error!(node, %data, "the disk is full: this shard serves only reads and deletes until space is freed");
     } else {
         tracing::info!(node, %data, "disk space is available again");
     }

@@ -228,12 +228,12 @@ fn copies(state: &ClusterState) -> String {
     let all = none + one + two + three;
     match (none, is_unreplicated(state)) {
         (0, true) => {
-            format!("{} with one copy: replication requires nodes in three zones", partitions(all))
+            format!("{} with one replica: replication requires nodes in three zones", partitions(all))
         }
         // Operators' scripts wait for this exact text, as earlier manuals advised.
         _ if three == all => format!("{} with three copies", partitions(all)),
         _ => format!(
-            "{}: {three} with three copies, {two} with two, {one} with one, {none} with none",
+            "{}: {three} with three replicas, {two} with two, {one} with one, {none} with none",
             partitions(all)
         ),
     }
@@ -375,7 +375,7 @@ mod tests {
             "6 down for 3 min, replaced once another node of zone d is up",
             "2 draining, 3 replicas left until another node of zone b is up",
             "4 draining, unreachable for 40 s, 2 replicas left\n",
-            "7 partitions: 2 with three copies, 4 with two, 1 with one, 0 with none",
+            "7 partitions: 2 with three replicas, 4 with two, 1 with one, 0 with none",
             "log replicas temporarily replace lost replicas of 1 partition\n",
             "4 of 10 replicas rebuilt, about 90 s to go",
             "  partition 9: in-sync replicas 1, voters 2, unavailable on node 1, leaving node 2, not yet created on node 3\n  \
@@ -387,10 +387,14 @@ mod tests {
         assert_eq!(json_view::cluster(&degraded, &[])["partitions"]["two"], 4);
         // One of three zones has no node any more.
         let shrunk = ClusterState { copies_wanted: 1, partitions: [0, 0, 7, 0], ..degraded };
-        assert!(text(&shrunk).contains("7 partitions: 0 with three copies, 7 with two"), "{}", text(&shrunk));
+        assert!(
+            text(&shrunk).contains("7 partitions: 0 with three replicas, 7 with two"),
+            "{}",
+            text(&shrunk)
+        );
         let small = ClusterState { partitions: [0, 7, 0, 0], ..shrunk };
         assert!(
-            text(&small).contains("7 partitions with one copy: replication requires"),
+            text(&small).contains("7 partitions with one replica: replication requires"),
             "{}",
             text(&small)
         );

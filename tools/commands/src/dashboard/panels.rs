@@ -360,7 +360,7 @@ const NODES: &[Panel] = &[
 const STORAGE: &[Panel] = &[
     panel(
         "Disk space left",
-        "At 0 a node serves only reads and deletes.",
+        "Sum over a node's shards. A shard with none left serves only reads and deletes.",
         "bytes",
         &[("sum by (node) (evenkeel_disk_available_bytes)", "node {{node}}")],
     ),

@@ -30,8 +30,8 @@ impl DiscardArguments {
             return Err(failure!("table {name} has never had a stream, so there is nothing to discard"));
         };
         let question = format!(
-            "The readers of table {name}'s streams permanently lose the records that they have not read yet. Type \
-             yes to discard them:"
+            "The stream records of table {name} will be lost permanently, including those that readers have not read \
+             yet. Type yes to discard them:"
         );
         if !self.yes && !confirm(&question).await? {
             return Err("not confirmed, so nothing was changed; --yes skips the question".into());
