@@ -199,6 +199,12 @@ impl Table {
         self.shard.engine.available_bytes(0)
     }
 
+    fn restart(&mut self) {
+        let restarted = self.shard.restarted();
+        std::mem::replace(&mut self.shard, restarted).runtime.stop();
+        start_flushing(&self.shard, &self.has_state);
+    }
+
     /// Compares all items with the model, after a power cut.
     fn check_items(&self) {
         self.shard.run(self.shard.engine.until_written()).unwrap();
@@ -337,9 +343,7 @@ fn power_cuts_and_snapshots_only_delay_the_freeing_of_space() {
     drop((snapshots, engine));
 
     for _ in 0..4 {
-        let restarted = table.shard.restarted();
-        std::mem::replace(&mut table.shard, restarted).runtime.stop();
-        start_flushing(&table.shard, &table.has_state);
+        table.restart();
         let (Shard { engine, runtime, disk, .. }, mut steps) = (&table.shard, 0);
         let bytes = MIB / 2 + table.random.below(MIB);
         disk.hold_all();
@@ -355,6 +359,28 @@ fn power_cuts_and_snapshots_only_delay_the_freeing_of_space() {
     table.shard.disk.set_faults(Faults::default());
     table.check_items();
     assert!(table.fill() > deleted * 8 / 10);
+}
+
+#[test]
+fn a_restarted_shard_frees_space_on_a_full_file_system_before_it_needs_any() {
+    let mut table = Table::new(Limit::FileSystem, ITEM_BYTES);
+    table.fill();
+    let full = table.used_bytes();
+    // With this much free, the file does not try to grow.
+    table.delete_percent(25);
+    table.shard.pass(10);
+    table.shard.run(table.shard.engine.until_written()).unwrap();
+    table.restart();
+    let capacity_bytes = Some(DISK_BYTES + 16 * MIB);
+    table.shard.disk.set_faults(Faults { capacity_bytes, ..Faults::default() });
+    table.shard.pass(2);
+
+    table.delete_percent(80);
+    for id in (0..PARTITIONS).map(partition_of) {
+        table.shard.run(table.shard.engine.trees().checkpoint(id, b"")).unwrap();
+    }
+    table.shard.pass(20);
+    assert!(table.used_bytes() < full / 2, "{} of {full} bytes are still in use", table.used_bytes());
 }
 
 #[test]

@@ -319,6 +319,11 @@ impl Disk for CoreDisk {
         self.inner.holes(file).await.map_err(|error| DiskError::new("seek", Some(file), 0, &error))
     }
 
+    async fn free_bytes(&self) -> Option<u64> {
+        let directory = self.inner.directory.clone();
+        self.inner.helper.call(move || crate::system::free_bytes(&directory)).await
+    }
+
     async fn read(&self, file: FileId, offset: u64, buffer: IoBuffer) -> Result<IoBuffer, DiskError> {
         check_aligned(offset, buffer.len());
         let failed = |error: &io::Error| DiskError::new("read", Some(file), offset, error);

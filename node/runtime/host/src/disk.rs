@@ -130,6 +130,11 @@ pub trait Disk: Clone + 'static {
         async { Ok(Vec::new()) }
     }
 
+    /// The free bytes of the file system, if it reports them.
+    fn free_bytes(&self) -> impl Future<Output = Option<u64>> {
+        async { None }
+    }
+
     /// Fills `buffer` from `offset`. Reading past the end of a file is an error.
     fn read(
         &self,

@@ -62,6 +62,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let run = if runtime.mutant_enabled(mutants::RUN_LEFT_OUT) { 0 } else { runtime.random() };
         let (pages, opened) =
             Pages::open_with(disk.clone(), runtime.clone(), config.pages(), config.wal.keys.clone()).await?;
+        pages.check_file_system().await;
         let EngineConfig { cluster, node, shard, held_log_bytes, .. } = config;
         let identity = Identity { cluster, node, shard, run, cipher: pages.cipher().cloned() };
         let replayed = replay_wal(&pages, &runtime, &identity, &config, &opened, is_salvage).await;

@@ -135,6 +135,10 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
                     let Some(this) = weak.upgrade().filter(|this| !this.trees.schedule.is_closed()) else {
                         return;
                     };
+                    this.trees.state.pages.check_file_system().await;
+                    if this.trees.schedule.is_closed() {
+                        return;
+                    }
                     if this.trees.state.update_headroom().is_capped() {
                         this.poll_space().await;
                     }

@@ -1,6 +1,6 @@
 //! Keeps free space in the page file, so that it is there when the disk turns out to be full.
 //!
-//! A file system reports that it is full only when the file fails to grow, so the *headroom* is allocated ahead. The
+//! Other files may take the file system's free space at any time, so the *headroom* is allocated ahead. The
 //! engine decides how much it is. Manifests, and batches that [may use it](super::Batch::use_headroom), can take it.
 
 use super::{
@@ -32,7 +32,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         self.inner.space.borrow().extents.blocks_in_runs_of(blocks) * BLOCK
     }
 
-    /// Bytes by which the file can probably grow: none if the last attempt failed.
+    /// Bytes by which the file can probably grow: none if the file system is full.
     pub(crate) fn growth_bytes(&self) -> u64 {
         self.inner.growth_blocks(&self.inner.space.borrow()) * BLOCK
     }
@@ -43,6 +43,14 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         // A step is taken whole or not at all.
         let step_bytes = self.inner.config.step_bytes;
         if allowed <= free_bytes { allowed } else { free_bytes / step_bytes * step_bytes }
+    }
+
+    /// Checks whether the file system has space for another step. A file with free space does not try to grow, so it would
+    /// not notice that it cannot, and would keep its deleted items until puts are rejected.
+    pub(crate) async fn check_file_system(&self) {
+        let free_bytes = self.inner.disk.free_bytes().await;
+        let is_full = free_bytes.is_some_and(|bytes| bytes < self.inner.config.step_bytes);
+        self.inner.space.borrow_mut().is_file_system_full = is_full;
     }
 
     /// Maximum length of the file.
@@ -125,7 +133,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 
     fn growth_blocks(&self, space: &Space) -> u64 {
-        if space.starved { 0 } else { self.allowed_growth_blocks(space) }
+        if space.is_starved() { 0 } else { self.allowed_growth_blocks(space) }
     }
 
     /// The blocks up to the maximum length, and those of holes.

@@ -125,12 +125,21 @@ pub(super) struct Space {
     /// The sync in flight.
     syncing: Option<Detached<Result<(), DiskError>>>,
     /// The last attempt to grow found no space, so the next one waits until it is needed.
-    pub(super) starved: bool,
+    has_failed_to_grow: bool,
+    /// The file system has reported less than a step of free space, and the file has not grown since.
+    pub(super) is_file_system_full: bool,
     pub(super) is_restoring_headroom: bool,
     /// The longest extent that has fitted no free run; 0 if there is none.
     pub(super) wanted_run_blocks: u64,
     /// Background tasks start no further step.
     pub(super) is_closed: bool,
+}
+
+impl Space {
+    /// Whether the file system probably has no space for the file to grow.
+    pub(super) fn is_starved(&self) -> bool {
+        self.has_failed_to_grow || self.is_file_system_full
+    }
 }
 
 impl<D: Disk, R: Runtime> Pages<D, R> {
@@ -150,7 +159,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             committing: None,
             growing: None,
             syncing: None,
-            starved: false,
+            has_failed_to_grow: false,
+            is_file_system_full: false,
             is_restoring_headroom: false,
             wanted_run_blocks: 0,
             is_closed: false,
@@ -441,7 +451,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Whether more free blocks can probably be had from the file system.
     pub(super) fn can_grow(&self, space: &Space) -> bool {
         let below_max = space.extents.blocks_total() * (BLOCK_BYTES as u64) < self.config.bytes_max;
-        !space.starved && (below_max || space.extents.used().returned_blocks > 0)
+        !space.is_starved() && (below_max || space.extents.used().returned_blocks > 0)
     }
 
     /// Joins the growth in progress, or starts one large enough for `blocks`.
@@ -454,7 +464,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             let grown = inner.grow_now(blocks).await;
             let mut space = inner.space.borrow_mut();
             space.growing = None;
-            space.starved = grown.is_err();
+            space.has_failed_to_grow = grown.is_err();
+            space.is_file_system_full &= grown.is_err();
             grown
         });
         self.space.borrow_mut().growing = Some(growing.clone());

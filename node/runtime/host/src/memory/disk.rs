@@ -431,6 +431,12 @@ impl Disk for MemoryDisk {
         Ok(())
     }
 
+    fn free_bytes(&self) -> impl Future<Output = Option<u64>> {
+        let state = self.state.borrow();
+        let used = || state.files.values().map(File::allocated_bytes).sum::<u64>();
+        ready(state.faults.config.capacity_bytes.map(|capacity| capacity.saturating_sub(used())))
+    }
+
     fn holes(&self, file: FileId) -> impl Future<Output = Result<Vec<Range<u64>>, DiskError>> {
         let state = self.state.borrow();
         let holes = state.files.get(&file).into_iter().flat_map(|file| &file.holes);
