@@ -76,6 +76,8 @@ pub const OVERDRAFT_PART: u64 = 16;
 pub const OVERDRAFT_BYTES_MIN: u64 = 16 * 1024;
 /// Growth steps of the page file that are reserved for freeing space.
 pub const RESERVE_STEPS: u64 = 4;
+/// Interval between the flushes that free the space of deleted items in a nearly full page file.
+pub const NEARLY_FULL_FLUSH_INTERVAL_NS: u64 = 5 * 1_000_000_000;
 /// Interval at which a shard looks for space to free and runs to fold.
 pub const SPACE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Partitions that one such check flushes.

@@ -91,12 +91,21 @@ fn start_flushing(shard: &Shard, has_state: &Rc<Cell<bool>>) {
 
 impl Table {
     fn new(limit: Limit, item_bytes: usize) -> Table {
-        let shard = Shard::new(scaled_config(limit));
+        let table = Table::with_config(scaled_config(limit), item_bytes);
         if let Limit::FileSystem = limit {
-            shard
-                .disk
-                .set_faults(Faults { capacity_bytes: Some(DISK_BYTES + 16 * MIB), ..Faults::default() });
+            table.limit_file_system();
         }
+        table
+    }
+
+    fn limit_file_system(&self) {
+        self.shard
+            .disk
+            .set_faults(Faults { capacity_bytes: Some(DISK_BYTES + 16 * MIB), ..Faults::default() });
+    }
+
+    fn with_config(config: EngineConfig, item_bytes: usize) -> Table {
+        let shard = Shard::new(config);
         for number in 0..PARTITIONS {
             shard.run(shard.engine.create_partition(partition_of(number), G1, b"")).unwrap();
         }
@@ -371,8 +380,7 @@ fn a_restarted_shard_frees_space_on_a_full_file_system_before_it_needs_any() {
     table.shard.pass(10);
     table.shard.run(table.shard.engine.until_written()).unwrap();
     table.restart();
-    let capacity_bytes = Some(DISK_BYTES + 16 * MIB);
-    table.shard.disk.set_faults(Faults { capacity_bytes, ..Faults::default() });
+    table.limit_file_system();
     table.shard.pass(2);
 
     table.delete_percent(80);
@@ -381,6 +389,29 @@ fn a_restarted_shard_frees_space_on_a_full_file_system_before_it_needs_any() {
     }
     table.shard.pass(20);
     assert!(table.used_bytes() < full / 2, "{} of {full} bytes are still in use", table.used_bytes());
+}
+
+#[test]
+fn a_few_deletes_free_a_file_that_accepts_puts_but_is_nearly_full() {
+    let mut config = scaled_config(Limit::Configured);
+    // The reserve is then small beside the data, as on a real disk.
+    config.pages.step_bytes = MIB / 2;
+    let mut table = Table::with_config(config, 40_000);
+    table.has_state.set(false);
+    table.fill();
+    let engine = table.shard.engine.clone();
+    // One partition at a time, because a fold needs a sixteenth of its items deleted.
+    for first in 0..PARTITIONS {
+        for number in (0..10).map(|at| first + at * PARTITIONS) {
+            table.write(number, Operation::Delete { key: key_of(number) }, Duration::from_secs(1)).unwrap();
+        }
+        table.shard.pass(10);
+    }
+    let (available, used) = (table.available_bytes(), table.used_bytes());
+    assert!(
+        !engine.is_disk_full() && available > used / 16,
+        "{available} bytes are available, {used} in use"
+    );
 }
 
 #[test]

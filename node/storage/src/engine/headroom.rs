@@ -18,6 +18,8 @@ const FLUSH_EXPANSION: u64 = 2;
 const LIMIT_PART: u64 = 8;
 /// A full shard accepts puts again once it has 1/N of the reserve to spare, so that its readiness does not flap.
 const HYSTERESIS_PART: u64 = 8;
+/// A file is nearly full with less than 1/N of its data to spare. That is more than placement keeps free.
+const NEARLY_FULL_PART: u64 = 16;
 /// In a file that cannot grow, a partition's state takes at most 1/N of the free space, but may always take the minimum.
 const STATE_PART: u64 = 8;
 const STATE_BYTES_MIN: u64 = 32 * 1024;
@@ -65,6 +67,11 @@ impl Headroom {
     /// Whether puts are rejected, or soon will be.
     pub fn is_short(&self) -> bool {
         self.free() < self.reserve + self.reserve / 2 + 2 * self.flush_space
+    }
+
+    /// Whether a file with this much data has too little space for new replicas, or soon will have.
+    pub fn is_nearly_full(&self, used_bytes: u64) -> bool {
+        self.free() < self.bytes() + self.reserve / 2 + used_bytes / NEARLY_FULL_PART
     }
 
     /// The free space beyond the flush space and the half of the reserve that is only for deletes.

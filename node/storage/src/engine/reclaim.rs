@@ -13,7 +13,9 @@ use super::checkpoint::error::CheckpointError;
 use super::defragment::Defragmenter;
 use super::fold_advisor::FoldAdvisor;
 use super::headroom::Headroom;
-use crate::limits::{PAUSE_NS_PER_WASTED_BYTE, RECLAIM_PAUSE_NS_MAX, SPACE_POLL_INTERVAL};
+use crate::limits::{
+    NEARLY_FULL_FLUSH_INTERVAL_NS, PAUSE_NS_PER_WASTED_BYTE, RECLAIM_PAUSE_NS_MAX, SPACE_POLL_INTERVAL,
+};
 use crate::space::RootReference;
 use crate::tree::{self, Garbage};
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
@@ -57,11 +59,13 @@ pub struct Reclaimer<D: Disk, R: Runtime> {
     incomplete: RefCell<BTreeMap<PartitionId, IncompletePass>>,
     /// The number of writes that the full disk had rejected at the last poll.
     rejected: Cell<u64>,
+    /// When a nearly full file is flushed next.
+    flush_at_ns: Cell<u64>,
 }
 
 impl<D: Disk, R: Runtime> Reclaimer<D, R> {
     pub(super) fn new(trees: Rc<TreeWriter<D, R>>) -> Rc<Self> {
-        let (advisor, is_polling, pass, incomplete, rejected) = Default::default();
+        let (advisor, is_polling, pass, incomplete, rejected, flush_at_ns) = Default::default();
         Rc::new(Self {
             defragmenter: Defragmenter::new(Rc::clone(&trees)),
             trees,
@@ -70,6 +74,7 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
             pass,
             incomplete,
             rejected,
+            flush_at_ns,
         })
     }
 
@@ -175,9 +180,13 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
         }
         let rejected = state.refusals.borrow().disk_full;
         let has_rejected = self.rejected.replace(rejected) < rejected;
-        if headroom.is_kept() && (headroom.is_short() || has_rejected) {
+        let now_ns = state.runtime.now_ns();
+        let is_due = now_ns >= self.flush_at_ns.get()
+            && headroom.is_nearly_full(pages.used().used_blocks * BLOCK_BYTES as u64);
+        if headroom.is_kept() && (headroom.is_short() || has_rejected || is_due) {
             // Deletes take little memory, so nothing else would make their flush due.
             self.trees.schedule.request_space_flush();
+            self.flush_at_ns.set(now_ns + NEARLY_FULL_FLUSH_INTERVAL_NS);
         }
         if self.defragmenter.is_due() {
             self.trees.schedule.request_checkpoint();
