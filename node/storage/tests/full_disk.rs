@@ -12,8 +12,8 @@ use evenkeel_model::system_rows::{SystemRange, SystemRow};
 use evenkeel_model::{KeyValue, PartitionId, TableId, key::encode_key};
 use evenkeel_storage::space::PageKind;
 use evenkeel_storage::{
-    EngineConfig, Entry, Limits, Operation, Purpose, RangeQuery, Refused, RunLimits, Source, WalConfig,
-    item_hash,
+    EngineConfig, Entry, Fullness, Limits, Operation, Purpose, RangeQuery, Refused, RunLimits, Source,
+    WalConfig, item_hash,
 };
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -93,15 +93,10 @@ impl Table {
     fn new(limit: Limit, item_bytes: usize) -> Table {
         let table = Table::with_config(scaled_config(limit), item_bytes);
         if let Limit::FileSystem = limit {
-            table.limit_file_system();
+            let capacity_bytes = Some(DISK_BYTES + 16 * MIB);
+            table.shard.disk.set_faults(Faults { capacity_bytes, ..Faults::default() });
         }
         table
-    }
-
-    fn limit_file_system(&self) {
-        self.shard
-            .disk
-            .set_faults(Faults { capacity_bytes: Some(DISK_BYTES + 16 * MIB), ..Faults::default() });
     }
 
     fn with_config(config: EngineConfig, item_bytes: usize) -> Table {
@@ -211,7 +206,6 @@ impl Table {
     fn restart(&mut self) {
         let restarted = self.shard.restarted();
         std::mem::replace(&mut self.shard, restarted).runtime.stop();
-        start_flushing(&self.shard, &self.has_state);
     }
 
     /// Compares all items with the model, after a power cut.
@@ -298,10 +292,10 @@ fn overwrites_do_not_fragment_the_page_file() {
     table.check_items();
 }
 
-/// Fills a file whose gaps have at most 24 blocks, which fit no state and no large item.
-fn fill_fragmented(item_bytes: usize, percent_min: u64) {
+/// A file whose gaps have at most 24 blocks, which fit no state and no large item.
+fn fragmented_table(item_bytes: usize) -> Table {
     let mut table = Table::new(Limit::Configured, ITEM_BYTES);
-    let (engine, pages) = (table.shard.engine.clone(), table.shard.engine.pages().clone());
+    let pages = table.shard.engine.pages().clone();
     let (mut gaps, mut data) = (pages.batch(), pages.batch());
     let gaps = table.shard.run(async {
         let mut page = |blocks| vec![1; (8 + table.random.below(blocks) as usize) * 4096];
@@ -314,8 +308,14 @@ fn fill_fragmented(item_bytes: usize, percent_min: u64) {
     table.has_state.set(false);
     table.fill();
     drop(gaps);
-    table.has_state.set(true);
     table.item_bytes = item_bytes;
+    table
+}
+
+fn fill_fragmented(item_bytes: usize, percent_min: u64) {
+    let mut table = fragmented_table(item_bytes);
+    let engine = table.shard.engine.clone();
+    table.has_state.set(true);
     let (available, used) = (engine.available_bytes(u64::MAX), table.used_bytes());
     table.fill();
     let taken = table.used_bytes() - used;
@@ -338,6 +338,31 @@ fn large_items_fit_into_a_fragmented_file() {
 }
 
 #[test]
+fn a_follower_reports_a_lack_of_long_runs_before_it_rejects_a_large_item() {
+    let mut table = fragmented_table(100_000);
+    let (engine, id) = (table.shard.engine.clone(), partition_of(0));
+    let mut accepted = 0;
+    while engine.disk_report().fullness == Fullness::HasSpace {
+        let number = PARTITIONS * (table.next_number + accepted);
+        let image = table.image();
+        let entry = table.entry(number, Operation::Put { key: key_of(number), image });
+        if let Err(refused) = engine.admits_replicated(id, [&entry]) {
+            assert!(matches!(refused, Refused::MemtableFull { .. }), "{refused:?} after {accepted} puts");
+            table.shard.pass(1);
+            continue;
+        }
+        let (slot, checksum) = (entry.slot, entry.checksum(id, G1, engine.end(id).checksum));
+        table.shard.run(engine.append(id, entry, checksum).unwrap()).unwrap();
+        engine.apply_to(id, slot);
+        accepted += 1;
+    }
+    let available = table.available_bytes();
+    assert!(available > DISK_BYTES / 8, "{available} bytes are available after {accepted} puts");
+    table.shard.pass(20);
+    assert_eq!(engine.disk_report().fullness, Fullness::HasSpace, "{:?}", engine.pages().used());
+}
+
+#[test]
 fn power_cuts_and_snapshots_only_delay_the_freeing_of_space() {
     let mut table = Table::new(Limit::Configured, ITEM_BYTES);
     table.fill();
@@ -353,6 +378,7 @@ fn power_cuts_and_snapshots_only_delay_the_freeing_of_space() {
 
     for _ in 0..4 {
         table.restart();
+        start_flushing(&table.shard, &table.has_state);
         let (Shard { engine, runtime, disk, .. }, mut steps) = (&table.shard, 0);
         let bytes = MIB / 2 + table.random.below(MIB);
         disk.hold_all();
@@ -380,13 +406,12 @@ fn a_restarted_shard_frees_space_on_a_full_file_system_before_it_needs_any() {
     table.shard.pass(10);
     table.shard.run(table.shard.engine.until_written()).unwrap();
     table.restart();
-    table.limit_file_system();
-    table.shard.pass(2);
 
-    table.delete_percent(80);
+    table.delete_percent(60);
     for id in (0..PARTITIONS).map(partition_of) {
         table.shard.run(table.shard.engine.trees().checkpoint(id, b"")).unwrap();
     }
+    start_flushing(&table.shard, &table.has_state);
     table.shard.pass(20);
     assert!(table.used_bytes() < full / 2, "{} of {full} bytes are still in use", table.used_bytes());
 }

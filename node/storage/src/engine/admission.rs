@@ -357,10 +357,14 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             && headroom.is_capped()
             && claim.purpose.adds_data()
             && claim.kept_sixteenths().is_some();
-        if is_checked && !self.inner.state.has_runs_for(headroom, largest_put_bytes(entry)) {
-            return Err(Refused::DiskFull);
+        if !is_checked {
+            return Ok(());
         }
-        Ok(())
+        let (state, item_bytes) = (&self.inner.state, largest_put_bytes(entry));
+        if claim.source != Source::Proposal {
+            state.await_runs_for(headroom, item_bytes);
+        }
+        if state.has_runs_for(headroom, item_bytes, 0) { Ok(()) } else { Err(Refused::DiskFull) }
     }
 
     /// `bytes` includes the entries before this one that are admitted with it.

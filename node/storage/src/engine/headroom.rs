@@ -20,6 +20,8 @@ const LIMIT_PART: u64 = 8;
 const HYSTERESIS_PART: u64 = 8;
 /// A file is nearly full with less than 1/N of its data to spare. That is more than placement keeps free.
 const NEARLY_FULL_PART: u64 = 16;
+/// A shard reports that it lacks long runs while it still has them for this many leaves of the large item.
+const SPARE_LEAVES: u64 = 8;
 /// In a file that cannot grow, a partition's state takes at most 1/N of the free space, but may always take the minimum.
 const STATE_PART: u64 = 8;
 const STATE_BYTES_MIN: u64 = 32 * 1024;
@@ -193,14 +195,35 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
         self.was_full.get()
     }
 
-    /// Whether the free runs that can take the leaf of an item this large cover the flush space.
-    pub(super) fn has_runs_for(&self, headroom: &Headroom, item_bytes: usize) -> bool {
+    /// Whether the free runs that can take the leaf of an item this large cover the flush space and `spare_leaves` more.
+    /// If not, the defragmenter makes such runs.
+    pub(super) fn has_runs_for(&self, headroom: &Headroom, item_bytes: usize, spare_leaves: u64) -> bool {
         let leaf_bytes = item_bytes + BLOCK_BYTES;
-        let fits = self.pages.usable_bytes_for(leaf_bytes) + headroom.growth > headroom.flush_space;
+        let needed = headroom.flush_space + (spare_leaves * leaf_bytes as u64).min(headroom.reserve / 2);
+        let fits = self.pages.usable_bytes_for(leaf_bytes) + headroom.growth > needed;
         if !fits {
             self.pages.want_run(leaf_bytes);
         }
         fits
+    }
+
+    /// Counts the shard as full if it will soon have to reject such items, although they were admitted elsewhere. That would
+    /// block the deletes behind them.
+    pub(super) fn await_runs_for(&self, headroom: &Headroom, item_bytes: usize) {
+        if !self.has_runs_for(headroom, item_bytes, SPARE_LEAVES) {
+            self.awaited_item_bytes.update(|bytes| bytes.max(item_bytes));
+        }
+    }
+
+    /// Whether the runs that the shard [awaits](Self::await_runs_for) are still missing.
+    pub(super) fn lacks_long_runs(&self, headroom: &Headroom) -> bool {
+        let item_bytes = self.awaited_item_bytes.get();
+        let is_lacking =
+            item_bytes > 0 && headroom.is_capped() && !self.has_runs_for(headroom, item_bytes, SPARE_LEAVES);
+        if !is_lacking {
+            self.awaited_item_bytes.set(0);
+        }
+        is_lacking
     }
 }
 
@@ -209,9 +232,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// deletes and for the writes that were admitted elsewhere.
     pub fn is_disk_full(&self) -> bool {
         let state = &self.inner.state;
-        state.log.borrow().is_disk_full()
-            || self.inner.schedule.is_out_of_space()
-            || state.is_page_file_full(&state.headroom())
+        if state.log.borrow().is_disk_full() || self.inner.schedule.is_out_of_space() {
+            return true;
+        }
+        let headroom = state.headroom();
+        state.is_page_file_full(&headroom) || state.lacks_long_runs(&headroom)
     }
 
     /// The bytes that new items can take, if the file system has `free_bytes` for this shard. Excludes the headroom, and

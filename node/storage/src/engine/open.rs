@@ -112,6 +112,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             refusals: RefCell::default(),
             flush_counts: Cell::default(),
             was_full: Cell::default(),
+            awaited_item_bytes: Cell::default(),
             capped_free_peak: Cell::default(),
             state_bytes_max: Cell::new(u64::MAX),
         };

@@ -174,7 +174,8 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
         // A snapshot may have ended, or the disk may have been enlarged. No rejected put would notice either.
         pages.free_released().await;
         let headroom = state.headroom();
-        let is_low = headroom.is_short() || headroom.free() < pages.step_blocks() * BLOCK_BYTES as u64 / 2;
+        let is_short = state.lacks_long_runs(&headroom) || headroom.is_short();
+        let is_low = is_short || headroom.free() < pages.step_blocks() * BLOCK_BYTES as u64 / 2;
         if is_low && pages.try_grow().await.is_ok() && !state.headroom().is_capped() {
             return;
         }
@@ -183,7 +184,7 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
         let now_ns = state.runtime.now_ns();
         let is_due = now_ns >= self.flush_at_ns.get()
             && headroom.is_nearly_full(pages.used().used_blocks * BLOCK_BYTES as u64);
-        if headroom.is_kept() && (headroom.is_short() || has_rejected || is_due) {
+        if headroom.is_kept() && (is_short || has_rejected || is_due) {
             // Deletes take little memory, so nothing else would make their flush due.
             self.trees.schedule.request_space_flush();
             self.flush_at_ns.set(now_ns + NEARLY_FULL_FLUSH_INTERVAL_NS);

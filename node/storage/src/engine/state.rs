@@ -68,6 +68,8 @@ pub(crate) struct EngineState<D: Disk, R: Runtime> {
     pub flush_counts: Cell<FlushCounts>,
     /// The page file lacked its headroom when that was last checked.
     pub was_full: Cell<bool>,
+    /// The largest item that was admitted elsewhere and for which the long free runs are short; 0 if there is none.
+    pub awaited_item_bytes: Cell<usize>,
     /// The most free bytes that the page file has had since it stopped growing.
     pub capped_free_peak: Cell<u64>,
     /// The size of a partition's state for which the page file can still make a free run.
