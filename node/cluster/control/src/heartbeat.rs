@@ -142,7 +142,7 @@ impl Reporter {
         let load = ShardLoad {
             used_bytes: shard.disk_use().used_bytes,
             // A failed snapshot transfer frees its pages. Reporting them would attract the replica again.
-            free_bytes: if shard.is_out_of_space() { 0 } else { free_bytes },
+            free_bytes: if shard.is_out_of_space(free_bytes) { 0 } else { free_bytes },
             partitions: shard.replica_count() as u32,
             leaders: shard.leader_count() as u32,
             traffic: self.traffic.average as u64,

@@ -43,10 +43,10 @@ fn a_replica_is_placed_elsewhere_if_a_node_is_full() {
         groups(cluster).get(&id).is_some_and(is_there)
     };
     assert!(cluster.until(TIMEOUT, has_moved).is_some(), "{:?}", groups(&cluster)[&id]);
-    let expected = format!("node {} has no space for more replicas", full.node);
+    let expected = format!("node {} has no space for more replicas; delete items", full.node);
     let says_so = |cluster: &Cluster| {
         let state = cluster.run(cluster.control().describe_cluster());
-        state.is_ok_and(|state| state.waiting.contains(&expected))
+        state.is_ok_and(|state| state.waiting.iter().any(|line| line.starts_with(&expected)))
     };
     assert!(cluster.until(10 * SECOND, says_so).is_some());
     let drained = cluster.run(cluster.control().drain_nodes(&[third.node]));

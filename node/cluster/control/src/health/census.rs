@@ -304,7 +304,8 @@ fn no_capacity_message(node: &KnownNode) -> Option<String> {
     let (id, all) = (node.row.id, node.shards.len());
     let scope = if full < all { format!(" on {full} of its {all} shards") } else { String::new() };
     let applies = full > 0 && node.status == NodeStatus::Up;
-    applies.then(|| format!("node {id} has no space for more replicas{scope}"))
+    let advice = "delete items or tables, add disk space, or add a node to its zone";
+    applies.then(|| format!("node {id} has no space for more replicas{scope}; {advice}"))
 }
 
 /// The replica count of a partition on these nodes, including joining ones.

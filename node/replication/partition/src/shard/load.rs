@@ -168,10 +168,10 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.engine.pages().write_counts()
     }
 
-    /// Whether a snapshot transfer recently ran out of space, with no success since.
-    pub fn is_out_of_space(&self) -> bool {
+    /// Whether a snapshot transfer recently ran out of space, and would probably do so again with `free_bytes`.
+    pub fn is_out_of_space(&self, free_bytes: u64) -> bool {
         let hub = &self.core.hub;
-        hub.pacer.is_full(hub.runtime.now_ns())
+        hub.pacer.is_full(free_bytes, hub.runtime.now_ns())
     }
 
     /// The bytes that new items can take, if the file system has `free_bytes` for this shard.

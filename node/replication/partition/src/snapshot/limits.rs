@@ -76,6 +76,8 @@ pub(crate) struct TransferPacer {
     next_ns: Cell<u64>,
     /// Until then the core is full.
     full_until_ns: Cell<u64>,
+    /// The core's free bytes when it first reported them after the failed transfer.
+    insufficient_bytes: Cell<Option<u64>>,
 }
 
 impl TransferPacer {
@@ -92,14 +94,17 @@ impl TransferPacer {
         }
     }
 
-    /// Records that a transfer was installed or ran out of space.
+    /// Records that a replica has caught up, or that its transfer ran out of space.
     pub fn record_end(&self, found_room: bool, now_ns: u64) {
         self.full_until_ns.set(if found_room { 0 } else { now_ns + FULL_NS });
+        self.insufficient_bytes.set(None);
     }
 
-    /// Whether a transfer recently ran out of space, with no success since.
-    pub fn is_full(&self, now_ns: u64) -> bool {
-        now_ns < self.full_until_ns.get()
+    /// Whether a transfer recently ran out of space, with no success since, and the free space has not doubled.
+    pub fn is_full(&self, free_bytes: u64, now_ns: u64) -> bool {
+        let insufficient_bytes = self.insufficient_bytes.get().unwrap_or(free_bytes);
+        self.insufficient_bytes.set(Some(insufficient_bytes));
+        now_ns < self.full_until_ns.get() && free_bytes / 2 <= insufficient_bytes
     }
 }
 
@@ -113,10 +118,20 @@ mod tests {
         let pacer = TransferPacer::default();
         let is_full = |found_room, after_ns| {
             pacer.record_end(found_room, 5);
-            pacer.is_full(5 + after_ns)
+            pacer.is_full(100, 5 + after_ns)
         };
         let found = [is_full(false, FULL_NS - 1), is_full(false, FULL_NS), is_full(true, 0)];
         assert_eq!(found, [true, false, false]);
+    }
+
+    #[test]
+    fn out_of_space_clears_when_the_free_space_doubles() {
+        let pacer = TransferPacer::default();
+        assert!(!pacer.is_full(10, 0));
+        pacer.record_end(false, 0);
+        assert_eq!([100, 200, 202].map(|free_bytes| pacer.is_full(free_bytes, 1)), [true, true, false]);
+        pacer.record_end(false, 2);
+        assert!(pacer.is_full(202, 3));
     }
 
     #[test]

@@ -307,8 +307,8 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         self.hub().health.record(Job::Snapshot, self.id(), &result);
     }
 
-    /// Records whether a finished transfer had enough space.
-    fn record_space(self, found_room: bool) {
+    /// Records whether the replica had enough space to catch up.
+    pub(super) fn record_space(self, found_room: bool) {
         self.partition.lifecycle.set_out_of_space(!found_room);
         self.hub().pacer.record_end(found_room, self.hub().runtime.now_ns());
     }

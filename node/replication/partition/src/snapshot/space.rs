@@ -255,11 +255,16 @@ impl<D: Disk, R: Runtime> SpaceWait<'_, D, R> {
 /// Whether a replica still waits for space. Forgets the shortage if not.
 fn is_waiting<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>) -> bool {
     let Some(this) = partition.upgrade() else { return false };
-    let is_waiting = this.space_wait().current().is_some();
-    if !is_waiting {
-        this.space_wait().shortage.take();
+    if this.space_wait().current().is_some() {
+        return true;
     }
-    is_waiting
+    let shortage = this.space_wait().shortage.take();
+    let has_failed = shortage.is_some_and(|shortage| shortage.failure.is_some() && !shortage.is_resolved);
+    if has_failed && !this.lifecycle.is_over() && this.applied() > Slot(0) {
+        // It follows the log again, so no successful transfer will show that there is space.
+        this.receiver().record_space(true);
+    }
+    false
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
