@@ -1,11 +1,11 @@
 //! Background I/O of several shards on a simulated drive, which serves operations in order at a fixed bandwidth.
 
 use crate::common::{shard::Shard, *};
-use evenkeel_host::memory::{MemoryDisk, TestRuntime};
+use evenkeel_host::memory::{DriveProfile, MemoryDisk, MemoryDrive, TestRuntime};
 use evenkeel_host::{BURST_BYTES, Mutant, Runtime};
 use evenkeel_storage::mutants::{BUDGET_IGNORED, FILLED_AT_ONCE};
 use evenkeel_storage::{DriveBudget, Entry, IoClass, Limits, WalConfig, WriteDemand};
-use std::{cell::Cell, collections::VecDeque, rc::Rc, sync::Arc, time::Duration};
+use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
 const SECOND: u64 = 1_000_000_000;
 const DRIVE_BYTES_PER_SECOND: u64 = 100_000_000;
@@ -30,10 +30,7 @@ struct Node {
     shards: Vec<Shard>,
     /// Puts that were not durable within their interval, or had to wait for a flush.
     late_puts: Rc<Cell<u64>>,
-    /// Per shard, the first operation that the drive has not seen.
-    unseen: Vec<u64>,
-    /// The completion time, shard, id and background bytes of each queued operation.
-    queue: VecDeque<(u64, usize, u64, u64)>,
+    drive: MemoryDrive,
 }
 
 impl Node {
@@ -59,58 +56,29 @@ impl Node {
         };
         let shards: Vec<Shard> = (0..shard_count).map(open).collect();
         runtime.run_ready();
+        let drive = MemoryDrive::new(&runtime, DriveProfile::serial(DRIVE_BYTES_PER_SECOND));
         for (index, shard) in (0..).zip(&shards) {
-            shard.disk.set_automatic(false);
-            shard.disk.hold_all();
+            shard.disk.attach(&drive);
             shard.engine.background().share(budget.clone(), 0);
             shard.engine.background().set_phase(phase);
             shard.start_flushing();
             let delay = PUT_INTERVAL * index / shard_count as u32;
             runtime.spawn(put_steadily(shard.engine.clone(), runtime.clone(), delay, late_puts.clone()));
         }
-        Node { runtime, shards, late_puts, unseen: vec![0; shard_count], queue: VecDeque::new() }
+        Node { runtime, shards, late_puts, drive }
     }
 
-    fn run(&mut self, duration_ns: u64) -> Trace {
+    fn run(&self, duration_ns: u64) -> Trace {
         let mut trace = Trace::default();
         for _ in 0..duration_ns / WINDOW_NS {
-            let (end_ns, before) = (self.runtime.now_ns() + WINDOW_NS, trace.background_bytes);
-            while self.runtime.now_ns() < end_ns {
-                self.runtime.run_ready();
-                self.accept(&mut trace);
-                let events =
-                    self.queue.front().map(|first| first.0).into_iter().chain(self.runtime.next_timer_ns());
-                let now_ns = events.fold(end_ns, u64::min);
-                self.runtime.advance_to(now_ns);
-                if let Some((_, shard, id, _)) = self.queue.pop_front_if(|first| first.0 <= now_ns) {
-                    self.shards[shard].disk.complete_operation(id);
-                }
-            }
-            trace.window_bytes_max = trace.window_bytes_max.max(trace.background_bytes - before);
+            self.runtime.pass(&self.shards[0].disk, Duration::from_nanos(WINDOW_NS));
+            let counts = self.drive.take_counts();
+            let background_bytes = counts.bytes - counts.append_bytes;
+            trace.ahead_bytes_max = trace.ahead_bytes_max.max(counts.bytes_ahead_of_append_max);
+            trace.window_bytes_max = trace.window_bytes_max.max(background_bytes);
+            trace.background_bytes += background_bytes;
         }
         trace
-    }
-
-    fn accept(&mut self, trace: &mut Trace) {
-        for (index, Shard { disk, .. }) in self.shards.iter().enumerate() {
-            for id in disk.operations_since(self.unseen[index]) {
-                let (bytes, is_wal) = (disk.operation_bytes(id) as u64, disk.is_append(id));
-                if is_wal {
-                    trace.ahead_bytes_max =
-                        trace.ahead_bytes_max.max(self.queue.iter().map(|queued| queued.3).sum());
-                }
-                let start_ns = self.queue.back().map_or(self.runtime.now_ns(), |last| last.0);
-                let background_bytes = if is_wal { 0 } else { bytes };
-                self.queue.push_back((
-                    start_ns + bytes * SECOND / DRIVE_BYTES_PER_SECOND,
-                    index,
-                    id,
-                    background_bytes,
-                ));
-                trace.background_bytes += background_bytes;
-                self.unseen[index] = id + 1;
-            }
-        }
     }
 
     /// Starts a scrub and a snapshot on every shard, without rate limits. Each holds the result until it ends.
@@ -166,7 +134,7 @@ fn sixteen_shards_stay_within_the_budget_of_their_drive_and_finish_in_time() {
     // A turn's burst, the one before it, and the small operations that need no turn yet.
     const AHEAD_BYTES_MAX: u64 = 4 * BURST;
     for (configured, budget) in [(0, DRIVE_BYTES_PER_SECOND / 2), (40_000_000, 40_000_000)] {
-        let mut node = Node::start(16, configured, 0, &[]);
+        let node = Node::start(16, configured, 0, &[]);
         // The first flush and the first new segment show the drive's bandwidth.
         node.run(6 * SECOND);
         let (readers, counted) = (node.start_readers(), node.counted_bytes());
@@ -189,7 +157,7 @@ fn replicas_fill_segments_and_flush_at_different_times() {
     // The windows in which each phase ends its first flush, and completes its first new segment.
     let windows = |mutants| {
         [0, 1, 2].map(|phase| {
-            let mut node = Node::start(1, 0, phase, mutants);
+            let node = Node::start(1, 0, phase, mutants);
             let (files, mut flushed, mut filled) = (node.shards[0].disk.file_ids().len(), 0u64, 0u64);
             while node.shards[0].disk.file_ids().len() == files {
                 node.run(WINDOW_NS);

@@ -7,6 +7,7 @@
 
 use super::operations::Append;
 use super::{
+    drive::MemoryDrive,
     faults::{Damage, DamageKind, FaultCounts, FaultState, Faults, SectorOutcome, WriteOutcome},
     media::{File, SECTOR_BYTES},
     operations::{State, Work, failure},
@@ -65,6 +66,19 @@ impl MemoryDisk {
         let mut state = State::new(FaultState::new(faults));
         state.holds_all = true;
         MemoryDisk { state: Rc::new(RefCell::new(state)) }
+    }
+
+    /// Puts the disk on `drive`, which from now on completes all its operations in virtual time. The disk that a power cut or
+    /// a crash returns is on no drive.
+    pub fn attach(&self, drive: &MemoryDrive) {
+        let in_flight = {
+            let mut state = self.state.borrow_mut();
+            assert!(state.drive.replace(drive.clone()).is_none(), "a disk is on one drive");
+            state.automatic = false;
+            state.holds_all = true;
+            state.ready(true)
+        };
+        in_flight.into_iter().for_each(|id| self.send_to_drive(id));
     }
 
     /// Sets whether appends complete by themselves.
@@ -148,23 +162,6 @@ impl MemoryDisk {
         matches!(self.state.borrow().operations[&id].work, Work::Read { .. })
     }
 
-    /// Whether an in-flight operation is an append.
-    pub fn is_append(&self, id: u64) -> bool {
-        matches!(self.state.borrow().operations[&id].work, Work::Append { .. })
-    }
-
-    /// The bytes that an in-flight operation moves. Every slice of a zero-fill counts as a whole one.
-    pub fn operation_bytes(&self, id: u64) -> usize {
-        let state = self.state.borrow();
-        match &state.operations[&id].work {
-            Work::Append { index, .. } => state.history[*index].bytes.len(),
-            Work::Write { bytes, .. } => bytes.len(),
-            Work::Read { bytes, .. } => *bytes,
-            Work::Zeros | Work::Create { .. } | Work::Extend { .. } => BURST_BYTES,
-            Work::Sync { .. } | Work::Punch { .. } => 0,
-        }
-    }
-
     /// Completes an in-flight operation.
     pub fn complete_operation(&self, id: u64) {
         self.state.borrow_mut().finish(id);
@@ -214,9 +211,12 @@ impl MemoryDisk {
     }
 
     /// Completes the oldest operation in flight, if there is one. On a disk with faults it may be another
-    /// one; slow operations are left out.
+    /// one; slow operations are left out. A disk on a drive leaves all completions to the drive.
     pub fn complete_oldest(&self) -> bool {
         let mut state = self.state.borrow_mut();
+        if state.drive.is_some() {
+            return false;
+        }
         let ready = state.ready(false);
         let Some(&oldest) = ready.first() else { return false };
         let mut chosen = oldest;
@@ -232,6 +232,9 @@ impl MemoryDisk {
     /// Completes the oldest operation in flight, however slow it is.
     pub(super) fn complete_slow(&self) -> bool {
         let mut state = self.state.borrow_mut();
+        if state.drive.is_some() {
+            return false;
+        }
         let oldest = state.ready(true).first().copied();
         oldest.inspect(|&id| state.finish(id)).is_some()
     }
@@ -323,7 +326,16 @@ impl MemoryDisk {
 
     fn submit(&self, work: Work, buffer: Option<MemoryBuffer>) -> PendingOperation {
         let id = self.state.borrow_mut().submit(work);
+        self.send_to_drive(id);
         PendingOperation { state: Rc::clone(&self.state), id, polled: false, buffer }
+    }
+
+    fn send_to_drive(&self, id: u64) {
+        let state = self.state.borrow();
+        let Some(drive) = &state.drive else { return };
+        let (kind, bytes) = state.transfer(id);
+        let disk = self.clone();
+        drive.submit(kind, bytes, move || disk.complete_operation(id));
     }
 }
 
@@ -465,6 +477,29 @@ impl Disk for MemoryDisk {
         let buffer = self.buffer((skipped + bytes).next_multiple_of(BLOCK_BYTES));
         let blocks = self.read(file, offset - skipped as u64, buffer).await?;
         Ok(Some(MemoryBuffer(blocks[skipped..][..bytes].into())))
+    }
+
+    async fn read_adjacent(
+        &self,
+        file: FileId,
+        mut offset: u64,
+        mut buffers: Vec<MemoryBuffer>,
+    ) -> Result<Vec<MemoryBuffer>, DiskError> {
+        // A drive sees one operation, as in production. Without one, each buffer can meet a fault of its own.
+        let is_on_drive = self.state.borrow().drive.is_some();
+        let buffers_per_read = if is_on_drive { buffers.len().max(1) } else { 1 };
+        for group in buffers.chunks_mut(buffers_per_read) {
+            let bytes: usize = group.iter().map(|buffer| buffer.len()).sum();
+            let read = self.read(file, offset, self.buffer(bytes)).await?;
+            let mut rest = &read[..];
+            for buffer in group {
+                let (part, after) = rest.split_at(buffer.len());
+                buffer.copy_from_slice(part);
+                rest = after;
+            }
+            offset += bytes as u64;
+        }
+        Ok(buffers)
     }
 
     fn append(

@@ -7,6 +7,7 @@
 
 mod allocations;
 mod disk;
+mod drive;
 mod executor;
 mod faults;
 mod media;
@@ -18,6 +19,7 @@ mod tests;
 pub use crate::random::Random;
 pub use allocations::{CountingAllocator, allocations, peak_bytes};
 pub use disk::{MemoryBuffer, MemoryDisk};
+pub use drive::{DriveCounts, DriveProfile, MemoryDrive};
 pub use executor::TestRuntime;
 pub use faults::{CERTAIN_PPM, Damage, DamageKind, FaultCounts, Faults};
 pub use media::SECTOR_BYTES;

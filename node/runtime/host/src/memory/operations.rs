@@ -1,8 +1,9 @@
 //! In-flight operations of the in-memory disk, and their effects and faults on completion.
 
+use super::drive::{MemoryDrive, OperationKind};
 use super::faults::{Damage, DamageKind, FaultState, PowerLossMode, SectorOutcome, WriteOutcome};
 use super::media::{File, SECTOR_BYTES, Sectors, land, position};
-use crate::disk::{BLOCK_BYTES, DiskError, FileId};
+use crate::disk::{BLOCK_BYTES, BURST_BYTES, DiskError, FileId};
 use std::{collections::BTreeMap, io, mem, rc::Rc, task::Waker};
 
 #[derive(Debug)]
@@ -73,6 +74,8 @@ pub(super) struct State {
     pub(super) automatic: bool,
     /// Reads, plain writes and syncs take time as well.
     pub(super) holds_all: bool,
+    /// Decides when operations complete, in place of the test.
+    pub(super) drive: Option<MemoryDrive>,
     /// Appends resolve before they are durable, and syncs do nothing.
     pub(super) lying: bool,
     /// No more files can be created.
@@ -93,6 +96,7 @@ impl State {
             bytes_read: 0,
             automatic: false,
             holds_all: false,
+            drive: None,
             lying: false,
             full: false,
             broken: false,
@@ -111,6 +115,21 @@ impl State {
             self.finish(id);
         }
         id
+    }
+
+    /// The kind of an operation in flight, and the bytes that it moves.
+    pub(super) fn transfer(&self, id: u64) -> (OperationKind, u64) {
+        const SLICE_BYTES: u64 = BURST_BYTES as u64;
+        let last_slice = |bytes: u64| bytes - bytes.saturating_sub(1) / SLICE_BYTES * SLICE_BYTES;
+        match &self.operations[&id].work {
+            Work::Append { index, .. } => (OperationKind::Append, self.history[*index].bytes.len() as u64),
+            Work::Read { bytes, .. } => (OperationKind::Read, *bytes as u64),
+            Work::Write { bytes, .. } => (OperationKind::Other, bytes.len() as u64),
+            Work::Zeros => (OperationKind::Other, SLICE_BYTES),
+            Work::Create { bytes, .. } => (OperationKind::Other, last_slice(*bytes)),
+            Work::Extend { from, to, .. } => (OperationKind::Other, last_slice(to - from)),
+            Work::Sync { .. } | Work::Punch { .. } => (OperationKind::Other, 0),
+        }
     }
 
     /// Operations that could complete now, oldest first; the slow ones only if nothing else can.
