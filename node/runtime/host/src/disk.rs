@@ -6,6 +6,7 @@
 //! On open, the implementation must ensure that no write from an earlier process is still in flight, because recovery
 //! reads the disk only once. A lock that the kernel releases with the last operation does this.
 
+use crate::queue::{Permit, ShardQueue};
 use std::{
     fmt,
     future::Future,
@@ -73,6 +74,11 @@ pub trait Disk: Clone + 'static {
     /// Like [`buffer`](Disk::buffer), but for long-lived or numerous buffers. Never uses the WAL's buffer pool, and may
     /// contain stale data.
     fn page_buffer(&self, bytes: usize) -> Self::Buffer;
+
+    /// The queue that bounds this disk's operations in flight, if there is one.
+    fn queue(&self) -> Option<&ShardQueue> {
+        None
+    }
 
     /// Every complete file, with its length, in no particular order.
     fn files(&self) -> impl Future<Output = Result<Vec<(FileId, u64)>, DiskError>>;
@@ -143,6 +149,18 @@ pub trait Disk: Clone + 'static {
         buffer: Self::Buffer,
     ) -> impl Future<Output = Result<Self::Buffer, DiskError>>;
 
+    /// Like [`read`](Disk::read), for a caller that may already hold a permit of the [`queue`](Disk::queue). Run the future
+    /// to its end: dropping it would release the permit while the device still has the read.
+    fn read_admitted(
+        &self,
+        _permit: Option<Permit>,
+        file: FileId,
+        offset: u64,
+        buffer: Self::Buffer,
+    ) -> impl Future<Output = Result<Self::Buffer, DiskError>> {
+        self.read(file, offset, buffer)
+    }
+
     /// Reads a range aligned to [`SECTOR_BYTES`]. `None` if the device reads only whole blocks.
     fn read_sectors(
         &self,
@@ -171,8 +189,8 @@ pub trait Disk: Clone + 'static {
         }
     }
 
-    /// Writes the first `bytes` of `buffer`; they are durable when the future resolves. The call itself submits the
-    /// write, so writes keep the order of the calls. Dropping the future does not cancel the write.
+    /// Writes the first `bytes` of `buffer`; they are durable when the future resolves. The call itself submits or
+    /// queues the write. Dropping the future does not cancel the write.
     fn append(
         &self,
         file: FileId,
@@ -182,7 +200,7 @@ pub trait Disk: Clone + 'static {
     ) -> impl Future<Output = Result<Self::Buffer, DiskError>>;
 
     /// Writes all of `buffer`. The write is only durable after a [`sync`](Disk::sync) of the file that begins when this
-    /// future has resolved. The call itself submits the write, and dropping the future does not cancel it.
+    /// future has resolved. The call itself submits or queues the write, and dropping the future does not cancel it.
     fn write(
         &self,
         file: FileId,

@@ -12,6 +12,7 @@ pub mod join;
 #[cfg(feature = "memory")]
 pub mod memory;
 pub mod objects;
+pub mod queue;
 pub mod random;
 pub mod runtime;
 mod slicer;
