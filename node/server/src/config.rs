@@ -15,6 +15,7 @@ pub use entries::NodeEntry;
 pub(crate) use entries::{check_nodes, check_servers};
 use evenkeel_control::NODE_DOWN_AFTER;
 use evenkeel_driver::IoBackend;
+use evenkeel_host::queue::QUEUE_DEPTH_MIN;
 use evenkeel_keys::{EncryptionSection, RootKey};
 use evenkeel_model::{ClusterId, NodeId, ReplicaDescriptor};
 use evenkeel_process::config::{cluster_id, fault};
@@ -178,6 +179,9 @@ pub struct StorageSection {
     /// Whether files are sparse while the shard is small. Also written only if set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sparse_files: Option<bool>,
+    /// Queue depth of each drive; 0 to read it from sysfs. Also written only if set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drive_queue_depth: Option<u32>,
 }
 
 pub(crate) const SNAPSHOT_BYTES_PER_SECOND: u64 = 512 << 20;
@@ -198,6 +202,7 @@ impl Default for StorageSection {
             snapshot_bytes_per_second: None,
             background_bytes_per_second: None,
             sparse_files: None,
+            drive_queue_depth: None,
         }
     }
 }
@@ -352,6 +357,10 @@ impl NodeConfig {
         }
         if (1..4096).contains(&storage.scrub_bytes_per_second) {
             return Err(fault("storage.scrub_bytes_per_second", "must be 0 or at least 4096"));
+        }
+        if storage.drive_queue_depth.is_some_and(|depth| (1..QUEUE_DEPTH_MIN).contains(&depth)) {
+            let reason = format!("must be 0 or at least {QUEUE_DEPTH_MIN}");
+            return Err(fault("storage.drive_queue_depth", reason));
         }
         if storage.ttl_deletes_per_second == 0 {
             return Err(fault("storage.ttl_deletes_per_second", "must be at least 1"));

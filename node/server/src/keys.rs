@@ -271,6 +271,13 @@ const STORAGE: &[Key] = &[
         "For tests: do not preallocate files until the shard uses 16 MiB. Until then, a full disk stops the node. \
          Off by default.",
     ).defaults_to("false"),
+    Key::optional(
+        "drive_queue_depth",
+        ValueKind::Number,
+        "0",
+        "Queue depth of each drive; its shards together keep fewer operations in flight. The default, 0, uses the \
+         device's nr_requests, or 64 if that is unknown. Otherwise at least 8.",
+    ).defaults_to("0"),
 ];
 
 const ADMISSION: &[Key] = &[

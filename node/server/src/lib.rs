@@ -19,6 +19,7 @@ mod channels;
 pub mod config;
 mod core_types;
 mod dns;
+mod drive_queues;
 mod encryption;
 mod enrollment;
 mod gateway;

@@ -2,14 +2,14 @@
 //!
 //! A test compares the help texts with `docs/metrics.md`.
 
-use crate::core_types::CoreShard;
+use crate::core_types::{CoreShard, ShardDisk};
 use crate::links::Links;
 use crate::{latency, map_metrics};
 use evenkeel_admission::Headroom;
 use evenkeel_archive::Archiver;
 use evenkeel_changes::Counts;
 use evenkeel_control::Sample;
-use evenkeel_driver::{CoreDisk, CoreRuntime};
+use evenkeel_driver::CoreRuntime;
 use evenkeel_node_service::meters::Meters;
 use evenkeel_node_service::requests::RequestCounts;
 use evenkeel_node_service::{RegionCounts, RequestBudget};
@@ -56,7 +56,7 @@ pub struct Sources<'a> {
     /// Bytes that the shard may still store.
     pub room_bytes: u64,
     /// The archiver, if archiving is on.
-    pub archiver: Option<&'a Archiver<CoreDisk, CoreRuntime>>,
+    pub archiver: Option<&'a Archiver<ShardDisk, CoreRuntime>>,
     /// WAL bytes not yet archived.
     pub unsent_bytes: u64,
     /// Their age.
@@ -284,6 +284,16 @@ pub const COUNTERS: &[(Metric, Read)] = &[
     counter("evenkeel_page_read_bytes_total", "Bytes of B-tree pages read from disk.", |s| {
         s.cache.device_read_bytes
     }),
+    counter(
+        "evenkeel_drive_reads_queued_total",
+        "Reads that waited because their drive had too many in flight.",
+        |s| s.shard.drive_queue().map_or(0, |queue| queue.counts().queued_reads),
+    ),
+    counter(
+        "evenkeel_drive_reads_dropped_total",
+        "Waiting reads that never reached the drive, because their request had expired or was cancelled.",
+        |s| s.shard.drive_queue().map_or(0, |queue| queue.counts().dropped_reads),
+    ),
     counter("evenkeel_vector_codes_scanned_total", "Codes scanned by vector searches.", |s| {
         s.shard.vector_load().codes_scanned.get()
     }),
@@ -567,6 +577,11 @@ pub const GAUGES: &[(Metric, Read)] = &[
         |s| s.health.job_counts[Job::VectorMemory as usize],
     ),
     gauge("evenkeel_page_cache_bytes", "Memory used by the page cache.", |s| s.cache.bytes),
+    gauge(
+        "evenkeel_drive_queue_depth",
+        "Queue depth of the shard's drive, below which the node keeps its operations in flight.",
+        |s| s.shard.drive_queue().map_or(0, |queue| queue.drive().depth().into()),
+    ),
     gauge("evenkeel_disk_used_bytes", "Disk space used by the WAL and the B-trees.", |s| s.disk.used_bytes),
     gauge(
         "evenkeel_disk_available_bytes",

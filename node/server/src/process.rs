@@ -4,6 +4,7 @@ use crate::archive::{ArchiveError, ArchiveThread};
 use crate::background_io::drive_budgets;
 use crate::config::{ConfigError, NodeConfig};
 use crate::dns::DnsCache;
+use crate::drive_queues::drive_queues;
 use crate::encryption::NodeKeys;
 use crate::enrollment::Record;
 use crate::health::Health;
@@ -171,6 +172,7 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
     let topology = config.node.pin.then(|| config.topology());
     let (mut listening, measurements) = (Vec::new(), Measurements::default());
     let budgets = drive_budgets(&store, config.storage.background_bytes_per_second.unwrap_or(0));
+    let queues = drive_queues(&store, config.storage.drive_queue_depth.unwrap_or(0));
     for shard in (0..config.own().shards).map(ShardId) {
         let plan = ShardPlan {
             config: config.clone(),
@@ -180,6 +182,7 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
             shard,
             store: store.clone(),
             drive_budget: budgets[usize::from(shard.0)].clone(),
+            drive_queue: queues[usize::from(shard.0)].clone(),
             record: record.clone(),
             keys: keys.clone(),
             health: health.clone(),

@@ -1,8 +1,8 @@
 //! Quarantines the replicas of a shard that have [panicked](crate::panics) repeatedly, and reports them until they are gone.
 
-use crate::core_types::CoreService;
+use crate::core_types::{CoreService, ShardDisk};
 use crate::panics::{self, Panics};
-use evenkeel_driver::{CoreDisk, CoreRuntime};
+use evenkeel_driver::CoreRuntime;
 use evenkeel_host::Runtime;
 use evenkeel_model::PartitionId;
 use evenkeel_node_service::quarantine_message;
@@ -24,7 +24,7 @@ impl Quarantine {
     /// Quarantines replicas in an engine that has just been opened in `directory`.
     pub fn impose(
         directory: PathBuf,
-        engine: &Engine<CoreDisk, CoreRuntime>,
+        engine: &Engine<ShardDisk, CoreRuntime>,
         recovery: &Recovery,
     ) -> Quarantine {
         if engine.key_rotation().oldest_key_id().is_some() {

@@ -2,7 +2,7 @@
 
 use crate::background_io::PhaseTracker;
 use crate::config::NodeConfig;
-use crate::core_types::{CoreService, CoreShard};
+use crate::core_types::{CoreService, CoreShard, ShardDisk};
 use crate::dns::DnsCache;
 use crate::encryption::NodeKeys;
 use crate::enrollment::{QuicSeeds, Record, SavedSeeds};
@@ -23,6 +23,7 @@ use evenkeel_control::registration::RegistrationError;
 use evenkeel_driver::{Core, CoreDisk, CoreRuntime, DiskConfig, diagnostics, free_bytes, kernel_release};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
+use evenkeel_host::queue::{DriveQueue, QueuedDisk};
 use evenkeel_model::{NodeId, ShardAddr, ShardId};
 use evenkeel_node_service::archive::{Archive, ShardArchive};
 use evenkeel_node_service::enrollment::discover;
@@ -85,6 +86,8 @@ pub struct ShardPlan {
     pub store: Arc<Store>,
     /// The background I/O budget of the shard's drive.
     pub drive_budget: Arc<DriveBudget>,
+    /// The bound on that drive's operations in flight.
+    pub drive_queue: Arc<DriveQueue>,
     /// How the node got its id.
     pub record: Record,
     /// The keys of an encrypted node.
@@ -285,18 +288,19 @@ fn log_disk(plan: &ShardPlan, is_full: bool) {
 async fn open_engine(
     core: &Core,
     plan: &ShardPlan,
-) -> Result<(Engine<CoreDisk, CoreRuntime>, Recovery), ShardError> {
+) -> Result<(Engine<ShardDisk, CoreRuntime>, Recovery), ShardError> {
     let directory = plan.storage().directory.clone();
     let disk = core.open_disk(&directory, DiskConfig::default()).await?;
     if plan.config.storage.sparse_files == Some(true) {
         disk.defer_preallocation();
     }
-    if let Err(source) = reject_newer(&disk).await {
-        return Err(ShardError::Engine { directory, source });
-    }
     // Only one shard logs this: every core would say the same.
     if plan.shard == ShardId(0) {
         warn_of_slow_wake_ups(plan.config.node.id, &disk);
+    }
+    let disk = QueuedDisk::new(disk, core.runtime(), &plan.drive_queue);
+    if let Err(source) = reject_newer(&disk).await {
+        return Err(ShardError::Engine { directory, source });
     }
     let storage = &plan.config.storage;
     let config = EngineConfig {
@@ -385,7 +389,7 @@ fn log_broken(plan: &ShardPlan, shard: &CoreShard) {
 
 /// Starts the background scrub at the configured rate. The scrub has ended once the returned handle has no strong
 /// references.
-fn begin_scrub(core: &Core, plan: &ShardPlan, engine: &Engine<CoreDisk, CoreRuntime>) -> Weak<()> {
+fn begin_scrub(core: &Core, plan: &ShardPlan, engine: &Engine<ShardDisk, CoreRuntime>) -> Weak<()> {
     let (live, engine) = (plan.node.settings.clone(), engine.clone());
     let (node, shard, in_flight) = (plan.config.node.id, plan.shard.0, Rc::new(()));
     let ended = Rc::downgrade(&in_flight);

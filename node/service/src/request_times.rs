@@ -41,7 +41,7 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
             Wait::Pacing => times.pacing_ns += waited_ns,
             // It counts as other time.
             Wait::Queue => {}
-            Wait::PageRead => times.page_read_ns += waited_ns,
+            Wait::DriveQueue | Wait::PageRead => times.page_read_ns += waited_ns,
             Wait::Leader => times.quorum_ns += waited_ns,
             Wait::Commit { proposed_ns } => {
                 let wal_ns = self.shard.waits().wal_ns(proposed_ns, since_ns, now_ns);

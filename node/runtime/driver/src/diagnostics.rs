@@ -5,6 +5,7 @@
 
 use crate::{
     backend::IoBackend,
+    device::DeviceQueue,
     limits::{
         CLOCK_READING_SLOW_NS, KERNEL_MIN, MEMLOCK_BYTES_DEFAULT, MEMLOCK_BYTES_MIN, PINNED_BYTES,
         SYNC_SLOW_MS, WAKE_UP_SLOW_MS,
@@ -335,6 +336,18 @@ pub fn flushes(median: Duration, tail: Duration) -> Finding {
         "Every write waits for an fsync, and takes at least that long",
         "Use a dedicated SSD with power-loss protection",
     )
+}
+
+/// Reports the depth of the queue behind a data directory.
+pub fn queue_depth(queue: Option<&DeviceQueue>) -> Finding {
+    let measured = match queue {
+        Some(queue) => format!("{} on {}", queue.depth, queue.names.join(", ")),
+        None => format!(
+            "unknown; {} is assumed unless storage.drive_queue_depth is set",
+            DeviceQueue::DEFAULT_DEPTH
+        ),
+    };
+    Finding::good("queue depth", measured)
 }
 
 fn sysctl(setting: &str) -> String {

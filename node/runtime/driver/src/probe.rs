@@ -4,6 +4,7 @@ use crate::{
     backend::IoBackend,
     caching::Caching,
     core::{CoreConfig, CoreError, run_core},
+    device::DeviceQueue,
     diagnostics::{self, Finding},
     disk::SyncStrategy,
     files::{self, nearest_existing},
@@ -12,7 +13,7 @@ use crate::{
     self_test::{self, Effort},
     system, wake,
 };
-use std::{io, path::Path, rc::Rc, time::Duration};
+use std::{io, os::unix::fs::MetadataExt, path::Path, rc::Rc, time::Duration};
 
 const NAME: &str = "doctor";
 
@@ -48,6 +49,8 @@ async fn measure(reactor: &Rc<Reactor>, directory: &Path, caching: Caching) -> i
                 };
                 let [median, tail] = [latency.p50_ns, latency.tail_ns].map(Duration::from_nanos);
                 found.push(diagnostics::flushes(median, tail));
+                let queue = DeviceQueue::of(directory.metadata()?.dev());
+                found.push(diagnostics::queue_depth(queue.as_ref()));
             }
             Err(error) => found.push(diagnostics::unusable_directory(directory, &error)),
         },
@@ -70,7 +73,7 @@ mod tests {
         let directory = tempfile::tempdir_in(build.parent().unwrap()).unwrap();
         let found = probe_core(&directory.path().join("not/yet/there"), IoBackend::Auto).unwrap();
         let subjects: Vec<_> = found.iter().map(|finding| finding.subject).collect();
-        assert_eq!(subjects, ["wake-ups", "data directory", "flushes"]);
+        assert_eq!(subjects, ["wake-ups", "data directory", "flushes", "queue depth"]);
         assert!(found[1].measured.starts_with(directory.path().to_str().unwrap()), "{found:?}");
         assert!(found.iter().all(|finding| !finding.is_fatal()), "{found:?}");
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);

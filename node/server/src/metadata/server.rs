@@ -2,6 +2,7 @@
 
 use super::MetadataConfig;
 use crate::config::client_connections_for;
+use crate::core_types::ShardDisk;
 use crate::health::MapHealth;
 use crate::identity::Identity;
 use crate::latency::{LOOKUPS, StallReporter};
@@ -13,7 +14,7 @@ use crate::shard::ShardError;
 use crate::stalls::{THRESHOLD_DEFAULT, report_stalls};
 use crate::transport::{MetadataHandler, QuicTransport};
 use evenkeel_control::Nodes;
-use evenkeel_driver::{Core, CoreDisk, CoreRuntime, memory_bytes};
+use evenkeel_driver::{Core, CoreRuntime, memory_bytes};
 use evenkeel_host::join::unless;
 use evenkeel_model::NodeId;
 use evenkeel_node_service::MetadataService;
@@ -67,7 +68,7 @@ pub async fn run(core: Core, plan: Plan, ready: impl FnOnce()) -> Result<(), Sha
     let peers = Rc::new(peers);
     let transport = QuicTransport::new(core.runtime(), peers.clone(), None);
     let server =
-        Server::start::<CoreDisk>(cluster, incarnation, nodes.clone(), transport.clone(), core.runtime());
+        Server::start::<ShardDisk>(cluster, incarnation, nodes.clone(), transport.clone(), core.runtime());
     core.spawn(endpoint.run(MetadataHandler { service: server.clone(), transport }));
     let mut stop = plan.stop.clone();
     // An error means that the server's handle is gone.

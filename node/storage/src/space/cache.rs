@@ -26,6 +26,7 @@ use crate::{
     tree::{Condensed, compression},
 };
 use evenkeel_cipher::KeyError;
+use evenkeel_host::queue::Permit;
 use evenkeel_host::random::Random;
 use evenkeel_host::{Disk, DiskError, FileId, Histogram, HistogramSnapshot, Runtime};
 use quick_cache::{Lifecycle, Weighter, unsync};
@@ -399,12 +400,23 @@ impl<D: Disk> PageCache<D> {
         reference: PageReference,
         kind: PageKind,
     ) -> Result<Page<D::Buffer>, PageError> {
+        self.read_admitted(runtime, reference, kind, None).await
+    }
+
+    /// The same with a permit for the device read, which is released at once if none is needed.
+    pub(super) async fn read_admitted<R: Runtime>(
+        &self,
+        runtime: &R,
+        reference: PageReference,
+        kind: PageKind,
+        permit: Option<Permit>,
+    ) -> Result<Page<D::Buffer>, PageError> {
         let begun = {
             let state = &mut *self.state.borrow_mut();
             state.find_pending(&reference, kind, Access::Lookup).unwrap_or_else(|| {
                 let (cache, owned) = (self.clone(), runtime.clone());
                 let reading = detach(runtime, async move {
-                    let read = cache.read_from_device(&owned, reference).await;
+                    let read = cache.read_uncached(&owned, reference, permit).await;
                     cache.keep(reference, kind, Access::Lookup, read.map(Page::decompressed))
                 });
                 state.reading.insert(reference, reading.clone());
@@ -483,11 +495,20 @@ impl<D: Disk> PageCache<D> {
         runtime: &R,
         reference: PageReference,
     ) -> Result<Page<D::Buffer>, PageError> {
+        self.read_uncached(runtime, reference, None).await
+    }
+
+    async fn read_uncached<R: Runtime>(
+        &self,
+        runtime: &R,
+        reference: PageReference,
+        permit: Option<Permit>,
+    ) -> Result<Page<D::Buffer>, PageError> {
         let extent = reference.extent;
         let buffer = self.disk.page_buffer(extent.bytes());
         self.count_read(extent.bytes());
         let began_ns = runtime.now_ns();
-        let read = self.disk.read(FileId::Pages, extent.offset(), buffer).await;
+        let read = self.disk.read_admitted(permit, FileId::Pages, extent.offset(), buffer).await;
         self.record_read(runtime, began_ns);
         self.check(runtime, reference, read?)
     }

@@ -87,7 +87,7 @@ fn neighbours_are_read_by_one_operation_and_a_bad_page_harms_no_other() {
     disk.rot(FileId::Pages, 6 * BLOCK_BYTES as u64 + 5, 1);
     let all = |blocks: &[u64]| {
         let references: Vec<_> = blocks.iter().map(|block| reference(*block)).collect();
-        let begun = cache.prefetch_all(&runtime, &references, Access::Lookup, &());
+        let begun = cache.prefetch_all(&runtime, &references, Access::Lookup, &(), None);
         assert_eq!(begun.len(), blocks.len());
         let read = |begun: PageRead<_>| runtime.block_on(&disk, begun.page());
         begun.into_iter().map(read).collect::<Vec<_>>()
@@ -160,7 +160,7 @@ fn a_scan_does_not_push_out_the_leaves_that_are_read_again_and_again() {
             }
             // One page of the scan reads the leaf ahead, and the next one finds it.
             for _ in 0..2 {
-                for begun in cache.prefetch_all(runtime, &[reference(block)], Access::Scan, &()) {
+                for begun in cache.prefetch_all(runtime, &[reference(block)], Access::Scan, &(), None) {
                     runtime.block_on(disk, begun.page()).unwrap();
                 }
             }

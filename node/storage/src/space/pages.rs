@@ -25,6 +25,7 @@ use super::{
 };
 use crate::background::{BackgroundQueue, IoClass};
 use crate::encryption::{BlockLayout, Cipher};
+use evenkeel_host::queue::{Flow, Permit, ShardQueue};
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, HistogramSnapshot, Runtime, Slicer, Urgency};
 use evenkeel_model::{ClusterId, NodeId, PartitionId, ShardId};
 use std::{
@@ -191,7 +192,29 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         {
             self.admit_reads(class, reference.extent.bytes()).await;
         }
-        self.inner.cache.read(&self.inner.runtime, reference, kind).await
+        // A request waits for the drive before it announces its read to the cache. Until then no other request depends
+        // on it, so it can be dropped when it expires.
+        let permit = match self.inner.disk.queue() {
+            Some(queue) if self.inner.cache.lacks(&reference, kind) => {
+                Some(queue.admit(self.flow(), reference.extent.bytes()).await)
+            }
+            _ => None,
+        };
+        self.inner.cache.read_admitted(&self.inner.runtime, reference, kind, permit).await
+    }
+
+    /// The flow in which the caller's reads wait for the drive.
+    pub(crate) fn flow(&self) -> Flow {
+        match self.inner.background.current() {
+            Some(IoClass::Flush | IoClass::Fold | IoClass::Checkpoint) => Flow::Flush,
+            Some(_) => Flow::Background,
+            None => self.drive_queue().map_or(Flow::Background, ShardQueue::flow),
+        }
+    }
+
+    /// The queue that bounds the drive's operations in flight, if there is one.
+    pub fn drive_queue(&self) -> Option<&ShardQueue> {
+        self.inner.disk.queue()
     }
 
     /// Waits for a background job's turn. That must come before its reads are announced to the cache, or a request for the
@@ -226,8 +249,10 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         references: &[PageReference],
         pin: &Pin<D, R>,
         access: Access,
+        permit: Option<Permit>,
     ) -> Vec<PageRead<D::Buffer>> {
-        self.inner.cache.prefetch_all(&self.inner.runtime, references, access, pin)
+        let _scope = self.drive_queue().map(|queue| queue.enter(self.flow()));
+        self.inner.cache.prefetch_all(&self.inner.runtime, references, access, pin, permit)
     }
 
     /// The page as the device has it now, for scrubs.

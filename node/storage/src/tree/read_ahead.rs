@@ -4,7 +4,7 @@
 
 use super::pages::{LeafPage, TreeError, TreePage, leaf_page};
 use crate::space::{Access, PageKind, PageRead, PageReference, Pages, Pin};
-use evenkeel_host::{BURST_BYTES, Disk, Runtime};
+use evenkeel_host::{BLOCK_BYTES, BURST_BYTES, Disk, Runtime, queue::Permit};
 use std::collections::VecDeque;
 
 /// Size of the read-ahead window. Limited to one write burst, since the WAL shares the device.
@@ -71,7 +71,7 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
         let beyond = self.beyond.take()?;
         // A background job must wait for its turn first.
         if self.pages.background().current().is_none() {
-            self.prefetch_more();
+            self.prefetch_more(None);
         }
         Some(beyond)
     }
@@ -86,7 +86,8 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
                 self.pages.admit_reads(class, bytes).await;
             }
         }
-        if self.prefetch_more() && !is_first {
+        let permit = self.admit_refill().await;
+        if self.prefetch_more(permit) && !is_first {
             // Yield, or a long, fully cached range would starve other tasks.
             self.pages.disk().yield_now().await;
         }
@@ -96,6 +97,16 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
         self.begun_bytes -= reference.extent.bytes();
         let page = self.pages.cache().expand(reference, begun.page().await?, self.access);
         Ok(LeafPage(TreePage { reference, page }))
+    }
+
+    /// Waits for the reader's turn at the drive, if a refill needs it. An expired request is dropped here, before it has
+    /// queued a whole window of reads.
+    async fn admit_refill(&self) -> Option<Permit> {
+        let queue = self.pages.drive_queue()?;
+        if !self.due().any(|leaf| self.pages.cache().lacks(&leaf, PageKind::Leaf)) {
+            return None;
+        }
+        Some(queue.admit(self.pages.flow(), BLOCK_BYTES).await)
     }
 
     /// The leaves that refill the window, once half of it is consumed.
@@ -109,7 +120,7 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
     }
 
     /// Starts the reads that are due; returns whether there were any.
-    fn prefetch_more(&mut self) -> bool {
+    fn prefetch_more(&mut self, permit: Option<Permit>) -> bool {
         let next: Vec<_> = self.due().collect();
         if next.is_empty() {
             return false;
@@ -118,7 +129,7 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
             self.wanted_bytes -= reference.extent.bytes();
             self.begun_bytes += reference.extent.bytes();
         }
-        let begun = self.pages.prefetch_leaves(&next, &self.pin, self.access);
+        let begun = self.pages.prefetch_leaves(&next, &self.pin, self.access, permit);
         self.begun.extend(next.into_iter().zip(begun));
         true
     }

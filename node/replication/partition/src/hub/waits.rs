@@ -3,6 +3,8 @@
 //! Code that is about to wait leaves a note here, and whatever polls the task takes it after that poll. The request path
 //! therefore passes no timer around, and a request that never waits pays nothing.
 
+use evenkeel_host::queue::{Flow, ShardQueue};
+use evenkeel_model::TableId;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -18,6 +20,8 @@ pub enum Wait {
     Pacing,
     /// A latch, or a turn on the core. A request that has proposed nothing may be dropped during this wait.
     Queue,
+    /// A turn at the drive, for a page. The request may be dropped as in `Queue`.
+    DriveQueue,
     /// A page from the drive.
     PageRead,
     /// A leader, or its lease.
@@ -47,6 +51,27 @@ impl Waits {
             let polled = future.as_mut().poll(context);
             if polled.is_pending() {
                 self.note.set(Some(wait));
+            }
+            polled
+        })
+        .await
+    }
+
+    /// Runs a read of the storage engine, whose cold pages wait for the drive in the turns of `table`.
+    #[inline]
+    pub(crate) async fn during_read<F: Future>(
+        &self,
+        queue: Option<&ShardQueue>,
+        table: TableId,
+        read: F,
+    ) -> F::Output {
+        let mut read = pin!(read);
+        poll_fn(|context| {
+            let scope = queue.map(|queue| queue.enter(Flow::Table(table.0)));
+            let polled = read.as_mut().poll(context);
+            if polled.is_pending() {
+                let is_queued = scope.is_some_and(|scope| scope.is_queued());
+                self.note.set(Some(if is_queued { Wait::DriveQueue } else { Wait::PageRead }));
             }
             polled
         })

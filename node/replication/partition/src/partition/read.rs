@@ -204,10 +204,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Ok(())
     }
 
+    /// Runs a read of the engine on behalf of this partition's table.
+    #[inline]
+    pub(crate) fn read_pages<F: Future>(&self, read: F) -> impl Future<Output = F::Output> {
+        self.hub.waits.during_read(self.engine.pages().drive_queue(), self.row.table, read)
+    }
+
     /// The applied image of a key, without any check.
     pub(crate) async fn applied_image(&self, key: &[u8]) -> Result<Option<Image>, ReadError> {
-        let stored =
-            self.hub.waits.during(Wait::PageRead, self.engine.reader().stored_get(self.row.id, key)).await;
+        let stored = self.read_pages(self.engine.reader().stored_get(self.row.id, key)).await;
         let stored = stored.map_err(|error| self.repair().read_error(error))?;
         Ok(self.hub.unpack_in_turn(stored).await)
     }

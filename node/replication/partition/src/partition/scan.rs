@@ -7,7 +7,6 @@ use super::{Image, Page, Partition, RangeRequest};
 use crate::error::ReadError;
 use crate::hub::conditions::Filter;
 use crate::hub::steps::Cost;
-use crate::hub::waits::Wait;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ItemError;
 use evenkeel_model::compact::{Format, Item};
@@ -134,11 +133,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Applied rows of any kind, system rows included.
     pub(crate) async fn read_rows(&self, query: storage::RangeQuery) -> Result<storage::Page, ReadError> {
-        let page = self
-            .hub
-            .waits
-            .during(Wait::PageRead, self.engine.reader().stored_range(self.row.id, query))
-            .await;
+        let page = self.read_pages(self.engine.reader().stored_range(self.row.id, query)).await;
         let mut page = page.map_err(|error| self.repair().read_error(error))?;
         self.hub.unpack_rows(&mut page.items).await;
         Ok(page)

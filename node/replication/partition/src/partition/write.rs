@@ -341,8 +341,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// The same as it is stored, which may be packed.
     pub(crate) async fn stored_newest(&self, key: &[u8]) -> Result<LatestImage, ReadError> {
-        let stored =
-            self.hub.waits.during(Wait::PageRead, self.engine.reader().stored_newest(self.row.id, key)).await;
+        let stored = self.read_pages(self.engine.reader().stored_newest(self.row.id, key)).await;
         stored.map_err(|error| self.repair().read_error(error))
     }
 

@@ -121,6 +121,11 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.engine.background()
     }
 
+    /// The queue that bounds the drive's operations in flight, if there is one.
+    pub fn drive_queue(&self) -> Option<&evenkeel_host::queue::ShardQueue> {
+        self.core.engine.pages().drive_queue()
+    }
+
     /// Latencies of WAL writes, from submission until they are durable.
     pub fn wal_sync_latency(&self) -> HistogramSnapshot {
         self.core.engine.wal_sync_latency()

@@ -4,6 +4,7 @@
 
 use super::{Access, PageCache, PageKind, PageRead, PageReference, PendingRead};
 use crate::space::wait::Detached;
+use evenkeel_host::queue::{Flow, Permit, ShardQueue};
 use evenkeel_host::{Disk, FileId, Runtime};
 use std::{
     future::{Future, poll_fn},
@@ -18,13 +19,14 @@ type Prefetch<B> = (Vec<PageRead<B>>, Vec<Missing<B>>);
 
 impl<D: Disk> PageCache<D> {
     /// Looks up leaves and starts reading the misses. `keep` lives until those reads complete. The caller bounds the
-    /// batch size. Each leaf must be [expanded](Self::expand) for use.
+    /// batch size. Each leaf must be [expanded](Self::expand) for use. The reads inherit the slots of `permit`.
     pub(in crate::space) fn prefetch_all<R: Runtime>(
         &self,
         runtime: &R,
         references: &[PageReference],
         access: Access,
         keep: &(impl Clone + 'static),
+        permit: Option<Permit>,
     ) -> Vec<PageRead<D::Buffer>> {
         let (begun, mut missing) = self.find_all(references, access);
         missing.sort_unstable_by_key(|(reference, _)| reference.extent.first_block);
@@ -33,7 +35,8 @@ impl<D: Disk> PageCache<D> {
         };
         let runs: Vec<_> = missing.chunk_by(adjoins).map(<[_]>::to_vec).collect();
         if !runs.is_empty() {
-            runtime.spawn(self.clone().read_runs(runtime.clone(), runs, access, keep.clone()));
+            let flow = self.disk.queue().map_or(Flow::Background, ShardQueue::flow);
+            runtime.spawn(self.clone().read_runs(runtime.clone(), runs, access, flow, permit, keep.clone()));
         }
         begun
     }
@@ -44,15 +47,20 @@ impl<D: Disk> PageCache<D> {
         runtime: R,
         runs: Vec<Vec<Missing<D::Buffer>>>,
         access: Access,
+        flow: Flow,
+        mut permit: Option<Permit>,
         _keep: impl Sized,
     ) {
         let read = |neighbours| Box::pin(self.read_neighbours(&runtime, neighbours, access));
         let mut reads: Vec<_> = runs.into_iter().map(read).collect();
         let mut together = Some(self.disk.together());
         poll_fn(|context| {
+            let _scope = self.disk.queue().map(|queue| queue.enter(flow));
             // The first poll begins the reads.
             reads.retain_mut(|read| read.as_mut().poll(context).is_pending());
             drop(together.take());
+            // Reads that found no slots are now queued ahead of their table's new requests.
+            drop(permit.take());
             if reads.is_empty() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;

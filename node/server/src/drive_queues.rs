@@ -1,0 +1,24 @@
+//! Gives each drive one bound on its operations in flight.
+
+use crate::store::Store;
+use evenkeel_driver::DeviceQueue;
+use evenkeel_host::queue::DriveQueue;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The queue of each shard's drive, by shard number. File systems on the same device share one. A `configured_depth` of 0
+/// means that of the device.
+pub fn drive_queues(store: &Store, configured_depth: u32) -> Vec<Arc<DriveQueue>> {
+    let (mut drives, mut queues) = (BTreeMap::new(), Vec::new());
+    for shard in &store.shards {
+        let device = DeviceQueue::of(shard.device).unwrap_or_else(|| DeviceQueue {
+            names: vec![shard.device.to_string()],
+            depth: DeviceQueue::DEFAULT_DEPTH,
+            split_bytes: DeviceQueue::DEFAULT_SPLIT_BYTES,
+        });
+        let depth = if configured_depth == 0 { device.depth } else { configured_depth };
+        let new = || Arc::new(DriveQueue::new(depth, device.split_bytes));
+        queues.push(Arc::clone(drives.entry(device.names).or_insert_with(new)));
+    }
+    queues
+}
