@@ -440,6 +440,18 @@ fn a_few_deletes_free_a_file_that_accepts_puts_but_is_nearly_full() {
 }
 
 #[test]
+fn deletes_that_take_little_memory_free_their_space_without_further_writes() {
+    let mut table = Table::new(Limit::Configured, 40_000);
+    table.fill();
+    table.delete_percent(30);
+    table.shard.pass(10);
+    let used = table.used_bytes();
+    table.delete_percent(80);
+    table.shard.pass(10);
+    assert!(table.used_bytes() < used / 2, "{} of {used} bytes are still in use", table.used_bytes());
+}
+
+#[test]
 fn the_reserve_is_closed_to_loads_and_half_open_to_a_follower() {
     let mut table = Table::new(Limit::Configured, ITEM_BYTES);
     table.fill();

@@ -182,15 +182,32 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
         let rejected = state.refusals.borrow().disk_full;
         let has_rejected = self.rejected.replace(rejected) < rejected;
         let now_ns = state.runtime.now_ns();
-        let is_due = now_ns >= self.flush_at_ns.get()
-            && headroom.is_nearly_full(pages.used().used_blocks * BLOCK_BYTES as u64);
-        if headroom.is_kept() && (is_short || has_rejected || is_due) {
+        let is_nearly_full = headroom.is_nearly_full(pages.used().used_blocks * BLOCK_BYTES as u64);
+        let is_due = is_nearly_full && now_ns >= self.flush_at_ns.get();
+        if headroom.is_kept() && (is_short || has_rejected || is_due || self.has_many_deletes().await) {
             // Deletes take little memory, so nothing else would make their flush due.
             self.trees.schedule.request_space_flush();
             self.flush_at_ns.set(now_ns + NEARLY_FULL_FLUSH_INTERVAL_NS);
         }
         if self.defragmenter.is_due() {
             self.trees.schedule.request_checkpoint();
+        }
+    }
+
+    /// Whether the memtables delete enough of the trees' items that a fold would follow their flush.
+    async fn has_many_deletes(&self) -> bool {
+        let state = &self.trees.state;
+        let (slicer, mut last, mut deleted_bytes) = (state.pages.slicer(), None, 0);
+        loop {
+            slicer.yield_if_due().await;
+            let partitions = state.partitions.borrow();
+            last = partitions.tree_after(last);
+            let Some(partition) = last.and_then(|id| partitions.get(id)) else {
+                return deleted_bytes > partitions.tree_counts().bytes / DELETED_PART;
+            };
+            let tree = partition.content.tree_counts();
+            let deleted_items = tree.items.saturating_sub(partition.content.counts().items);
+            deleted_bytes += deleted_items * (tree.bytes / tree.items.max(1));
         }
     }
 
