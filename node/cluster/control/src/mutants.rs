@@ -56,6 +56,9 @@ pub const FREED_SPACE_IGNORED: Mutant = Mutant("control: a shard with space stil
 /// A leader does not replace a log replica that is missing from its shard.
 pub const MISSING_LOG_REPLICA_IGNORED: Mutant = Mutant("control: a missing log replica is not replaced");
 
+/// A missing member is not recreated on a shard where its successor ran out of space.
+pub const FULL_SHARD_NOT_RETRIED: Mutant = Mutant("control: a missing member's full shard is avoided");
+
 /// A replica without space is discarded although another one is damaged or only a log replica.
 pub const NEEDED_TREE_DISCARDED: Mutant = Mutant("control: a needed replica is discarded to free space");
 

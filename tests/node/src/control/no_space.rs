@@ -39,16 +39,20 @@ impl Scene {
             groups(&cluster).into_keys().filter(is_led_elsewhere).take(partition_count).collect();
         assert_eq!(ids.len(), partition_count, "{:?}", groups(&cluster));
         let scene = Scene { cluster, ids };
-        for number in 0..rounds * ITEM_COUNT {
-            // Random bytes do not compress.
-            let words = (0..ITEM_BYTES / 8).map(|_| scene.cluster.runtime.random());
-            let value = AttributeValue::B(words.flat_map(u64::to_le_bytes).collect());
-            let item = encode_item(&Attributes::from_iter([("id", value)]));
-            scene.write(number % ITEM_COUNT, Some(&item));
-        }
+        (0..rounds * ITEM_COUNT).for_each(|number| scene.put(number % ITEM_COUNT));
         scene.cluster.pass(SECOND);
         assert!(!scene.has_caught_up(), "{}", scene.describe());
         scene
+    }
+
+    fn put(&self, number: usize) {
+        // Random bytes do not compress.
+        let mut bytes = Vec::with_capacity(ITEM_BYTES);
+        for _ in 0..ITEM_BYTES / 8 {
+            bytes.extend_from_slice(&self.cluster.runtime.random().to_le_bytes());
+        }
+        let item = encode_item(&Attributes::from_iter([("id", AttributeValue::B(bytes))]));
+        self.write(number, Some(&item));
     }
 
     /// Puts or deletes an item, and retries while the leader changes.
@@ -173,6 +177,29 @@ fn a_follower_is_replaced_only_after_the_new_formats_are_adopted() {
     assert!(scene.members() == members && scene.is_reported_waiting(), "{}", scene.describe());
     scene.cluster.network.old.set(None);
     scene.expect_recovery(KEPT_COUNT);
+}
+
+#[test]
+fn a_member_whose_successor_ran_out_of_space_is_recreated_on_the_same_shard() {
+    holds_unless(&[mutants::FULL_SHARD_NOT_RETRIED], |mutants| {
+        let scene = Scene::new(1, 1);
+        let cluster = &scene.cluster;
+        cluster.runtime.set_mutants(mutants);
+        scene.until_reserved();
+        // The table grows after the follower has offered its tree, so the successor's snapshot does not fit.
+        (KEPT_COUNT..ITEM_COUNT).for_each(|number| scene.put(number));
+        cluster.topic.rejecting.take();
+        let is_missing = cluster.until(TIMEOUT, |_| scene.members() == [None]);
+        assert!(is_missing.is_some(), "{}", scene.describe());
+        scene.keep_only(KEPT_COUNT);
+        // The leader checks for missing members every 30 s, and the first check may precede the deletes.
+        let recovered = cluster.until(70 * SECOND, |_| scene.has_caught_up());
+        println!("missing after {is_missing:?}, recovered after {recovered:?}: {}", scene.describe());
+        if recovered.is_some() {
+            scene.expect_recovery(KEPT_COUNT);
+        }
+        recovered.is_some()
+    });
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

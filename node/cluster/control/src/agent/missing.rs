@@ -92,7 +92,9 @@ async fn replace_if_missing<D: Disk, R: Runtime>(
         );
         let change = Change::Replace { lost: descriptor.member, to: descriptor.place, kind: descriptor.kind };
         // Space may have been freed since the last attempt, and the zone may have no other shard.
-        reconfigurator.forget_full_shard(id);
+        if !reconfigurator.runtime.mutant_enabled(crate::mutants::FULL_SHARD_NOT_RETRIED) {
+            reconfigurator.forget_full_shard(id);
+        }
         // The change continues in the background. If it fails, the member is detected again.
         let _ = reconfigurator.change(id, generation, change);
     }
