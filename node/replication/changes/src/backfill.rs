@@ -15,6 +15,11 @@ use evenkeel_partition::{Job, Partition, WriteError};
 /// Maximum rows per read.
 const PAGE_ROWS: usize = 256;
 
+/// Whether a backfill is for an index, and not for TTL.
+pub(crate) fn is_for_index(walk: &Backfill) -> bool {
+    walk.index != TableId(0)
+}
+
 /// Runs a partition's backfills to completion, one at a time.
 pub(crate) async fn run_backfills<D: Disk, R: Runtime, W: Transport>(
     partition: &Partition<D, R>,
@@ -33,8 +38,7 @@ pub(crate) async fn run_backfills<D: Disk, R: Runtime, W: Transport>(
                     continue;
                 }
             };
-            let is_for_index = walk.index != TableId(0);
-            if is_for_index {
+            if is_for_index(&walk) {
                 shared.counts.refilled.set(shared.counts.refilled.get() + walked.rows as u64);
             }
             while let Err(error) = save_progress(partition, term, walk.index, walked.next.as_deref()).await {
@@ -46,7 +50,7 @@ pub(crate) async fn run_backfills<D: Disk, R: Runtime, W: Transport>(
                 .backfills
                 .charge(&shared.runtime, walked.bytes, (shared.limits.refill_bytes_per_second)())
                 .await;
-            if is_for_index {
+            if is_for_index(&walk) {
                 until(|| progress.of(walk.index).is_some_and(|upto| upto >= walked.slot)).await;
             }
             assert!(next > walk.from, "a backfill advances");

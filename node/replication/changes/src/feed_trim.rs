@@ -164,7 +164,7 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
             let records = record.map_or(FeedPosition::default(), |(position, _)| position.successor());
             if records > trim_point {
                 match self.partition.changelog().save_trim_point(self.term, records).await {
-                    // The deletes must go on, because they make room.
+                    // The deletes must go on, because they free space.
                     Ok(()) | Err(WriteError::Refused(_) | WriteError::NotReady(_)) => {}
                     Err(error) => return Err(error.into()),
                 }

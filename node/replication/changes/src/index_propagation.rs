@@ -110,6 +110,11 @@ async fn parse_changes<'p, R: Runtime>(
     Ok(changes)
 }
 
+/// The cursor after the first `count` changes of a page, which end with a slot.
+fn cursor_after(page: &ChangePage, count: usize) -> Slot {
+    page.rows.get(count).map_or(page.applied, |(next, _)| Slot(next.slot.0 - 1))
+}
+
 impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
     /// Creates the propagator for an index of the partition's table.
     pub fn new(
@@ -257,7 +262,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         self.deliver(&rows).await?;
         self.progress.record_sent();
         self.trim_backfill(&changes[..count], shape).await;
-        Ok(changes.get(count).map_or(page.applied, |(next, _)| Slot(next.slot.0 - 1)))
+        Ok(cursor_after(&page, count))
     }
 
     async fn read_page(&self, after: Slot, bytes_max: usize) -> Result<ChangePage, DeliveryError> {

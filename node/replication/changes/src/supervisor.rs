@@ -1,6 +1,6 @@
 //! Supervises a partition's workers for one leader term, including index propagation, backfill and TTL.
 
-use crate::backfill::run_backfills;
+use crate::backfill::{is_for_index, run_backfills};
 use crate::feed_trim::Trimmer;
 use crate::index_propagation::IndexPropagator;
 use crate::ledger::recover;
@@ -14,7 +14,6 @@ use crate::ttl::TtlSweeper;
 use crate::ttl_backfill::backfill_ttl;
 use evenkeel_host::join::{all, unless};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::TableId;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::GlobalIndex;
 use evenkeel_model::changes::Head;
@@ -82,7 +81,7 @@ async fn supervise_all<D: Disk, R: Runtime, W: Transport>(
         }
     }
     // TTL frees space, so its backfill does not queue behind that of a full index.
-    let (ttl_walks, index_walks) = head.walks.iter().cloned().partition(|walk| walk.index == TableId(0));
+    let (index_walks, ttl_walks) = head.walks.iter().cloned().partition(is_for_index);
     // Workers that wait for index progress are polled after the propagators.
     parts.push(Box::pin(run_backfills(partition, term, index_walks, &progress, shared)));
     parts.push(Box::pin(run_backfills(partition, term, ttl_walks, &progress, shared)));

@@ -1,6 +1,6 @@
 //! Sends tombstones ahead of the puts that a full region rejects.
 //!
-//! The feed and the resync stop at such a put, while the deletes that would make room for it stand further on. Merging is
+//! The feed and the resync stop at such a put, while the deletes that would free space for it come later. Merging is
 //! commutative, so those can go first. They also defeat the older puts of their keys, which then need no space. No position
 //! advances here: the feed and the resync repeat the tombstones later.
 

@@ -47,8 +47,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
 
     /// Releases the pages of dropped trees, and waits a limited time until `bytes` are free.
     pub async fn until_free(&self, bytes: u64) {
-        // Even if `bytes` are free already: a snapshot may have grown since it was measured, and its state comes on top.
-        // The checkpoint task retries a failed commit.
+        // Commit even if `bytes` are free already: the snapshot may have grown since it was measured, and its metadata
+        // needs space too. The checkpoint task retries a failed commit.
         let _ = self.committer.commit_checkpoint().await;
         let until_ns = self.state.runtime.now_ns() + RELEASE_TIMEOUT.as_nanos() as u64;
         loop {

@@ -10,7 +10,7 @@
 //! delivered in order, so the index ends up exact, and a new leader needs no state.
 
 use super::rows::{IndexMapper, Rows};
-use super::{DeliveryError, Group, IndexPropagator, ROUNDS_MAX, parse_changes};
+use super::{DeliveryError, Group, IndexPropagator, ROUNDS_MAX, cursor_after, parse_changes};
 use crate::mutants;
 use crate::rate_limit::Backoff;
 use crate::transport::{Owner, TableRef, Transport, WorkerReply, WorkerRequest};
@@ -146,7 +146,7 @@ impl<D: Disk, R: Runtime, W: Transport> IndexPropagator<'_, D, R, W> {
             let results = all(groups.into_iter().map(|group| self.ask(group))).await;
             let accepted: Vec<bool> = results.into_iter().collect::<Result<_, _>>()?;
             if !accepted.contains(&false) {
-                return Ok(changes.get(count).map_or(page.applied, |(next, _)| Slot(next.slot.0 - 1)));
+                return Ok(cursor_after(&page, count));
             }
         }
         Err(DeliveryError::redirected())
