@@ -1,10 +1,11 @@
 //! Connects a shard's background I/O queue to the rest of the node: its drive, its zone and its metrics.
 
+use crate::config::StorageSection;
 use crate::core_types::CoreService;
 use crate::store::Store;
 use evenkeel_model::NodeStatus;
 use evenkeel_process::{HistogramHandle, Metric};
-use evenkeel_storage::{DriveBudget, IoClass};
+use evenkeel_storage::{DriveBudget, DriveLimits, IoClass};
 use metrics::{Counter, Label};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,8 +22,14 @@ const WAITS: Metric = Metric::histogram(
 pub const METRICS: [Metric; 2] = [BYTES, WAITS];
 
 /// The budget of each shard's drive, by shard number. Directories on one file system count as one drive.
-pub fn drive_budgets(store: &Store, bytes_per_second: u64) -> Vec<Arc<DriveBudget>> {
-    let (mut drives, new) = (BTreeMap::new(), || Arc::new(DriveBudget::new(bytes_per_second)));
+pub fn drive_budgets(store: &Store, storage: &StorageSection) -> Vec<Arc<DriveBudget>> {
+    let limits = DriveLimits {
+        operations_per_second: storage.drive_operations_per_second.unwrap_or(0),
+        bytes_per_second: storage.drive_bytes_per_second.unwrap_or(0),
+        background_bytes_per_second: storage.background_bytes_per_second.unwrap_or(0),
+    };
+    let new = || Arc::new(DriveBudget::new(limits));
+    let mut drives = BTreeMap::new();
     store.shards.iter().map(|shard| Arc::clone(drives.entry(shard.device).or_insert_with(new))).collect()
 }
 
@@ -60,6 +67,7 @@ impl BackgroundReporter {
 
     /// Publishes the current values.
     pub fn report(&self, service: &CoreService) {
+        service.context.shard.background().claim_scratch_bytes();
         for (class, bytes, waits) in &self.0 {
             let counts = service.context.shard.background().counts(*class);
             bytes.absolute(counts.bytes);

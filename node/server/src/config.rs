@@ -176,6 +176,12 @@ pub struct StorageSection {
     /// Limit on the background I/O of each drive; 0 to measure the drive. Also written only if set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub background_bytes_per_second: Option<u64>,
+    /// The operations per second that each drive sustains; 0 if unknown. Also written only if set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drive_operations_per_second: Option<u64>,
+    /// The bandwidth that each drive sustains; 0 to measure it. Also written only if set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drive_bytes_per_second: Option<u64>,
     /// Whether files are sparse while the shard is small. Also written only if set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sparse_files: Option<bool>,
@@ -201,6 +207,8 @@ impl Default for StorageSection {
             partition_bytes_max: None,
             snapshot_bytes_per_second: None,
             background_bytes_per_second: None,
+            drive_operations_per_second: None,
+            drive_bytes_per_second: None,
             sparse_files: None,
             drive_queue_depth: None,
         }
@@ -354,6 +362,12 @@ impl NodeConfig {
         }
         if storage.background_bytes_per_second.is_some_and(|rate| (1..10_000_000).contains(&rate)) {
             return Err(fault("storage.background_bytes_per_second", "must be 0 or at least 10000000"));
+        }
+        if storage.drive_operations_per_second.is_some_and(|rate| (1..100).contains(&rate)) {
+            return Err(fault("storage.drive_operations_per_second", "must be 0 or at least 100"));
+        }
+        if storage.drive_bytes_per_second.is_some_and(|rate| (1..10_000_000).contains(&rate)) {
+            return Err(fault("storage.drive_bytes_per_second", "must be 0 or at least 10000000"));
         }
         if (1..4096).contains(&storage.scrub_bytes_per_second) {
             return Err(fault("storage.scrub_bytes_per_second", "must be 0 or at least 4096"));
@@ -614,6 +628,8 @@ mod tests {
             ("[tls]", "[storage]\npage_cache_bytes = 0\n[tls]", "storage.page_cache_bytes"),
             ("[tls]", "[storage]\nsnapshot_bytes_per_second = 1\n[tls]", "storage.snapshot_bytes_per_second"),
             ("[tls]", "[storage]\nscrub_bytes_per_second = 1\n[tls]", "storage.scrub_bytes_per_second"),
+            ("[tls]", "[storage]\ndrive_bytes_per_second = 125\n[tls]", "storage.drive_bytes_per_second"),
+            ("[tls]", "[storage]\ndrive_operations_per_second = 3\n[tls]", "drive_operations_per_second"),
             ("[node]", "[node]\nclient_connections_max = 0", "node.client_connections_max"),
             ("[node]", "[node]\nbusy_poll_microseconds = 1000001", "node.busy_poll_microseconds"),
             ("[tls]", "[storage]\nttl_deletes_per_second = 0\n[tls]", "storage.ttl_deletes_per_second"),

@@ -262,7 +262,21 @@ const STORAGE: &[Key] = &[
         ValueKind::Number,
         "0",
         "Limit on the background I/O of each drive, flushes included, for all its shards together. The default, \
-         0, allows half of the measured bandwidth, and more for urgent work. Otherwise at least 10000000.",
+         0, follows the drive's measured or stated bandwidth. Otherwise at least 10000000.",
+    ).defaults_to("0"),
+    Key::optional(
+        "drive_operations_per_second",
+        ValueKind::Number,
+        "0",
+        "Reads and writes per second that each drive sustains, such as a volume's provisioned IOPS. Background work \
+         shares what requests leave. 0 if unknown, otherwise at least 100.",
+    ).defaults_to("0"),
+    Key::optional(
+        "drive_bytes_per_second",
+        ValueKind::Number,
+        "0",
+        "Bandwidth that each drive sustains, such as a volume's provisioned throughput. Background work \
+         shares what requests leave. 0 to measure it, otherwise at least 10000000.",
     ).defaults_to("0"),
     Key::optional(
         "sparse_files",

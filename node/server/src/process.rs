@@ -171,8 +171,8 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
     };
     let topology = config.node.pin.then(|| config.topology());
     let (mut listening, measurements) = (Vec::new(), Measurements::default());
-    let budgets = drive_budgets(&store, config.storage.background_bytes_per_second.unwrap_or(0));
     let queues = drive_queues(&store, config.storage.drive_queue_depth.unwrap_or(0));
+    let budgets = drive_budgets(&store, &config.storage);
     for shard in (0..config.own().shards).map(ShardId) {
         let plan = ShardPlan {
             config: config.clone(),

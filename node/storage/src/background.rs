@@ -5,24 +5,25 @@
 //! with the other shards on the drive's [`DriveBudget`].
 
 mod budget;
+mod meter;
+#[cfg(test)]
+mod tests;
+mod timeline;
 
-pub use budget::DriveBudget;
+pub use budget::{DriveBudget, DriveLimits};
 
 use crate::mutants;
-use evenkeel_host::{BURST_BYTES, FillPace, Histogram, HistogramSnapshot, Runtime};
+use budget::{Direction, Priority, TURN_BYTES, WAIT_NS_MIN, Work};
+use evenkeel_host::{FillPace, Histogram, HistogramSnapshot, Runtime};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Small operations share a turn of this size. A job that reads page by page would otherwise get a page per turn.
-const TURN_BYTES: u64 = BURST_BYTES as u64 / 2;
-/// Timers are too coarse for shorter waits. The budget is charged all the same.
-const WAIT_NS_MIN: u64 = 100_000;
-/// The interval at which a waiting job checks whether it has become urgent.
+/// The interval at which a waiting job checks whether it has become urgent, or its turn has moved.
 const RECHECK_NS: u64 = 10_000_000;
-/// The urgency of work that restores redundancy, or that loses its place in the WAL if it falls behind.
-const COPY_URGENCY: f64 = 0.75;
+/// The shortest time over which the rate of foreground I/O is taken.
+const FOREGROUND_INTERVAL_NS: u64 = 100_000_000;
 /// The replicas of a group do periodic work in this many different phases.
 pub(crate) const PHASES: u64 = 3;
 
@@ -63,6 +64,14 @@ impl IoClass {
         (IoClass::Backfill, "backfill"),
         (IoClass::Punch, "punch"),
     ];
+
+    fn priority(self) -> Priority {
+        match self {
+            IoClass::ZeroFill | IoClass::Flush | IoClass::Fold | IoClass::Checkpoint => Priority::Required,
+            IoClass::Snapshot | IoClass::Archive => Priority::Copy,
+            IoClass::Scrub | IoClass::Backfill | IoClass::Punch => Priority::Optional,
+        }
+    }
 }
 
 /// A class's totals since startup.
@@ -79,8 +88,16 @@ pub struct IoCounts {
 struct Account {
     bytes: Cell<u64>,
     waits: Histogram,
-    /// Bytes since the class's last turn.
-    unpaid_bytes: Cell<u64>,
+    /// The work since the class's last turn, by [`Direction`].
+    unpaid: [Cell<Work>; 2],
+}
+
+/// A shard's last report of its foreground I/O.
+#[derive(Clone, Copy)]
+struct Foreground {
+    reported_ns: u64,
+    total: Work,
+    per_second: Work,
 }
 
 /// The queue through which all of a shard's background I/O passes.
@@ -94,19 +111,50 @@ pub struct BackgroundQueue<R> {
     current: Cell<Option<IoClass>>,
     flush_pressure: OnceCell<Box<dyn Fn() -> f64>>,
     accounts: [Account; IoClass::ALL.len()],
+    foreground: Cell<Option<Foreground>>,
 }
 
 impl<R: Runtime> BackgroundQueue<R> {
-    /// The queue of a shard that has a drive to itself.
-    pub(crate) fn new(runtime: R) -> Self {
-        let (drive, origin_ns, phase, current, flush_pressure, accounts) = Default::default();
-        BackgroundQueue { runtime, drive, origin_ns, phase, current, flush_pressure, accounts }
+    /// The queue of a shard, or of another thread, that has a drive to itself.
+    pub fn new(runtime: R) -> Self {
+        BackgroundQueue {
+            runtime,
+            drive: RefCell::default(),
+            origin_ns: Cell::new(0),
+            phase: Cell::new(0),
+            current: Cell::new(None),
+            flush_pressure: OnceCell::new(),
+            accounts: Default::default(),
+            foreground: Cell::new(None),
+        }
     }
 
     /// Joins the other shards of a drive. Adding `origin_ns` to the runtime's clock must give the same time on all of them.
     pub fn share(&self, drive: Arc<DriveBudget>, origin_ns: u64) {
         self.drive.replace(drive);
         self.origin_ns.set(origin_ns);
+        self.foreground.set(None);
+    }
+
+    /// Reports the totals of the shard's WAL and requests. Background work leaves their rate out of a drive's stated limits.
+    pub fn report_foreground(&self, operations: u64, bytes: u64) {
+        let now_ns = self.now_ns();
+        let mut per_second = Work::default();
+        if let Some(last) = self.foreground.get() {
+            let elapsed_ns = now_ns.saturating_sub(last.reported_ns);
+            if elapsed_ns < FOREGROUND_INTERVAL_NS {
+                return;
+            }
+            let rate = |new: u64, old: u64| (new.saturating_sub(old) as f64 * 1e9 / elapsed_ns as f64) as u64;
+            per_second.operations = rate(operations, last.total.operations);
+            per_second.bytes = rate(bytes, last.total.bytes);
+            self.drive.borrow().replace_foreground(last.per_second, per_second);
+        }
+        self.foreground.set(Some(Foreground {
+            reported_ns: now_ns,
+            total: Work { operations, bytes },
+            per_second,
+        }));
     }
 
     /// Offsets zero-fill and flushes by the rank of the node's zone. The replicas of a group receive the same bytes, so they
@@ -148,12 +196,9 @@ impl<R: Runtime> BackgroundQueue<R> {
 
     /// How close a class is to delaying requests, from 0 to 1.
     fn urgency(&self, class: IoClass) -> f64 {
-        match class {
-            IoClass::ZeroFill | IoClass::Flush | IoClass::Fold | IoClass::Checkpoint => {
-                self.flush_pressure.get().map_or(0.0, |pressure| pressure())
-            }
-            IoClass::Snapshot | IoClass::Archive => COPY_URGENCY,
-            IoClass::Scrub | IoClass::Backfill | IoClass::Punch => 0.0,
+        match self.flush_pressure.get() {
+            Some(pressure) if class.priority() == Priority::Required => pressure(),
+            _ => 0.0,
         }
     }
 
@@ -161,34 +206,74 @@ impl<R: Runtime> BackgroundQueue<R> {
         self.origin_ns.get() + self.runtime.now_ns()
     }
 
-    /// Waits until the caller may submit `bytes`.
+    /// Waits until the caller may submit one read of `bytes`.
     pub(crate) async fn admit(&self, class: IoClass, bytes: usize) -> Turn<'_, R> {
-        self.admit_under(class, bytes, &|| self.urgency(class)).await
+        self.admit_reads(class, bytes, 1).await
     }
 
-    /// The same for a job that knows its own urgency.
-    pub(crate) async fn admit_under(
+    /// Waits until the caller may submit `operations` reads, of `bytes` in all.
+    pub(crate) async fn admit_reads(&self, class: IoClass, bytes: usize, operations: usize) -> Turn<'_, R> {
+        let work = Work { operations: operations as u64, bytes: bytes as u64 };
+        self.take_turn(class, Direction::Read, work, &|| self.urgency(class)).await
+    }
+
+    /// Waits until the caller may submit `operations` writes, of `bytes` in all.
+    pub(crate) async fn admit_writes(&self, class: IoClass, bytes: usize, operations: usize) -> Turn<'_, R> {
+        let work = Work { operations: operations as u64, bytes: bytes as u64 };
+        self.take_turn(class, Direction::Write, work, &|| self.urgency(class)).await
+    }
+
+    /// Waits until the caller may submit one write of a zero-fill that knows its own urgency.
+    pub(crate) async fn admit_fill(&self, bytes: usize, urgency: &dyn Fn() -> f64) -> Turn<'_, R> {
+        let work = Work { operations: 1, bytes: bytes as u64 };
+        self.take_turn(IoClass::ZeroFill, Direction::Write, work, urgency).await
+    }
+
+    /// Waits until the archive may read or write `bytes` of one of its own files.
+    pub async fn admit_scratch(&self, bytes: usize) {
+        let work = Work { operations: 1, bytes: bytes as u64 };
+        self.take_turn(IoClass::Archive, Direction::Write, work, &|| 0.0).await;
+        self.drive.borrow().count_scratch(work.bytes);
+    }
+
+    /// Adds to this shard's counts the drive's scratch bytes that no shard has counted yet.
+    pub fn claim_scratch_bytes(&self) {
+        let claimed = self.drive.borrow().claim_scratch();
+        self.accounts[IoClass::Archive as usize].bytes.update(|total| total + claimed);
+    }
+
+    async fn take_turn(
         &self,
         class: IoClass,
-        bytes: usize,
+        direction: Direction,
+        work: Work,
         urgency: &dyn Fn() -> f64,
     ) -> Turn<'_, R> {
-        let (account, bytes) = (&self.accounts[class as usize], bytes as u64);
-        let mut turn = Turn { queue: self, bytes, began_ns: None };
-        account.unpaid_bytes.update(|unpaid| unpaid + bytes);
-        if account.unpaid_bytes.get() >= TURN_BYTES && !self.runtime.mutant_enabled(mutants::BUDGET_IGNORED) {
-            let (drive, queued_ns) = (Arc::clone(&self.drive.borrow()), self.now_ns());
-            let wait_ns = drive.reserve_bytes(queued_ns, account.unpaid_bytes.take(), urgency());
-            let left_ns = || (queued_ns + drive.shorten(wait_ns, urgency())).saturating_sub(self.now_ns());
-            while let pause_ns @ WAIT_NS_MIN.. = left_ns() {
+        let priority = class.priority();
+        let account = &self.accounts[class as usize];
+        let unpaid = &account.unpaid[direction as usize];
+        unpaid.update(|old| Work {
+            operations: old.operations + work.operations,
+            bytes: old.bytes + work.bytes,
+        });
+        let mut turn = Turn { queue: self, sample: None };
+        let fills_turn = self.drive.borrow().fills_turn(priority, unpaid.get());
+        if fills_turn && !self.runtime.mutant_enabled(mutants::BUDGET_IGNORED) {
+            let drive = Arc::clone(&self.drive.borrow());
+            let queued_ns = self.now_ns();
+            let ticket = drive.reserve(queued_ns, priority, direction, unpaid.take(), urgency());
+            while let pause_ns @ WAIT_NS_MIN.. = drive.wait_ns(self.now_ns(), ticket, urgency()) {
                 self.runtime.sleep(Duration::from_nanos(pause_ns.min(RECHECK_NS))).await;
             }
-            let now_ns = self.now_ns();
-            account.waits.record(now_ns.saturating_sub(queued_ns));
-            // A small write shows the drive's latency, and an urgent one the other shards' writes, instead of its bandwidth.
-            turn.began_ns = (bytes >= TURN_BYTES && urgency() < 1.0).then_some(now_ns);
+            let began_ns = self.now_ns();
+            account.waits.record(began_ns.saturating_sub(queued_ns));
+            // A small operation shows the drive's latency instead of its bandwidth.
+            if work.bytes >= TURN_BYTES {
+                let bytes = drive.charged_bytes(priority, work);
+                turn.sample = Some(Sample { direction, bytes, began_ns });
+            }
         }
-        account.bytes.update(|total| total + bytes);
+        account.bytes.update(|total| total + work.bytes);
         turn
     }
 
@@ -202,25 +287,39 @@ impl<R: Runtime> BackgroundQueue<R> {
 
 impl<R: Runtime> FillPace for BackgroundQueue<R> {
     async fn write<T>(&self, bytes: usize, write: impl Future<Output = T>) -> T {
-        self.admit(IoClass::ZeroFill, bytes).await.measure(write).await
+        self.admit_writes(IoClass::ZeroFill, bytes, 1).await.measure(write).await
     }
 }
 
 /// The permission to submit an operation now.
 pub(crate) struct Turn<'a, R> {
     queue: &'a BackgroundQueue<R>,
+    /// Set if the operation is large enough to show the drive's bandwidth.
+    sample: Option<Sample>,
+}
+
+#[derive(Clone, Copy)]
+struct Sample {
+    direction: Direction,
     bytes: u64,
-    /// Set if the operation's duration is a sample of the drive's bandwidth.
-    began_ns: Option<u64>,
+    began_ns: u64,
+}
+
+impl<R: Runtime> BackgroundQueue<R> {
+    /// Records an operation that ends now.
+    fn observe(&self, sample: Sample) {
+        let Sample { direction, bytes, began_ns } = sample;
+        self.drive.borrow().observe(direction, bytes, began_ns, self.now_ns());
+    }
 }
 
 impl<R: Runtime> Turn<'_, R> {
-    /// Runs a write, and lets the budget follow its duration.
-    pub(crate) async fn measure<T>(self, write: impl Future<Output = T>) -> T {
-        let written = write.await;
-        if let Some(began_ns) = self.began_ns {
-            self.queue.drive.borrow().observe(self.bytes, self.queue.now_ns().saturating_sub(began_ns));
+    /// Runs the operation, and lets the budget follow its duration.
+    pub(crate) async fn measure<T>(self, operation: impl Future<Output = T>) -> T {
+        let result = operation.await;
+        if let Some(sample) = self.sample {
+            self.queue.observe(sample);
         }
-        written
+        result
     }
 }

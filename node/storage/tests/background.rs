@@ -4,7 +4,7 @@ use crate::common::{shard::Shard, *};
 use evenkeel_host::memory::{DriveProfile, MemoryDisk, MemoryDrive, TestRuntime};
 use evenkeel_host::{BURST_BYTES, Mutant, Runtime};
 use evenkeel_storage::mutants::{BUDGET_IGNORED, FILLED_AT_ONCE};
-use evenkeel_storage::{DriveBudget, Entry, IoClass, Limits, WalConfig, WriteDemand};
+use evenkeel_storage::{DriveBudget, DriveLimits, Entry, IoClass, Limits, WalConfig, WriteDemand};
 use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
 const SECOND: u64 = 1_000_000_000;
@@ -36,7 +36,9 @@ struct Node {
 impl Node {
     /// All shards get the same load, so all their jobs fall due at once.
     fn start(shard_count: usize, bytes_per_second: u64, phase: u64, mutants: &'static [Mutant]) -> Node {
-        let (runtime, budget) = (TestRuntime::new(1), Arc::new(DriveBudget::new(bytes_per_second)));
+        let runtime = TestRuntime::new(1);
+        let limits = DriveLimits { background_bytes_per_second: bytes_per_second, ..DriveLimits::default() };
+        let budget = Arc::new(DriveBudget::new(limits));
         runtime.set_mutants(mutants);
         let mut config = config();
         config.wal = WalConfig {

@@ -1,100 +1,248 @@
 //! The part of a drive that background I/O may take.
 //!
-//! The budget is a timeline on which shards reserve consecutive turns, so their bursts reach the drive one at a time. A turn
-//! ends by the clock, so a stalled shard holds up no other. Requests never touch this state.
+//! Each priority has a [`Timeline`] on which shards reserve consecutive turns, so their bursts reach the drive one at a time.
+//! A turn also holds the timelines of all lower priorities. Requests never touch this state.
 
-use std::num::NonZeroU64;
+use super::meter::{MIB, Meter};
+use super::timeline::{FLOOR_PART, Timeline};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Without a configured rate, background work that is not urgent takes 1/N of the drive's time.
+const SECOND_NS: u64 = 1_000_000_000;
+/// Background work that is neither urgent nor a copy takes 1/N of the drive's time.
 const DRIVE_PART: u64 = 2;
-const MIB: u64 = 1 << 20;
-/// One sample raises the estimated cost by at most 1/N and this much, so that a single stall does not throttle all jobs.
-const RISE_PART: u64 = 8;
-const RISE_NS_PER_MIB: u64 = 100_000;
-/// A drive is assumed to write at least 10 MiB per second.
-const NS_PER_MIB_MAX: u64 = 100_000_000;
+/// Copies leave 1/N of the spare time unused, so that the drive's queue stays short.
+const COPY_MARGIN_PART: u64 = 5;
+/// Without a stated limit on operations, a small one costs as much as this many bytes. On a default gp3 volume it is 43 KiB.
+pub(super) const OPERATION_BYTES: u64 = 32 << 10;
+/// Small operations share a turn of this size. A job that reads page by page would otherwise get a page per turn.
+pub(super) const TURN_BYTES: u64 = 4 * OPERATION_BYTES;
+/// Timers are too coarse for shorter waits. The budget is charged all the same.
+pub(super) const WAIT_NS_MIN: u64 = 100_000;
 /// The longest turn that an operation is charged afterwards.
 const CHARGED_NS_MAX: u64 = 100_000_000;
 
-/// The background I/O budget that the shards of one drive share.
+/// What an operator has stated about a drive. A field that is 0 is not stated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DriveLimits {
+    /// The reads and writes per second that the drive sustains.
+    pub operations_per_second: u64,
+    /// The bandwidth that the drive sustains. It replaces the measured one.
+    pub bytes_per_second: u64,
+    /// A cap on all background work, however urgent. It replaces the measured bandwidth too.
+    pub background_bytes_per_second: u64,
+}
+
+/// The order in which work gets the drive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Priority {
+    /// Work that writers can end up waiting for.
+    Required,
+    /// Work that restores redundancy, or that loses its place in the WAL if it falls behind.
+    Copy,
+    /// Work that can wait.
+    Optional,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Direction {
+    Read,
+    Write,
+}
+
+/// An amount of I/O, or an amount per second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Work {
+    pub(super) operations: u64,
+    pub(super) bytes: u64,
+}
+
+/// A reserved turn.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ticket {
+    priority: Priority,
+    direction: Direction,
+    reserved_ns: u64,
+    /// On the clock of the priority's timeline.
+    start_ns: u64,
+}
+
+/// The background I/O budget that the shards of one drive share. By default it follows the measured bandwidth.
 #[derive(Debug, Default)]
 pub struct DriveBudget {
-    bytes_per_second: Option<NonZeroU64>,
-    /// How long large writes take. It includes their wait behind requests, so the budget shrinks when those need the drive.
-    measured_ns_per_mib: AtomicU64,
-    /// When the last reserved turn ends.
-    free_at_ns: AtomicU64,
+    limits: DriveLimits,
+    /// By [`Priority`].
+    timelines: [Timeline; 3],
+    /// By [`Direction`].
+    meters: [Meter; 2],
+    /// What the WALs and requests of all shards use.
+    foreground_operations_per_second: AtomicU64,
+    foreground_bytes_per_second: AtomicU64,
+    scratch_bytes: AtomicU64,
+    /// The part of `scratch_bytes` that shards have added to their counts.
+    claimed_scratch_bytes: AtomicU64,
 }
 
 impl DriveBudget {
-    /// A fixed limit. With 0, the budget is half of the measured bandwidth instead, and urgent work may exceed it.
-    pub fn new(bytes_per_second: u64) -> Self {
-        DriveBudget { bytes_per_second: NonZeroU64::new(bytes_per_second), ..DriveBudget::default() }
+    /// The budget of a drive with these limits.
+    pub fn new(limits: DriveLimits) -> Self {
+        DriveBudget { limits, ..DriveBudget::default() }
     }
 
-    /// Reserves a turn for `bytes`, and returns the time until it starts.
-    pub(super) fn reserve_bytes(&self, now_ns: u64, bytes: u64, urgency: f64) -> u64 {
-        let turn_ns = match self.bytes_per_second {
-            Some(rate) => bytes * 1_000_000_000 / rate,
-            None => DRIVE_PART * bytes * self.measured_ns_per_mib.load(Relaxed) / MIB,
-        };
-        self.reserve(now_ns, self.shorten(turn_ns, urgency))
+    /// The bytes that the archive has read from and written to its own files since startup.
+    pub fn scratch_bytes(&self) -> u64 {
+        self.scratch_bytes.load(Relaxed)
     }
 
-    /// Reserves a turn for an operation that has ended, and returns the time until the turn ends.
-    pub(super) fn reserve_time(&self, now_ns: u64, took_ns: u64) -> u64 {
-        let turn_ns = DRIVE_PART * took_ns;
-        self.reserve(now_ns, turn_ns.min(CHARGED_NS_MAX)) + turn_ns
+    pub(super) fn count_scratch(&self, bytes: u64) {
+        self.scratch_bytes.fetch_add(bytes, Relaxed);
     }
 
-    fn reserve(&self, now_ns: u64, turn_ns: u64) -> u64 {
-        // Unused time is not saved up, because spending it would be a burst.
-        self.free_at_ns.fetch_max(now_ns, Relaxed);
-        self.free_at_ns.fetch_add(turn_ns, Relaxed) - now_ns
+    pub(super) fn claim_scratch(&self) -> u64 {
+        let total = self.scratch_bytes();
+        total.saturating_sub(self.claimed_scratch_bytes.fetch_max(total, Relaxed))
     }
 
-    /// Shortens a turn or a wait, from an urgency of a half down to nothing at 1. Stalled writers are worse than a busy drive.
-    pub(super) fn shorten(&self, duration_ns: u64, urgency: f64) -> u64 {
-        if self.bytes_per_second.is_some() {
-            return duration_ns;
+    /// The stated or measured bytes per second of reads; 0 if unknown.
+    pub(super) fn bandwidth(&self) -> u64 {
+        match self.limits.bytes_per_second {
+            0 => (MIB * SECOND_NS).checked_div(self.measured_ns_per_mib(Direction::Read)).unwrap_or(0),
+            stated => stated,
         }
-        (duration_ns as f64 * (2.0 - 2.0 * urgency).clamp(0.0, 1.0)) as u64
     }
 
-    /// Records the duration of a large write. Of two concurrent samples, one may be lost.
-    pub(super) fn observe(&self, bytes: u64, took_ns: u64) {
-        let (old, sample) = (self.measured_ns_per_mib.load(Relaxed), took_ns.saturating_mul(MIB) / bytes);
-        let new = old.midpoint(sample).min(old + old / RISE_PART + RISE_NS_PER_MIB);
-        self.measured_ns_per_mib.store(new.min(NS_PER_MIB_MAX), Relaxed);
+    /// Replaces one shard's part of the foreground I/O per second.
+    pub(super) fn replace_foreground(&self, old: Work, new: Work) {
+        self.foreground_operations_per_second.fetch_add(new.operations.wrapping_sub(old.operations), Relaxed);
+        self.foreground_bytes_per_second.fetch_add(new.bytes.wrapping_sub(old.bytes), Relaxed);
+    }
+
+    /// Whether `work` is enough for a turn of its own.
+    pub(super) fn fills_turn(&self, priority: Priority, work: Work) -> bool {
+        let counts_operations = self.limits.operations_per_second > 0;
+        self.charged_bytes(priority, work) >= TURN_BYTES
+            || (counts_operations && work.operations >= TURN_BYTES / OPERATION_BYTES)
+    }
+
+    /// The bytes that `work` costs. Writers wait for required work, so it is not charged for operations by a guess.
+    pub(super) fn charged_bytes(&self, priority: Priority, work: Work) -> u64 {
+        if priority == Priority::Required || self.limits.operations_per_second > 0 {
+            return work.bytes;
+        }
+        work.bytes.max(work.operations * OPERATION_BYTES)
+    }
+
+    /// Reserves a turn for `work`. Only required work has an `urgency` above 0.
+    pub(super) fn reserve(
+        &self,
+        now_ns: u64,
+        priority: Priority,
+        direction: Direction,
+        work: Work,
+        urgency: f64,
+    ) -> Ticket {
+        let stated_ns = self.stated_ns(priority, work);
+        let drive_ns = stated_ns.max(self.measured_ns(priority, direction, work));
+        let capped_ns = self.capped_ns(now_ns, priority, work.bytes);
+        let turn_ns = match priority {
+            Priority::Required => {
+                // The writes of one flush do not overlap, so they may hide most of a drive that copies can use.
+                let least_ns = stated_ns.max(self.measured_ns(priority, Direction::Read, work)).min(drive_ns);
+                self.timeline(Priority::Copy).hold(now_ns, least_ns.max(capped_ns));
+                shorten(DRIVE_PART * drive_ns, urgency).max(stated_ns)
+            }
+            Priority::Copy => drive_ns * COPY_MARGIN_PART / (COPY_MARGIN_PART - 1),
+            Priority::Optional => DRIVE_PART * drive_ns,
+        };
+        if priority != Priority::Optional {
+            self.timeline(Priority::Optional).hold(now_ns, (DRIVE_PART * drive_ns).max(capped_ns));
+        }
+        let start_ns = self.timeline(priority).reserve(now_ns, turn_ns.max(capped_ns));
+        Ticket { priority, direction, reserved_ns: now_ns, start_ns }
+    }
+
+    /// Reserves a turn for an optional operation that has ended, and returns the time until the turn ends.
+    pub(super) fn reserve_time(&self, now_ns: u64, took_ns: u64) -> u64 {
+        let timeline = self.timeline(Priority::Optional);
+        let turn_ns = DRIVE_PART * took_ns;
+        timeline.wait_ns(now_ns, timeline.reserve(now_ns, turn_ns.min(CHARGED_NS_MAX))) + turn_ns
+    }
+
+    /// The time until a turn starts. It grows if a higher priority reserves turns, and shrinks if `urgency` rises.
+    pub(super) fn wait_ns(&self, now_ns: u64, ticket: Ticket, urgency: f64) -> u64 {
+        let mut start_ns = now_ns + self.timeline(ticket.priority).wait_ns(now_ns, ticket.start_ns);
+        if self.limits == DriveLimits::default() {
+            start_ns = ticket.reserved_ns + shorten(start_ns.saturating_sub(ticket.reserved_ns), urgency);
+        }
+        if self.follows_meters() {
+            start_ns = self.meter(ticket.direction).probe_start_ns(start_ns).unwrap_or(start_ns);
+        }
+        start_ns.saturating_sub(now_ns)
+    }
+
+    /// Records a large operation of `bytes`, as they were charged.
+    pub(super) fn observe(&self, direction: Direction, bytes: u64, began_ns: u64, ended_ns: u64) {
+        // An operation of a probe may begin a moment before the probe does.
+        self.meter(direction).observe(bytes, began_ns + WAIT_NS_MIN, ended_ns + WAIT_NS_MIN);
+    }
+
+    fn timeline(&self, priority: Priority) -> &Timeline {
+        &self.timelines[priority as usize]
+    }
+
+    fn meter(&self, direction: Direction) -> &Meter {
+        &self.meters[direction as usize]
+    }
+
+    fn follows_meters(&self) -> bool {
+        self.limits.bytes_per_second == 0 && self.limits.background_bytes_per_second == 0
+    }
+
+    /// Reads are charged like writes until they have been measured.
+    fn measured_ns_per_mib(&self, direction: Direction) -> u64 {
+        match self.meter(direction).ns_per_mib() {
+            0 => self.meter(Direction::Write).ns_per_mib(),
+            measured => measured,
+        }
+    }
+
+    /// The drive's time for `work`, by measurement.
+    fn measured_ns(&self, priority: Priority, direction: Direction, work: Work) -> u64 {
+        if !self.follows_meters() {
+            return 0;
+        }
+        self.charged_bytes(priority, work) * self.measured_ns_per_mib(direction) / MIB
+    }
+
+    /// The drive's time for `work`, by the part of the stated limits that the foreground leaves.
+    fn stated_ns(&self, priority: Priority, work: Work) -> u64 {
+        // Reads that saturate the drive must not stop flushes.
+        let least_part = if priority == Priority::Required { DRIVE_PART } else { FLOOR_PART };
+        let time_ns = |amount: u64, limit: u64, used: &AtomicU64| {
+            duration_ns(amount, limit.saturating_sub(used.load(Relaxed)).max(limit.div_ceil(least_part)))
+        };
+        let bytes = self.charged_bytes(priority, work);
+        let DriveLimits { operations_per_second, bytes_per_second, .. } = self.limits;
+        time_ns(work.operations, operations_per_second, &self.foreground_operations_per_second).max(time_ns(
+            bytes,
+            bytes_per_second,
+            &self.foreground_bytes_per_second,
+        ))
+    }
+
+    /// The time for `bytes` under the cap. The floors of lower priorities come out of the cap while they are in use.
+    fn capped_ns(&self, now_ns: u64, priority: Priority, bytes: u64) -> u64 {
+        let lower = &self.timelines[priority as usize + 1..];
+        let floors = lower.iter().filter(|timeline| timeline.is_busy(now_ns)).count() as u64;
+        duration_ns(bytes, self.limits.background_bytes_per_second) * FLOOR_PART / (FLOOR_PART - floors)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The time for `amount` at a rate; 0 if there is no rate.
+fn duration_ns(amount: u64, per_second: u64) -> u64 {
+    amount.saturating_mul(SECOND_NS).checked_div(per_second).unwrap_or(0)
+}
 
-    fn turns_ms(drive: &DriveBudget) -> [u64; 4] {
-        [0.0, 0.5, 0.75, 1.0].map(|urgency| {
-            let start_ns = drive.reserve_bytes(0, MIB, urgency);
-            (drive.reserve(0, 0) - start_ns).div_ceil(1_000_000)
-        })
-    }
-
-    #[test]
-    fn urgent_work_exceeds_a_measured_budget_but_not_a_configured_one() {
-        for (rate, expected) in [(0, [20, 20, 10, 0]), (200 * MIB, [5; 4])] {
-            let drive = DriveBudget::new(rate);
-            (0..100).for_each(|_| drive.observe(MIB, 10_000_000));
-            assert_eq!(turns_ms(&drive), expected);
-        }
-    }
-
-    #[test]
-    fn one_stall_hardly_changes_the_budget() {
-        let drive = DriveBudget::default();
-        (0..100).for_each(|_| drive.observe(MIB, 10_000_000));
-        drive.observe(MIB, 30_000_000_000);
-        assert_eq!(turns_ms(&drive)[0], 23);
-    }
+/// Shortens a turn or a wait, from an urgency of a half down to nothing at 1. Stalled writers are worse than a busy drive.
+fn shorten(duration_ns: u64, urgency: f64) -> u64 {
+    (duration_ns as f64 * (2.0 - 2.0 * urgency).clamp(0.0, 1.0)) as u64
 }

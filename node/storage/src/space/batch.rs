@@ -343,7 +343,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 bytes += chunk.buffer.len();
                 burst.push(chunk);
             }
-            self.background.admit(class, bytes).await.measure(self.write_burst(burst, syncs)).await?;
+            let turn = self.background.admit_writes(class, bytes, burst.len()).await;
+            turn.measure(self.write_burst(burst, syncs)).await?;
             self.count(|counts| {
                 counts.bursts += u64::from(syncs);
                 counts.bytes += bytes as u64;

@@ -4,7 +4,7 @@
 //! a different third of the first one. That is three times the WAL's rate, whatever the drive could do.
 
 use super::log::Log;
-use crate::background::{BackgroundQueue, IoClass, PHASES};
+use crate::background::{BackgroundQueue, PHASES};
 use crate::mutants;
 use evenkeel_host::{Disk, FillPace, Runtime};
 use std::cell::{Cell, RefCell};
@@ -73,7 +73,7 @@ impl<D: Disk, R: Runtime> FillPace for SegmentFill<'_, D, R> {
         if !self.runtime.mutant_enabled(mutants::FILLED_AT_ONCE) {
             self.until_due(bytes as u64).await;
         }
-        self.queue.admit_under(IoClass::ZeroFill, bytes, &|| self.urgency()).await.measure(write).await
+        self.queue.admit_fill(bytes, &|| self.urgency()).await.measure(write).await
     }
 }
 
