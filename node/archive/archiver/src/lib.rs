@@ -18,6 +18,7 @@ mod conversion;
 mod counts;
 mod gap_check;
 mod log_run;
+mod record_buffer;
 mod restore;
 mod shutdown;
 mod snapshot_writer;

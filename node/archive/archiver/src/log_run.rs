@@ -7,10 +7,10 @@
 //! ```
 
 use crate::buffer_pool::BufferPool;
-use crate::format::add_record;
+use crate::record_buffer::RecordBuffer;
 use evenkeel_model::{Generation, PartitionId, Slot, TableId};
 use evenkeel_storage::Position;
-use evenkeel_storage::wal::record::{RecordView, read_record, record_bytes, stored_checksum};
+use evenkeel_storage::wal::record::{RecordView, read_record, stored_checksum};
 use std::collections::VecDeque;
 
 /// An entry that is not known to be chosen.
@@ -62,7 +62,7 @@ pub struct LogRun {
     mark: Option<ChosenSample>,
     tail: VecDeque<PendingEntry>,
     /// Buffered records of the latest entries in archive format, chosen ones first.
-    records: Vec<u8>,
+    records: RecordBuffer,
     chosen_bytes: usize,
     /// The slot before the first of these records.
     kept_after: Slot,
@@ -73,8 +73,8 @@ pub struct LogRun {
 pub enum Suffix<'a> {
     /// No chosen entry.
     Nothing,
-    /// These records.
-    Records(&'a [u8]),
+    /// These blocks of records.
+    Records(Vec<&'a [u8]>),
     /// Entries whose records are only in the WAL.
     InLog,
     /// Entries that are separated from the position by a gap, or diverge from it.
@@ -107,7 +107,7 @@ impl LogRun {
             frame,
             mark: None,
             tail: VecDeque::new(),
-            records: Vec::new(),
+            records: RecordBuffer::default(),
             chosen_bytes: 0,
             kept_after: Slot(first.0 - 1),
         }
@@ -161,18 +161,12 @@ impl LogRun {
     }
 
     pub fn record_bytes(&self) -> usize {
-        self.records.len()
+        self.records.bytes()
     }
 
-    /// Moves the records to a pooled buffer if the next one would not fit.
+    /// Makes space for the next record.
     pub fn reserve(&mut self, record: &RecordView<'_>, buffers: &mut BufferPool) {
-        let bytes = self.records.len() + record_bytes(record.payload.len());
-        if bytes > self.records.capacity()
-            && let Some(mut buffer) = buffers.take(bytes)
-        {
-            buffer.extend_from_slice(&self.records);
-            self.records = buffer;
-        }
+        self.records.reserve(record, buffers);
     }
 
     /// The position at a slot, if it is the one before the run, the last chosen one, or later.
@@ -211,21 +205,20 @@ impl LogRun {
     pub fn push(&mut self, frame: u64, record: &RecordView<'_>, keeps: bool) {
         let at = Position { slot: record.header.slot, checksum: record.checksum };
         assert_eq!(at.slot.0, self.upto().0 + self.tail.len() as u64 + 1, "a run has no holes");
-        let before = self.records.len();
-        if keeps {
-            add_record(&mut self.records, record);
+        let bytes = if keeps {
+            self.records.push(record)
         } else {
             self.forget();
             self.kept_after = at.slot;
-        }
-        let bytes = self.records.len().saturating_sub(before);
+            0
+        };
         self.tail.push_back(PendingEntry { at, frame, bytes });
     }
 
     fn drop_last(&mut self) {
         if let Some(last) = self.tail.pop_back() {
             assert!(last.at.slot > self.upto(), "a chosen entry is never dropped");
-            self.records.truncate(self.records.len() - last.bytes);
+            self.records.pop(last.bytes);
             self.kept_after = self.kept_after.min(Slot(last.at.slot.0 - 1));
         }
     }
@@ -248,13 +241,12 @@ impl LogRun {
             self.chosen = Some(next.at);
             self.chosen_bytes += next.bytes;
         }
-        assert!(self.chosen_bytes <= self.records.len(), "chosen records are a prefix of the buffer");
+        assert!(self.chosen_bytes <= self.records.bytes(), "chosen records are a prefix of the buffer");
     }
 
     /// Drops the buffered records. They can be reread from the WAL.
     pub fn forget(&mut self) {
-        if self.records.capacity() > 0 {
-            self.records = Vec::new();
+        if std::mem::take(&mut self.records).bytes() > 0 {
             self.chosen_bytes = 0;
             self.tail.iter_mut().for_each(|waiting| waiting.bytes = 0);
         }
@@ -295,8 +287,7 @@ impl LogRun {
     /// Trims all chosen entries, now archived, and releases their buffer.
     pub fn pass(&mut self, buffers: &mut BufferPool) {
         if let Some(chosen) = self.chosen.take() {
-            let waiting = self.records[std::mem::take(&mut self.chosen_bytes)..].to_vec();
-            buffers.keep(std::mem::replace(&mut self.records, waiting));
+            self.records.release(std::mem::take(&mut self.chosen_bytes), buffers);
             (self.before, self.first) = (Some(chosen), chosen.slot.next());
             self.kept_after = self.kept_after.max(chosen.slot);
         }
@@ -316,15 +307,22 @@ impl LogRun {
         if at.slot < self.kept_after {
             return Suffix::InLog;
         }
-        let mut rest = &self.records[..self.chosen_bytes];
+        let mut blocks = self.records.prefix(self.chosen_bytes);
+        let begun = blocks.partition_point(|block| first_record(block).0.header.slot <= at.slot.next());
+        blocks.drain(..begun.saturating_sub(1));
         loop {
-            let (record, taken) = read_record(rest).expect("these records were written here");
+            let block = blocks[0];
+            let (record, taken) = first_record(block);
             if record.header.slot > at.slot {
-                return if continues(at, &record) { Suffix::Records(rest) } else { Suffix::Disjoint };
+                return if continues(at, &record) { Suffix::Records(blocks) } else { Suffix::Disjoint };
             }
-            rest = &rest[taken..];
+            blocks[0] = &block[taken..];
         }
     }
+}
+
+fn first_record(records: &[u8]) -> (RecordView<'_>, usize) {
+    read_record(records).expect("these records were written here")
 }
 
 /// Whether an entry directly follows a position.
@@ -363,7 +361,9 @@ mod tests {
     }
 
     fn slots(behind: Suffix<'_>) -> Vec<u64> {
-        let Suffix::Records(mut rest) = behind else { panic!("{behind:?}") };
+        let Suffix::Records(blocks) = behind else { panic!("{behind:?}") };
+        let records = blocks.concat();
+        let mut rest = &records[..];
         let mut slots = Vec::new();
         while !rest.is_empty() {
             let (record, taken) = read_record(rest).unwrap();
@@ -396,22 +396,20 @@ mod tests {
     }
 
     #[test]
-    fn an_uploaded_buffer_is_reused() {
+    fn a_suffix_starts_in_any_block() {
         let begin = Position::default();
         let mut log_run = LogRun::new(OF, None, Some(begin), Slot(1), 1);
-        let mut buffers = BufferPool::new(1 << 20);
-        let sent = add(&mut log_run, begin, &[1; 200_000], true).unwrap();
-        let waiting = add(&mut log_run, sent, b"2", true).unwrap();
-        let memory = log_run.records.as_ptr();
-        log_run.choose(Slot(1), 0);
-        log_run.pass(&mut buffers);
-        assert!(log_run.records.capacity() < 200, "a partition that rests keeps nothing");
-        let (record, _) = read_record(&log_run.records).unwrap();
-        let next = RecordView { header: record.header, checksum: 0, payload: &[3; 100_000] };
-        log_run.reserve(&next, &mut buffers);
-        add(&mut log_run, waiting, next.payload, true).unwrap();
-        log_run.choose(Slot(3), 0);
-        assert_eq!((slots(log_run.behind(sent)), log_run.records.as_ptr()), (vec![2, 3], memory));
+        let mut at = vec![begin];
+        for _ in 0..6 {
+            at.push(add(&mut log_run, *at.last().unwrap(), &vec![1; 400_000], true).unwrap());
+        }
+        log_run.choose(Slot(5), 0);
+        for archived in &at[..5] {
+            assert_eq!(slots(log_run.behind(*archived)), Vec::from_iter(archived.slot.0 + 1..=5));
+        }
+        log_run.pass(&mut BufferPool::new(0));
+        log_run.choose(Slot(6), 0);
+        assert_eq!(slots(log_run.behind(at[5])), [6]);
     }
 
     #[test]

@@ -396,7 +396,12 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
             Suffix::Nothing => self.context.log.borrow_mut().record_archived(folder.partition, archived),
             Suffix::Disjoint => return Ok(UploadDecision::Disjoint),
             _ if log_run.is_on_time(archived) => return Ok(UploadDecision::Enough(archived)),
-            Suffix::Records(records) => self.send(folder, log_run.generation, archived, records).await?,
+            Suffix::Records(blocks) => {
+                let mut at = archived;
+                for records in blocks {
+                    at = self.send(folder, log_run.generation, at, records).await?;
+                }
+            }
             Suffix::InLog => return Ok(UploadDecision::InLog(archived)),
         }
         Ok(UploadDecision::Stored)
@@ -417,14 +422,14 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         Ok(at)
     }
 
-    /// Uploads the entries after a position, in as many objects as needed.
+    /// Uploads the entries after a position, in as many objects as needed. Returns the last one's position.
     async fn send(
         &self,
         folder: Folder,
         generation: Generation,
         behind: Position,
         records: &[u8],
-    ) -> Result<(), ObjectError> {
+    ) -> Result<Position, ObjectError> {
         let (mut at, mut rest) = (behind, records);
         if at.slot > Slot(0) && self.context.runtime.mutant_enabled(mutants::ENTRY_LEFT_OUT) {
             (at, rest) = split_first(rest);
@@ -447,7 +452,7 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
             self.context.log.borrow_mut().record_archived(folder.partition, at);
             rest = &rest[bytes..];
         }
-        Ok(())
+        Ok(at)
     }
 }
 

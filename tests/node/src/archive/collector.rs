@@ -213,9 +213,9 @@ impl World {
             }
             let applied = self.applied.get(&(found.id, place.slot)).copied().unwrap_or_default();
             assert!(place == applied && place.slot <= found.applied.slot, "{place:?}, {found:?}");
-            if let Some(Suffix::Records(records)) = stretch.map(|one| one.behind(Position::default())) {
+            if let Some(Suffix::Records(blocks)) = stretch.map(|one| one.behind(Position::default())) {
                 let folder = Folder { cluster: ClusterId(1), table: TABLE, partition: found.id };
-                let (name, _) = encode_log(folder, GENERATION, Position::default(), records);
+                let (name, _) = encode_log(folder, GENERATION, Position::default(), &blocks.concat());
                 assert_eq!(Position { slot: name.last, checksum: name.after }, place);
             }
         }
