@@ -49,7 +49,12 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         };
         let upto = self.upto();
         let mut next = wanted.iter().filter_map(|(log_run, _)| log_run.frame()).min().unwrap_or(upto);
-        while next < upto {
+        // A closed run may end long before the WAL does.
+        let is_missing = |(log_run, _): &(LogRun, Position)| {
+            let known = self.context.log.borrow().known(log_run.partition);
+            known.is_none_or(|known| log_run.behind(known) != Suffix::Nothing)
+        };
+        while next < upto && wanted.iter().any(is_missing) {
             let reading = self.context.engine.wal().read_log(next, READ_BYTES_MAX, |frame, record| {
                 log.take(frame, record, info);
                 let of = (record.header.partition, record.header.generation);

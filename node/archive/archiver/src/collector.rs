@@ -34,6 +34,9 @@ pub enum Buffering {
     Records,
     /// Positions only: another replica uploads the entries unless it fails.
     Positions,
+    /// The records, if the earlier ones are buffered: the partition has split or left since they were written. A leader
+    /// that dropped its buffer here would leave the upload to all replicas, each rereading its WAL.
+    Unchanged,
     /// Nothing: this is a log replica, and the full replicas have everything.
     Nothing,
 }
@@ -128,6 +131,7 @@ impl<R: Runtime> Collector<R> {
             {
                 return;
             }
+            let keeps = keeps || info.keeps == Buffering::Unchanged && log_run.record_bytes() > 0;
             if keeps {
                 log_run.reserve(record, &mut self.buffers);
             }

@@ -83,11 +83,12 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
     /// The collector's information on a partition with new WAL records.
     pub(crate) fn info(&self, id: PartitionId, generation: Generation) -> PartitionInfo {
         let Some(partition) = self.shard.serving(id, generation) else {
-            return PartitionInfo { keeps: Buffering::Positions, table: None };
+            return PartitionInfo { keeps: Buffering::Unchanged, table: None };
         };
         let keeps = match partition.kind() {
             MemberKind::Log => Buffering::Nothing,
             MemberKind::Storage if partition.term().is_some() => Buffering::Records,
+            MemberKind::Storage if partition.is_split() => Buffering::Unchanged,
             MemberKind::Storage => Buffering::Positions,
         };
         PartitionInfo { keeps, table: Some(partition.row().table) }

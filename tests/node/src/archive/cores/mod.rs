@@ -3,6 +3,7 @@
 mod restore_points;
 mod world;
 
+use evenkeel_archive::limits::POLL_EVERY;
 use evenkeel_archive::names::{Folder, GapName, gaps, parent_in};
 use evenkeel_archive::{ArchiverError, RebuildLimit};
 use evenkeel_host::memory::{StoreFaults, seeds};
@@ -66,6 +67,23 @@ fn a_partition_split_before_any_upload_is_fully_archived() {
         assert_eq!(parents, [ID, ID, PartitionId(12), PartitionId(12)]);
         assert_eq!(world.gap_count(), 0, "seed={seed}");
     }
+}
+
+#[test]
+fn the_leader_uploads_a_split_parent_from_memory() {
+    let world = World::encrypted(1, DataKeys::new([DataKey::new(1, &[1; 32])]));
+    world.topic.store.set_faults(StoreFaults::default());
+    world.write_all("buffered");
+    world.pass(POLL_EVERY + SECOND);
+    let (leader, _) = world.owner(11);
+    world.split(20, [11, 12]);
+    // The archivers read the split entry after the parent has gone.
+    world.pass(POLL_EVERY + SECOND);
+    let uploads = || [0, 1, 2].map(|core| world.core(core).archiver.counts().objects.get());
+    let expected = [0, 1, 2].map(|core| u64::from(core == leader));
+    assert_eq!(uploads(), expected, "{:?}", world.topic.store.names());
+    world.pass(60 * SECOND);
+    assert_eq!(uploads(), expected, "the followers find it archived: {:?}", world.topic.store.names());
 }
 
 #[test]
