@@ -12,9 +12,12 @@ use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
 use evenkeel_model::ClusterId;
 use evenkeel_node_service::archive::{Archive, Attachment};
-use evenkeel_objects::{Marker, Store, StoreError, apart};
+use evenkeel_objects::{DrivePace, Marker, PacedStore, Store, StoreError, TokioRuntime, apart};
+use evenkeel_storage::{BackgroundQueue, DriveBudget};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -53,18 +56,22 @@ pub struct ArchiveThread {
 }
 
 impl ArchiveThread {
-    /// Opens the object store and starts the thread. Nothing is sent yet.
-    pub fn start(config: &NodeConfig, section: &ArchiveSection) -> Result<ArchiveThread, ArchiveError> {
+    /// Opens the object store and starts the thread. Nothing is sent yet. `budgets` has the data drives by device number.
+    pub fn start(
+        config: &NodeConfig,
+        section: &ArchiveSection,
+        budgets: BTreeMap<u64, Arc<DriveBudget>>,
+    ) -> Result<ArchiveThread, ArchiveError> {
         let cluster = config.cluster_id().expect("checked when the configuration was read");
         let store = Store::open(&section.store(), |name| std::env::var(name).ok())?;
         let drives = &config.node.data;
         let data = drives.iter().find(|data| data.join(MARKER_FILE).exists()).unwrap_or(&drives[0]);
         let keyring = Arc::new(Keyring::new(cluster, config.root_key()));
-        let scratch = ScratchStore::new(Store::directory(&clear_dir(data.join(SCRATCH))?)?, &keyring);
+        let scratch = Store::directory(&clear_dir(data.join(SCRATCH))?)?;
         let (keys, key_worker) = ArchiveKeys::channel();
         keyring.set_confirmed(false);
         let keys = (keys, keyring.clone());
-        let (store_proxy, runner) = store_proxy(cluster, StoreLimits::default());
+        let (store_proxy, runner) = store_proxy(cluster, StoreLimits::for_shards(config.own().shards));
         let attachment = Arc::new(load_attachment(data, cluster, section));
         let every = Duration::from_secs(section.every_seconds.into());
         let archive = Archive {
@@ -77,9 +84,11 @@ impl ArchiveThread {
         };
         let (stop, stopped) = oneshot::channel::<()>();
         let thread = apart("archive".to_owned(), move |runtime| async move {
+            let queues = DriveQueues::new(budgets, runtime);
+            let scratch = ScratchStore::new(PacedStore::new(scratch, queues.clone()), &keyring);
             let guarded = store.clone().guarded(Marker::required(names::marker(cluster)));
-            let [guarded, unguarded] =
-                [guarded, store.clone()].map(|store| EncryptedStore::new(store, keyring.clone()));
+            let [guarded, unguarded] = [guarded, store.clone()]
+                .map(|store| EncryptedStore::new(PacedStore::new(store, queues.clone()), keyring.clone()));
             if keyring.root_key().is_some() {
                 runtime.spawn(watch_keyring(unguarded.clone(), store_proxy));
             }
@@ -125,8 +134,33 @@ impl ArchiveThread {
     }
 }
 
+/// The thread's queue for each data drive, by device number.
+#[derive(Clone)]
+struct DriveQueues(Rc<BTreeMap<u64, BackgroundQueue<TokioRuntime>>>);
+
+impl DriveQueues {
+    fn new(budgets: BTreeMap<u64, Arc<DriveBudget>>, runtime: TokioRuntime) -> DriveQueues {
+        let queues = budgets.into_iter().map(|(device, budget)| {
+            let queue = BackgroundQueue::new(runtime);
+            queue.share(budget, runtime.origin_ns());
+            (device, queue)
+        });
+        DriveQueues(Rc::new(queues.collect()))
+    }
+}
+
+impl DrivePace for DriveQueues {
+    fn has_budget(&self, device: u64) -> bool {
+        self.0.contains_key(&device)
+    }
+
+    async fn admit(&self, device: u64, bytes: usize) {
+        self.0[&device].admit_scratch(bytes).await;
+    }
+}
+
 /// Unwraps the archive's keys, then keeps the archivers informed of a conversion.
-async fn watch_keyring(store: EncryptedStore<Store>, store_proxy: StoreProxy) {
+async fn watch_keyring(store: EncryptedStore<PacedStore<DriveQueues>>, store_proxy: StoreProxy) {
     if let Err(error) = store.load_keys().await {
         tracing::warn!("cannot load the archive's keys: {error}");
     }

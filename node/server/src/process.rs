@@ -137,8 +137,10 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
     if config.cluster.form && !store.is_fresh {
         tracing::warn!(node = config.node.id, "{BOOTSTRAP_WARNING}");
     }
+    let budgets = drive_budgets(&store, &config.storage);
+    let drives = store.shards.iter().map(|shard| shard.device).zip(budgets.iter().cloned()).collect();
     let archive =
-        config.archive.as_ref().map(|section| ArchiveThread::start(&config, section)).transpose()?;
+        config.archive.as_ref().map(|section| ArchiveThread::start(&config, section, drives)).transpose()?;
     let (mut node, names) =
         (NodeState::new(random(), config.own().shards, &settings(&config)), Arc::<DnsCache>::default());
     node.settings.size_region_buffers(config.buffers().regions);
@@ -172,7 +174,6 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
     let topology = config.node.pin.then(|| config.topology());
     let (mut listening, measurements) = (Vec::new(), Measurements::default());
     let queues = drive_queues(&store, config.storage.drive_queue_depth.unwrap_or(0));
-    let budgets = drive_budgets(&store, &config.storage);
     for shard in (0..config.own().shards).map(ShardId) {
         let plan = ShardPlan {
             config: config.clone(),

@@ -5,7 +5,8 @@ mod listing;
 use crate::failure::Failure;
 use bytes::Bytes;
 use evenkeel_host::{ObjectError, ObjectListing};
-use listing::{Lister, found};
+use listing::Lister;
+pub(crate) use listing::found;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as StorePath;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt};
@@ -18,8 +19,8 @@ use std::sync::Arc;
 
 /// A directory, which need not exist before the first object is stored.
 pub struct Directory {
-    root: PathBuf,
-    is_durable: bool,
+    pub root: PathBuf,
+    pub is_durable: bool,
     lister: Lister,
 }
 
@@ -30,7 +31,7 @@ impl Directory {
     }
 
     /// Runs system calls outside the runtime's thread: a network file system may hang.
-    async fn blocking<T: Send + 'static>(
+    pub async fn blocking<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Directory) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ObjectError> {
@@ -40,6 +41,11 @@ impl Directory {
             io::ErrorKind::PermissionDenied => ObjectError::Refused(error.to_string()),
             _ => ObjectError::Transient(error.to_string()),
         })
+    }
+
+    /// The file of an object.
+    pub fn file(&self, path: &StorePath) -> PathBuf {
+        self.root.join(path.as_ref())
     }
 
     fn files(&self) -> io::Result<LocalFileSystem> {
@@ -76,7 +82,7 @@ impl Directory {
     /// Deletes files, and the directories that become empty. Each directory is synced once.
     pub async fn delete(self: &Arc<Self>, paths: Vec<StorePath>) -> Result<(), ObjectError> {
         self.blocking(move |this| {
-            let files: Vec<PathBuf> = paths.iter().map(|path| this.root.join(path.as_ref())).collect();
+            let files: Vec<PathBuf> = paths.iter().map(|path| this.file(path)).collect();
             for file in &files {
                 found(fs::remove_file(file))?;
             }

@@ -8,6 +8,7 @@
 mod directory;
 mod failure;
 mod marker;
+mod paced;
 mod remote;
 mod runtime;
 mod section;
@@ -15,6 +16,7 @@ mod settings;
 mod store;
 
 pub use marker::Marker;
+pub use paced::{DrivePace, PacedStore};
 pub use runtime::{TokioRuntime, apart};
 pub use section::StoreSection;
 pub use settings::is_store_option;

@@ -1,10 +1,11 @@
 //! A tokio thread, separate from the cores.
 
 use evenkeel_host::Runtime;
+use rustix::time::{ClockId, clock_gettime};
 use std::io;
 use std::pin::Pin;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 use tokio::task::LocalSet;
 
 /// The thread's nice increment.
@@ -13,7 +14,20 @@ const NICENESS: i32 = 10;
 /// Tasks, clocks and random numbers of a thread with tokio.
 #[derive(Clone, Copy, Debug)]
 pub struct TokioRuntime {
-    origin: Instant,
+    origin_ns: u64,
+}
+
+impl TokioRuntime {
+    /// The origin of this thread's [clock](Runtime::now_ns), on the clock that the cores share.
+    pub fn origin_ns(&self) -> u64 {
+        self.origin_ns
+    }
+}
+
+/// Nanoseconds since boot, including suspend.
+fn boot_ns() -> u64 {
+    let now = clock_gettime(ClockId::Boottime);
+    now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }
 
 /// Runs a future to completion on a dedicated low-priority thread. `work` receives the runtime.
@@ -32,7 +46,7 @@ where
     std::thread::Builder::new().name(name).spawn(move || {
         // Best effort: on failure the thread only competes more with the cores.
         let _ = rustix::process::nice(NICENESS);
-        let runtime = TokioRuntime { origin: Instant::now() };
+        let runtime = TokioRuntime { origin_ns: boot_ns() };
         LocalSet::new().block_on(&reactor, async move { work(runtime).await })
     })
 }
@@ -45,7 +59,7 @@ impl Runtime for TokioRuntime {
     }
 
     fn now_ns(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        boot_ns() - self.origin_ns
     }
 
     fn wall_ns(&self) -> u64 {

@@ -40,10 +40,10 @@ pub enum StoreError {
 }
 
 /// Boxed, to keep the futures of callers small.
-type Request<'a, T> = Pin<Box<dyn Future<Output = Result<T, ObjectError>> + 'a>>;
+pub(crate) type Request<'a, T> = Pin<Box<dyn Future<Output = Result<T, ObjectError>> + 'a>>;
 
 #[derive(Clone)]
-enum Client {
+pub(crate) enum Client {
     Remote(Arc<Remote>),
     Directory(Arc<Directory>),
 }
@@ -51,7 +51,7 @@ enum Client {
 /// An object store handle. Clones share the store.
 #[derive(Clone)]
 pub struct Store {
-    client: Client,
+    pub(crate) client: Client,
     /// The prefix of all object names; empty or ending with `/`.
     prefix: Arc<str>,
     marker: Option<Arc<Marker>>,
@@ -128,7 +128,7 @@ impl Store {
         self.checked(Box::pin(self.read(name, Some(range)))).await
     }
 
-    fn path(&self, name: &str) -> Result<StorePath, ObjectError> {
+    pub(crate) fn path(&self, name: &str) -> Result<StorePath, ObjectError> {
         let path = StorePath::parse(format!("{}{name}", self.prefix));
         path.map_err(|error| ObjectError::Refused(error.to_string()))
     }
@@ -142,7 +142,7 @@ impl Store {
     }
 
     /// Runs a request if the store has its marker.
-    async fn checked<T>(&self, request: Request<'_, T>) -> Result<T, ObjectError> {
+    pub(crate) async fn checked<T>(&self, request: Request<'_, T>) -> Result<T, ObjectError> {
         let Some(marker) = &self.marker else { return request.await };
         let check = |valid_for| -> Request<'_, ()> {
             Box::pin(marker.check(valid_for, self.read(&marker.name, None)))
