@@ -46,7 +46,8 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
     async fn replace_plaintext(&self, wanted: RebuildRequest) -> Result<(), RebuildError> {
         if self.context.store_proxy.plan(wanted.clone()).await?.reads_plaintext() {
             let id = wanted.folder.partition;
-            self.context.store_proxy.extend(wanted).await?;
+            // Overdue at any size: backups depend on plaintext until it is done.
+            self.context.store_proxy.extend(wanted, 0).await?;
             self.logs.forget(id);
         }
         Ok(())

@@ -3,84 +3,31 @@
 
 use crate::context::ArchiveContext;
 use crate::counts::add;
-use crate::limits::{
-    CHILD_SNAPSHOT_AGE, CONTENT_PAGE_BYTES, SNAPSHOT_LOG_BYTES, SNAPSHOT_LOG_OBJECTS, SNAPSHOTS_MAX,
-};
+use crate::limits::{CONTENT_PAGE_BYTES, SNAPSHOTS_MAX, SNAPSHOTS_REQUESTED_MAX};
 use crate::names::{Folder, GapName};
-use crate::plan::Plan;
 use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest};
 use crate::snapshot_writer::{Destination, SnapshotWriter};
+use crate::staleness::{LogsToReplay, overdue_bytes};
 use bytes::Bytes;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::{Generation, PartitionId, Slot, Timestamp};
 use evenkeel_partition::{Job, Partition};
 use evenkeel_storage::{IoClass, KeyAndImage, Pinned, Position, ReadError, TooManyFrozen, attributed};
 use std::cell::RefCell;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use tokio::sync::Semaphore;
 
 pub(crate) struct Snapshots<D: Disk, R: Runtime> {
     pub(crate) context: Rc<ArchiveContext<D, R>>,
-    turns: Semaphore,
+    local_turns: Semaphore,
+    /// Separate, because a backup may wait for a local snapshot, and the node's queue of rebuilds can be long.
+    request_turns: Semaphore,
+    /// Partitions that wait for one of `request_turns`.
+    queued: RefCell<BTreeSet<PartitionId>>,
     in_flight: RefCell<BTreeSet<PartitionId>>,
     /// Each partition's logs since its last snapshot.
     pub logs: LogsToReplay,
-}
-
-#[derive(Default)]
-pub(crate) struct LogsToReplay(RefCell<HashMap<PartitionId, RestoreLogs>>);
-
-impl LogsToReplay {
-    /// Records the plan that restores the entire partition.
-    pub(crate) fn note(&self, id: PartitionId, plan: &Plan) {
-        let is_own = |folder: &Folder| folder.partition == id;
-        let of_parent = plan.chain.iter().filter(|(folder, _)| !is_own(folder));
-        let chain = RestoreLogs {
-            bytes: plan.log_bytes,
-            objects: plan.chain.len(),
-            has_own: plan.chain.last().is_some_and(|(folder, _)| is_own(folder)),
-            parent_until: of_parent.map(|(_, log)| log.time).max(),
-        };
-        self.0.borrow_mut().insert(id, chain);
-    }
-
-    /// Records an uploaded log.
-    pub(crate) fn add_log(&self, id: PartitionId, log_bytes: u64) {
-        if let Some(chain) = self.0.borrow_mut().get_mut(&id) {
-            (chain.bytes, chain.objects, chain.has_own) = (chain.bytes + log_bytes, chain.objects + 1, true);
-        }
-    }
-
-    /// Whether the log size since the last snapshot is known.
-    pub(crate) fn are_known(&self, id: PartitionId) -> bool {
-        self.0.borrow().contains_key(&id)
-    }
-
-    pub(crate) fn forget(&self, id: PartitionId) {
-        self.0.borrow_mut().remove(&id);
-    }
-
-    /// Whether restores read more log than content, or depend on an old parent.
-    fn are_stale(&self, id: PartitionId, content_bytes: u64, wall_ns: u64) -> bool {
-        let chain = self.0.borrow().get(&id).copied().unwrap_or_default();
-        let is_late = |until: Timestamp| until.0 + CHILD_SNAPSHOT_AGE.as_nanos() as u64 <= wall_ns;
-        let is_old = chain.bytes >= content_bytes.max(SNAPSHOT_LOG_BYTES)
-            || chain.objects >= SNAPSHOT_LOG_OBJECTS
-            || chain.parent_until.is_some_and(is_late);
-        chain.has_own && is_old
-    }
-}
-
-/// Logs that restores of a partition read.
-#[derive(Clone, Copy, Debug, Default)]
-struct RestoreLogs {
-    bytes: u64,
-    objects: usize,
-    /// Whether any is the partition's own, which a snapshot requires.
-    has_own: bool,
-    /// The greatest timestamp in the parent's logs, if restores read them too.
-    parent_until: Option<Timestamp>,
 }
 
 /// The gap before a snapshot of the local replica.
@@ -95,12 +42,6 @@ pub(crate) enum LostInterval {
     Missing,
     /// Everything since this time.
     Since(Timestamp),
-}
-
-enum Source {
-    Archive,
-    /// The local replica.
-    Here(LostInterval),
 }
 
 #[derive(Clone, Debug, thiserror::Error)]
@@ -156,55 +97,68 @@ impl<D: Disk, R: Runtime> Content<D, R> {
 impl<D: Disk, R: Runtime> Snapshots<D, R> {
     pub(crate) fn new(context: Rc<ArchiveContext<D, R>>) -> Rc<Self> {
         Rc::new(Self {
-            turns: Semaphore::new(SNAPSHOTS_MAX),
+            local_turns: Semaphore::new(SNAPSHOTS_MAX),
+            request_turns: Semaphore::new(SNAPSHOTS_REQUESTED_MAX),
+            queued: RefCell::default(),
             in_flight: RefCell::default(),
             logs: LogsToReplay::default(),
             context,
         })
     }
 
-    /// Starts a snapshot of a partition, unless one is in progress.
-    fn start_snapshot(self: &Rc<Self>, id: PartitionId, generation: Generation, source: Source) {
+    /// Queues a snapshot from the archive if the last one is stale.
+    pub(crate) fn renew_snapshot(self: &Rc<Self>, id: PartitionId, generation: Generation) {
+        if !self.is_due(id, generation) || !self.queued.borrow_mut().insert(id) {
+            return;
+        }
+        let snapshots = Rc::clone(self);
+        self.context.spawn(attributed(id, async move {
+            let _turn = snapshots.request_turns.acquire().await.expect("it is never closed");
+            snapshots.queued.borrow_mut().remove(&id);
+            if snapshots.is_due(id, generation) {
+                snapshots.in_flight.borrow_mut().insert(id);
+                let result = snapshots.extend(id, generation).await;
+                snapshots.conclude(id, result);
+            }
+        }));
+    }
+
+    fn is_due(&self, id: PartitionId, generation: Generation) -> bool {
+        self.logs.are_stale(id, self.context.engine.counts(id).bytes, self.context.runtime.wall_ns())
+            && self.context.led_here(id, generation).is_some()
+            && !self.in_flight.borrow().contains(&id)
+    }
+
+    /// Starts a snapshot of the local replica, if it is the leader and no snapshot is in progress.
+    pub(crate) fn start_local(self: &Rc<Self>, id: PartitionId, generation: Generation, lost: LostInterval) {
         if !self.in_flight.borrow_mut().insert(id) {
             return;
         }
         let snapshots = Rc::clone(self);
         self.context.spawn(attributed(id, async move {
-            let turn = snapshots.turns.acquire().await.expect("it is never closed");
-            let result = match source {
-                Source::Archive => snapshots.extend(id, generation).await,
-                Source::Here(lost) => snapshots.snapshot_local(id, generation, lost).await,
-            };
-            snapshots.context.shard.health().record(Job::ArchiveSnapshot, id, &result);
-            if let Err(error) = result {
-                add(&snapshots.context.counts.failures, 1);
-                tracing::warn!(partition = id.0, "cannot upload a snapshot: {error}");
-            }
-            drop(turn);
-            snapshots.in_flight.borrow_mut().remove(&id);
-            snapshots.context.log.borrow_mut().expedite(id);
+            let result = snapshots.snapshot_local(id, generation, lost).await;
+            snapshots.conclude(id, result);
         }));
     }
 
-    /// Starts a snapshot from the archive if the last one is stale.
-    pub(crate) fn renew_snapshot(self: &Rc<Self>, id: PartitionId, generation: Generation) {
-        let is_old =
-            self.logs.are_stale(id, self.context.engine.counts(id).bytes, self.context.runtime.wall_ns());
-        if is_old && self.context.led_here(id, generation).is_some() {
-            self.start_snapshot(id, generation, Source::Archive);
+    fn conclude(&self, id: PartitionId, result: Result<(), SnapshotError>) {
+        self.context.shard.health().record(Job::ArchiveSnapshot, id, &result);
+        if let Err(error) = result {
+            add(&self.context.counts.failures, 1);
+            tracing::warn!(partition = id.0, "cannot upload a snapshot: {error}");
         }
-    }
-
-    /// Starts a snapshot of the local replica, if it is the leader.
-    pub(crate) fn start_local(self: &Rc<Self>, id: PartitionId, generation: Generation, lost: LostInterval) {
-        self.start_snapshot(id, generation, Source::Here(lost));
+        self.in_flight.borrow_mut().remove(&id);
+        self.context.log.borrow_mut().expedite(id);
     }
 
     /// Builds a snapshot from the archive, or from the local replica if the archive has lost objects.
     async fn extend(&self, id: PartitionId, generation: Generation) -> Result<(), SnapshotError> {
         let Some(partition) = self.context.led_here(id, generation) else { return Ok(()) };
         let wanted = self.context.wanted(partition.row(), RebuildLimit::End);
-        match self.context.store_proxy.extend(wanted).await {
+        // The replica may be dropped during the wait.
+        drop(partition);
+        let overdue_bytes = overdue_bytes(id, self.context.engine.counts(id).bytes);
+        match self.context.store_proxy.extend(wanted, overdue_bytes).await {
             Ok(_) => {
                 self.logs.forget(id);
                 Ok(())
@@ -222,6 +176,7 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
         generation: Generation,
         lost: LostInterval,
     ) -> Result<(), SnapshotError> {
+        let _turn = self.local_turns.acquire().await.expect("it is never closed");
         let Some(partition) = self.context.led_here(id, generation) else { return Ok(()) };
         let lost_from = match lost {
             LostInterval::Nothing => None,
@@ -239,7 +194,7 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
         };
         let at = self.store_content(&partition, Destination::Snapshots, lost_from).await?;
         self.context.log.borrow_mut().record_archived(id, at);
-        self.logs.0.borrow_mut().insert(id, RestoreLogs::default());
+        self.logs.clear(id);
         Ok(())
     }
 
@@ -343,40 +298,4 @@ pub(crate) enum ArchivedExtent {
     Nothing,
     /// Nothing of its parent is archived.
     Unknown,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::names::LogName;
-    use evenkeel_model::{ClusterId, Slot, TableId};
-
-    #[test]
-    fn a_child_gets_its_own_snapshot_a_day_after_the_split() {
-        const CHILD: PartitionId = PartitionId(2);
-        let link = |partition, slot, time| {
-            let folder = Folder { cluster: ClusterId(1), table: TableId(1), partition };
-            let (first, last, time) = (Slot(slot), Slot(slot), Timestamp(time));
-            (
-                folder,
-                LogName { last, first, time, before: 0, after: 0, is_end: partition != CHILD, key: None },
-            )
-        };
-        let (of_parent, own) = (link(PartitionId(1), 1, 5), link(CHILD, 2, 9));
-        let day_ns = CHILD_SNAPSHOT_AGE.as_nanos() as u64;
-        let bases = LogsToReplay::default();
-        let are_stale = |chain: &[(Folder, LogName)], wall_ns| {
-            let (end, time) = (Position::default(), Timestamp(9));
-            let plan = Plan { base: None, chain: chain.to_vec(), log_bytes: 2, end, time, is_verified: true };
-            bases.note(CHILD, &plan);
-            bases.are_stale(CHILD, 0, wall_ns)
-        };
-        assert!(!are_stale(&[of_parent, own], day_ns + 4));
-        assert!(are_stale(&[of_parent, own], day_ns + 5));
-        assert!(!are_stale(&[own], u64::MAX), "it has a beginning of its own");
-        assert!(!are_stale(&[of_parent; SNAPSHOT_LOG_OBJECTS], 0), "it has nothing of which a base could be");
-        assert!(!are_stale(&[of_parent], u64::MAX), "nor later");
-        bases.add_log(CHILD, 1);
-        assert!(bases.are_stale(CHILD, 0, u64::MAX));
-    }
 }

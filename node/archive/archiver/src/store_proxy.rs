@@ -57,10 +57,12 @@ pub(crate) enum Request {
     },
     Hash {
         wanted: RebuildRequest,
+        is_background: bool,
         reply: Responder<RebuildSummary, RebuildError>,
     },
     Extend {
         wanted: RebuildRequest,
+        overdue_bytes: u64,
         reply: Responder<RebuildSummary, RebuildError>,
     },
     Confirm {
@@ -167,12 +169,22 @@ impl StoreProxy {
 
     /// Rebuilds the target and discards the items.
     pub async fn hash(&self, wanted: RebuildRequest) -> Result<RebuildSummary, RebuildError> {
-        self.call(|reply| Request::Hash { wanted, reply }).await
+        self.call(|reply| Request::Hash { wanted, is_background: false, reply }).await
     }
 
-    /// Rebuilds the target and stores it as a snapshot.
-    pub async fn extend(&self, wanted: RebuildRequest) -> Result<RebuildSummary, RebuildError> {
-        self.call(|reply| Request::Extend { wanted, reply }).await
+    /// The same for a periodic comparison, which queues with the snapshots.
+    pub async fn hash_in_background(&self, wanted: RebuildRequest) -> Result<RebuildSummary, RebuildError> {
+        self.call(|reply| Request::Hash { wanted, is_background: true, reply }).await
+    }
+
+    /// Rebuilds the target and stores it as a snapshot, in the background. The CPU limit is lifted if the
+    /// [log](Plan::log_share_bytes) has reached `overdue_bytes` when its turn comes.
+    pub async fn extend(
+        &self,
+        wanted: RebuildRequest,
+        overdue_bytes: u64,
+    ) -> Result<RebuildSummary, RebuildError> {
+        self.call(|reply| Request::Extend { wanted, overdue_bytes, reply }).await
     }
 
     /// Stores a snapshot's manifest under its verified name.

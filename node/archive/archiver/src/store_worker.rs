@@ -1,8 +1,9 @@
 //! The store side of the object store proxy. It runs on its own thread.
 
+use crate::duty_cycle::{DutyCycle, FULL_PERCENT};
 use crate::format::{FormatError, Item, open};
 use crate::gc::Retention;
-use crate::limits::GC_LISTS_PER_SECOND;
+use crate::limits::{GC_LISTS_PER_SECOND, SNAPSHOT_LOG_OBJECTS, SNAPSHOT_OVERDUE_FACTOR};
 use crate::names::{Folder, SnapshotName};
 use crate::plan::{Archive, Plan};
 use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest, RebuildSummary};
@@ -18,7 +19,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
-use tokio::sync::{Mutex, Semaphore, mpsc};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit, mpsc};
 
 /// The store side of the proxy.
 #[derive(Debug)]
@@ -51,7 +52,8 @@ impl StoreWorker {
             scratch,
             runtime: runtime.clone(),
             rebuilds: Semaphore::new(limits.rebuilds_max),
-            rebuild_bytes_max: limits.rebuild_bytes_max,
+            background: Semaphore::new(limits.background_rebuilds_max),
+            limits,
             rebuilt: Cell::default(),
         });
         let serve = async {
@@ -89,7 +91,9 @@ struct Handler<O, S, R> {
     scratch: S,
     runtime: R,
     rebuilds: Semaphore,
-    rebuild_bytes_max: usize,
+    /// Snapshots and periodic comparisons queue here first, so that they never take all of `rebuilds`.
+    background: Semaphore,
+    limits: StoreLimits,
     /// Rebuilds started so far. Each has its own spill folder.
     rebuilt: Cell<u64>,
 }
@@ -117,10 +121,14 @@ impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
                     Ok(()) => ControlFlow::Continue(()),
                     Err(_) => ControlFlow::Break(()),
                 };
-                respond(reply, self.rebuild(&wanted, take).await);
+                respond(reply, self.rebuild(&wanted, FULL_PERCENT, take).await);
             }
-            Request::Hash { wanted, reply } => respond(reply, self.hash(wanted).await),
-            Request::Extend { wanted, reply } => respond(reply, self.extend(wanted).await),
+            Request::Hash { wanted, is_background, reply } => {
+                respond(reply, self.hash(wanted, is_background).await);
+            }
+            Request::Extend { wanted, overdue_bytes, reply } => {
+                respond(reply, self.extend(wanted, overdue_bytes).await);
+            }
             Request::Confirm { base, reply } => respond(reply, self.confirm(base).await),
             Request::Gc { windows, others_from_ms, reply } => {
                 let store = self.store.throttle_lists(GC_LISTS_PER_SECOND);
@@ -144,13 +152,21 @@ impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
     async fn rebuild(
         &self,
         wanted: &RebuildRequest,
-        take: impl AsyncFnMut(Vec<Item>) -> ControlFlow<()>,
+        cpu_percent: u64,
+        mut take: impl AsyncFnMut(Vec<Item>) -> ControlFlow<()>,
     ) -> Result<RebuildSummary, RebuildError> {
         let _turn = self.rebuilds.acquire().await.expect("it is never closed");
         let number = self.rebuilt.get();
         self.rebuilt.set(number + 1);
         let scoped = PrefixedStore { store: self.scratch.clone(), folder: format!("{number}/") };
-        let rebuilt = self.archive().rebuild(&scoped, wanted, self.rebuild_bytes_max, take).await;
+        let duty = DutyCycle::new(self.runtime.clone(), cpu_percent);
+        let take_page = async |page: Vec<Item>| {
+            duty.yield_if_due().await;
+            take(page).await
+        };
+        let archive = self.archive();
+        let rebuilding = archive.rebuild(&scoped, wanted, self.limits.rebuild_bytes_max, take_page);
+        let rebuilt = duty.run(Box::pin(rebuilding)).await;
         if let Err(error) = empty(&scoped).await {
             tracing::warn!("cannot delete temporary files of a rebuild: {error}");
         }
@@ -158,9 +174,15 @@ impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
     }
 
     /// Rebuilds the target for its hash only. Restarts if an object turns out to be corrupt.
-    async fn hash(&self, mut wanted: RebuildRequest) -> Result<RebuildSummary, RebuildError> {
+    async fn hash(
+        &self,
+        mut wanted: RebuildRequest,
+        is_background: bool,
+    ) -> Result<RebuildSummary, RebuildError> {
+        let _turn = if is_background { Some(self.background_turn().await) } else { None };
+        let cpu_percent = if is_background { self.limits.background_cpu_percent } else { FULL_PERCENT };
         loop {
-            let rebuilt = self.rebuild(&wanted, async |_| ControlFlow::Continue(())).await;
+            let rebuilt = self.rebuild(&wanted, cpu_percent, async |_| ControlFlow::Continue(())).await;
             match &rebuilt {
                 Err(RebuildError::Corrupt { name, .. }) if wanted.without.insert(name.clone()) => {}
                 _ => return rebuilt,
@@ -168,8 +190,21 @@ impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
         }
     }
 
-    async fn extend(&self, wanted: RebuildRequest) -> Result<RebuildSummary, RebuildError> {
+    async fn background_turn(&self) -> SemaphorePermit<'_> {
+        self.background.acquire().await.expect("it is never closed")
+    }
+
+    async fn extend(
+        &self,
+        wanted: RebuildRequest,
+        overdue_bytes: u64,
+    ) -> Result<RebuildSummary, RebuildError> {
+        // Planned after the wait, so that the snapshot covers the logs that were uploaded meanwhile.
+        let _turn = self.background_turn().await;
         let found = self.plan(&wanted).await?;
+        let is_overdue = found.log_share_bytes >= overdue_bytes
+            || found.chain.len() as u64 >= SNAPSHOT_OVERDUE_FACTOR * SNAPSHOT_LOG_OBJECTS;
+        let cpu_percent = if is_overdue { FULL_PERCENT } else { self.limits.background_cpu_percent };
         let generation = self.generation(&found, wanted.folder).await?;
         let (folder, end) = (wanted.folder, found.end);
         // Fix the snapshot's slot, since the archive may grow meanwhile.
@@ -196,7 +231,7 @@ impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
                 }
                 ControlFlow::Continue(())
             };
-            let rebuilt = self.rebuild(&wanted, take).await;
+            let rebuilt = self.rebuild(&wanted, cpu_percent, take).await;
             stored?;
             if let Err(RebuildError::Corrupt { name, .. }) = &rebuilt
                 && wanted.without.insert(name.clone())
@@ -281,6 +316,7 @@ pub fn store_proxy(cluster: ClusterId, limits: StoreLimits) -> (StoreProxy, Stor
 mod tests {
     use super::*;
     use evenkeel_host::memory::{MemoryDisk, MemoryObjects, StoreFaults, TestRuntime};
+    use evenkeel_model::{PartitionId, TableId};
     use std::time::Duration;
 
     #[test]
@@ -315,6 +351,40 @@ mod tests {
         runtime.run_ready();
         assert!(ended.get());
         assert_eq!(runtime.now_ns(), 5_000_000_000);
+    }
+
+    #[test]
+    fn background_rebuilds_run_few_at_a_time_and_delay_no_restore_or_upload() {
+        const LATENCY_NS: u64 = 1_000_000_000;
+        for (shards, expected) in [(1, 1), (64, 2)] {
+            let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+            let store = MemoryObjects::new(runtime.clone(), 1);
+            store.set_faults(StoreFaults { latency_ns: LATENCY_NS, ..StoreFaults::default() });
+            let (store_proxy, runner) = store_proxy(ClusterId(1), StoreLimits::for_shards(shards));
+            runtime.spawn(runner.run(store.clone(), MemoryObjects::new(runtime.clone(), 2), runtime.clone()));
+            let folder = Folder { cluster: ClusterId(1), table: TableId(1), partition: PartitionId(1) };
+            let wanted = move || RebuildRequest::all(folder, RebuildLimit::End);
+            let restore_ns = || {
+                let began_ns = runtime.now_ns();
+                let restored = runtime.block_on(&disk, store_proxy.rebuild(wanted()).end());
+                assert!(matches!(restored, Err(RebuildError::Missing(_))), "{restored:?}");
+                runtime.now_ns() - began_ns
+            };
+            let alone_ns = restore_ns();
+            let lists_before = store.calls().lists;
+            for _ in 0..50 {
+                let (snapshots, comparisons) = (store_proxy.clone(), store_proxy.clone());
+                runtime.spawn(async move { drop(snapshots.extend(wanted(), u64::MAX).await) });
+                runtime.spawn(async move { drop(comparisons.hash_in_background(wanted()).await) });
+            }
+            runtime.pass(&disk, Duration::from_nanos(LATENCY_NS / 2));
+            assert_eq!(store.calls().lists - lists_before, expected, "rebuilds begun with {shards} shards");
+            assert_eq!(restore_ns(), alone_ns);
+            let began_ns = runtime.now_ns();
+            runtime.block_on(&disk, store_proxy.put("log".to_owned(), Bytes::new())).unwrap();
+            assert_eq!(runtime.now_ns() - began_ns, LATENCY_NS);
+            runtime.stop();
+        }
     }
 
     #[test]

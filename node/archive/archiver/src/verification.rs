@@ -37,7 +37,7 @@ pub struct Verifications<D: Disk, R: Runtime> {
     context: Rc<ArchiveContext<D, R>>,
     waiters: Rc<Waiters<D, R>>,
     snapshots: Rc<Snapshots<D, R>>,
-    /// Allows one comparison at a time.
+    /// Allows one on-demand comparison at a time. These do not wait for the periodic ones, which queue with snapshots.
     turn: Semaphore,
     /// Each partition's newest consistency point at which all replicas agreed.
     marks: RefCell<BTreeMap<PartitionId, Agreement>>,
@@ -125,11 +125,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
                 self.new.notified().await;
                 continue;
             };
-            let turn = self.turn.acquire().await.expect("it is never closed");
-            let checked = self.check(agreed).await;
-            // On-demand comparisons do not wait for the pause.
-            drop(turn);
-            match checked {
+            match self.check(agreed).await {
                 Ok(bytes) => self.throttle(bytes).await,
                 Err(error) => self.context.failed(&error),
             }
@@ -159,7 +155,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
         if is_sent.is_none() {
             return Ok(0);
         }
-        let rebuilt = match self.context.store_proxy.hash(wanted.clone()).await {
+        let rebuilt = match self.context.store_proxy.hash_in_background(wanted.clone()).await {
             // The archive starts after the consistency point.
             Err(RebuildError::Missing(MissingData::Earlier { from: Some(_), .. })) => return Ok(0),
             Err(RebuildError::Missing(_) | RebuildError::Corrupt { .. }) => {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Largest log object, unless a single entry is larger. Encoding one blocks the core.
+/// Largest log object, unless a single entry is larger.
 pub const LOG_BYTES_MAX: usize = 1024 * 1024;
 /// A snapshot part ends with the item that brings it to this size.
 pub const PART_BYTES: usize = 8 * 1024 * 1024;
@@ -15,8 +15,13 @@ pub const PAGES_WAITING_MAX: usize = 4;
 pub const PUTS_MAX: usize = 16;
 /// Concurrent downloads per node.
 pub const GETS_MAX: usize = 16;
-/// Concurrent rebuilds per node.
-pub const REBUILDS_MAX: usize = 2;
+/// A node with this many shards runs two background rebuilds at a time, and a smaller one runs one. One more rebuild is
+/// reserved for restores.
+pub const SHARDS_FOR_TWO_REBUILDS: u16 = 16;
+/// The share of one CPU that a background rebuild may use, for each shard of the node.
+pub const REBUILD_CPU_PERCENT_PER_SHARD: u64 = 12;
+/// The same on the smallest nodes.
+pub const REBUILD_CPU_PERCENT_MIN: u64 = 25;
 /// Object bytes in flight per node.
 pub const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Memory per rebuild for the newest images. The rest spills to disk.
@@ -61,12 +66,18 @@ pub const WATERMARK_RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// A new snapshot is taken once the log since the last one is as large as the content, and at least this large.
 pub const SNAPSHOT_LOG_BYTES: u64 = 64 * 1024 * 1024;
 /// Or when it has this many objects.
-pub const SNAPSHOT_LOG_OBJECTS: usize = 1000;
+pub const SNAPSHOT_LOG_OBJECTS: u64 = 1000;
+/// Each partition's thresholds differ from these by up to 1/N, so that evenly loaded partitions are not due together.
+pub const SNAPSHOT_SPREAD_PART: u64 = 4;
+/// At this multiple of a threshold, rebuilds are falling behind, and the CPU limit no longer applies.
+pub const SNAPSHOT_OVERDUE_FACTOR: u64 = 2;
 /// Age at which a child partition gets its own snapshot, so that it stops depending on its parent even if rarely
 /// written.
 pub const CHILD_SNAPSHOT_AGE: Duration = Duration::from_secs(24 * 3600);
-/// Concurrent snapshots per core. Each holds one part in memory.
+/// Concurrent snapshots of local replicas per core. Each holds one part in memory.
 pub const SNAPSHOTS_MAX: usize = 4;
+/// Snapshots from the archive that a core has in the node's queue.
+pub const SNAPSHOTS_REQUESTED_MAX: usize = 2;
 /// Bytes of content that a core reads at a time.
 pub const CONTENT_PAGE_BYTES: usize = 256 * 1024;
 /// Consistency points per core at which replicas agreed and that await comparison with the archive.

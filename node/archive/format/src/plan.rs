@@ -29,6 +29,8 @@ pub struct Plan {
     pub chain: Vec<(Folder, LogName)>,
     /// Total size of these logs.
     pub log_bytes: u64,
+    /// The part of it that concerns this partition, if each split divides the log evenly.
+    pub log_share_bytes: u64,
     /// The last entry covered.
     pub end: Position,
     /// The greatest timestamp up to there.
@@ -130,7 +132,15 @@ impl Plan {
 
     /// A plan that starts empty at a position.
     fn begin(at: Position) -> Plan {
-        Plan { base: None, chain: Vec::new(), log_bytes: 0, end: at, time: Timestamp(0), is_verified: true }
+        Plan {
+            base: None,
+            chain: Vec::new(),
+            log_bytes: 0,
+            log_share_bytes: 0,
+            end: at,
+            time: Timestamp(0),
+            is_verified: true,
+        }
     }
 
     fn from_base(folder: Folder, base: SnapshotName) -> Plan {

@@ -3,7 +3,8 @@
 //! Stores often fail for a few seconds. Without retries, an operation of many requests would never finish.
 
 use crate::limits::{
-    BODY_BYTES_MAX, GETS_MAX, PART_BYTES, PUTS_MAX, REBUILD_BYTES_MAX, REBUILDS_MAX, RETRY_FOR,
+    BODY_BYTES_MAX, GETS_MAX, PART_BYTES, PUTS_MAX, REBUILD_BYTES_MAX, REBUILD_CPU_PERCENT_MIN,
+    REBUILD_CPU_PERCENT_PER_SHARD, RETRY_FOR, SHARDS_FOR_TWO_REBUILDS,
 };
 use bytes::Bytes;
 use evenkeel_host::{ObjectError, ObjectListing, Objects, Runtime};
@@ -30,18 +31,32 @@ pub struct StoreLimits {
     pub body_bytes_max: usize,
     /// Concurrent rebuilds.
     pub rebuilds_max: usize,
+    /// How many of them may be snapshots or periodic comparisons.
+    pub background_rebuilds_max: usize,
+    /// The share of one CPU that each of those may use.
+    pub background_cpu_percent: u64,
     /// Memory per rebuild.
     pub rebuild_bytes_max: usize,
 }
 
 impl Default for StoreLimits {
-    /// A node's limits.
     fn default() -> StoreLimits {
+        StoreLimits::for_shards(1)
+    }
+}
+
+impl StoreLimits {
+    /// The limits of a node with this many shards.
+    pub fn for_shards(shards: u16) -> StoreLimits {
+        let background_rebuilds_max = if shards < SHARDS_FOR_TWO_REBUILDS { 1 } else { 2 };
+        let cpu_percent = u64::from(shards) * REBUILD_CPU_PERCENT_PER_SHARD;
         StoreLimits {
             puts_max: PUTS_MAX,
             gets_max: GETS_MAX,
             body_bytes_max: BODY_BYTES_MAX,
-            rebuilds_max: REBUILDS_MAX,
+            rebuilds_max: background_rebuilds_max + 1,
+            background_rebuilds_max,
+            background_cpu_percent: cpu_percent.clamp(REBUILD_CPU_PERCENT_MIN, 100),
             rebuild_bytes_max: REBUILD_BYTES_MAX,
         }
     }

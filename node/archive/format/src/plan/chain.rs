@@ -145,9 +145,13 @@ impl Chains<'_> {
     /// Extends the plan to a position.
     pub fn extend_plan(&self, mut plan: Plan, folder: Folder, to: ChainPosition) -> Plan {
         let (mut at, mut chain) = (to, Vec::new());
+        if plan.chain.last().is_some_and(|(parent, _)| *parent != folder) {
+            plan.log_share_bytes /= 2;
+        }
         while let Some((before, index)) = self.steps[&at].from {
             let log = &self.names.logs[index];
             plan.log_bytes += log.bytes;
+            plan.log_share_bytes += log.bytes;
             chain.push((folder, log.name));
             at = before;
         }
