@@ -12,10 +12,14 @@
 use super::frames::{Frames, Records, WalReader};
 use crate::background::IoClass;
 use crate::limits::{SCRUB_READ_BYTES, TAIL_READ_BYTES};
-use crate::wal::record::RecordView;
+use crate::pace::Pacer;
+use crate::wal::record::{RecordFault, RecordView};
 use crate::wal::tail_cache::{Batch, TailCache};
 use evenkeel_host::{Disk, Runtime};
 use std::future::poll_fn;
+
+/// Payload bytes that are visited between two checks of the time slice. A frame can have several MiB.
+const VISIT_STEP_BYTES: usize = 64 * 1024;
 
 /// How far the WAL was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,9 +89,8 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
             };
             if frame >= from {
                 bytes += frame_bytes;
-                for record in records {
-                    let Ok(record) = record else { return self.broken_at(frame, next) };
-                    visit(frame, &record);
+                if visit_frame(frame, records, &pace, &mut visit).await.is_err() {
+                    return self.broken_at(frame, next);
                 }
             }
             self.state.pages.background().admit(IoClass::Archive, frame_bytes as usize).await;
@@ -105,9 +108,8 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
     ) -> LogRead {
         let pace = self.state.pace(|| 0.0);
         for (frame, records) in fresh.frames(from) {
-            for record in Records(records) {
-                visit(frame, &record.expect("encoded by this process and never stored"));
-            }
+            let visited = visit_frame(frame, Records(records), &pace, &mut visit).await;
+            visited.expect("encoded by this process and never stored");
             pace.yield_if_due().await;
         }
         let next = fresh.next();
@@ -127,4 +129,24 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
     pub fn hold_log(&self, from: u64) {
         self.state.log.borrow_mut().hold_from(from);
     }
+}
+
+/// Visits a frame's records, up to the first unreadable one.
+async fn visit_frame<D: Disk, R: Runtime>(
+    frame: u64,
+    records: Records<'_>,
+    pace: &Pacer<D, R>,
+    visit: &mut impl FnMut(u64, &RecordView<'_>),
+) -> Result<(), RecordFault> {
+    let mut step_bytes = 0;
+    for record in records {
+        if step_bytes >= VISIT_STEP_BYTES {
+            step_bytes = 0;
+            pace.yield_if_due().await;
+        }
+        let record = record?;
+        step_bytes += record.payload.len();
+        visit(frame, &record);
+    }
+    Ok(())
 }
