@@ -204,7 +204,7 @@ pub const COUNTERS: &[(Metric, Read)] = &[
     ),
     counter("evenkeel_wal_records_total", "WAL records written.", |s| s.engine.records),
     counter("evenkeel_wal_written_bytes_total", "WAL bytes written, including padding.", |s| {
-        s.engine.frame_bytes
+        s.engine.frame_bytes + s.engine.rewritten_bytes
     }),
     counter(
         "evenkeel_entries_read_back_total",
@@ -284,6 +284,11 @@ pub const COUNTERS: &[(Metric, Read)] = &[
     counter("evenkeel_page_read_bytes_total", "Bytes of B-tree pages read from disk.", |s| {
         s.cache.device_read_bytes
     }),
+    counter(
+        "evenkeel_foreground_read_bytes_total",
+        "Page bytes read from disk outside the background classes, mainly for requests.",
+        |s| s.cache.foreground_read_bytes,
+    ),
     counter(
         "evenkeel_drive_reads_queued_total",
         "Reads that waited because their drive had too many in flight.",

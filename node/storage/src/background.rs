@@ -6,11 +6,13 @@
 
 mod budget;
 mod meter;
+mod rates;
 #[cfg(test)]
 mod tests;
 mod timeline;
 
 pub use budget::{DriveBudget, DriveLimits};
+pub use rates::{DEFAULT_RATE, PacedWork};
 
 use crate::mutants;
 use budget::{Direction, Priority, TURN_BYTES, WAIT_NS_MIN, Work};
@@ -112,6 +114,7 @@ pub struct BackgroundQueue<R> {
     flush_pressure: OnceCell<Box<dyn Fn() -> f64>>,
     accounts: [Account; IoClass::ALL.len()],
     foreground: Cell<Option<Foreground>>,
+    counted_periods: rates::CountedPeriods,
 }
 
 impl<R: Runtime> BackgroundQueue<R> {
@@ -126,6 +129,7 @@ impl<R: Runtime> BackgroundQueue<R> {
             flush_pressure: OnceCell::new(),
             accounts: Default::default(),
             foreground: Cell::new(None),
+            counted_periods: Default::default(),
         }
     }
 

@@ -33,7 +33,7 @@ pub mod wal;
 use evenkeel_model::log::bytes;
 
 pub use attribution::{Attribution, attributed};
-pub use background::{BackgroundQueue, DriveBudget, DriveLimits, IoClass, IoCounts};
+pub use background::{BackgroundQueue, DEFAULT_RATE, DriveBudget, DriveLimits, IoClass, IoCounts, PacedWork};
 pub use engine::congestion::WriteDemand;
 pub use engine::{
     CheckpointError, Child, Committer, ConsistencyPoint, ConsistencyTree, Counts, Damage, DamageTracker,

@@ -108,8 +108,10 @@ pub const SCRUB_PIN_NS: u64 = 1_000_000_000;
 pub const SCRUB_SAVE_NS: u64 = 5_000_000_000;
 /// Longest wait for saving it when the engine closes.
 pub const SCRUB_SAVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Read buffer size for scrubbing a segment.
-pub const SCRUB_READ_BYTES: usize = 64 * 1024;
+/// At the default rate, a read counts as at least this size, so that scattered pages do not use up a drive's operations.
+pub const SCRUB_OPERATION_BYTES_MIN: u64 = 32 * 1024;
+/// Read buffer size for a short part of the WAL.
+pub const SHORT_READ_BYTES: usize = 64 * 1024;
 /// Read buffer size for a tailing reader that is at least twice this far behind. A read's CPU cost hardly depends on
 /// its size.
 pub const TAIL_READ_BYTES: usize = 1024 * 1024;

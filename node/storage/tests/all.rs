@@ -6,6 +6,7 @@ mod checkpoints;
 mod common;
 mod crash;
 mod damage;
+mod device_io;
 mod drive_queue;
 mod encryption;
 mod engine;

@@ -101,7 +101,7 @@ fn a_slow_scrub_reaches_every_page_of_every_run() {
     // Each flush has replaced the previous one's stack.
     let pages = engine.pages().write_counts().pages - 4;
     assert_eq!((table.runs(), scrub(1 << 30)), (5, pages));
-    assert!(scrub(50_000) > pages);
+    assert_eq!(scrub(50_000), pages, "a tree that has not changed is walked once");
 }
 
 #[test]

@@ -78,6 +78,7 @@ pub struct DriveBudget {
     foreground_operations_per_second: AtomicU64,
     foreground_bytes_per_second: AtomicU64,
     scratch_bytes: AtomicU64,
+    pub(super) busy_shards: super::rates::BusyShards,
     /// The part of `scratch_bytes` that shards have added to their counts.
     claimed_scratch_bytes: AtomicU64,
 }

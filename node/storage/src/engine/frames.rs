@@ -21,6 +21,7 @@ pub(super) struct Frames<'a, D: Disk, R: Runtime> {
     segment: LiveSegment,
     offset: u64,
     next: u64,
+    reported_bytes: u64,
 }
 
 /// The records of a frame, as they are stored.
@@ -33,12 +34,26 @@ impl<'a, D: Disk, R: Runtime> Frames<'a, D, R> {
         let segment = wal.readable_segment(segment)?;
         let segment_bytes = wal.state.log.borrow().config().segment_bytes;
         let reader = Reader::new(wal.state.pages.disk().clone(), segment_bytes, read_bytes);
-        Some(Frames { wal, reader, plaintext: Vec::new(), segment_bytes, segment, offset, next })
+        Some(Frames {
+            wal,
+            reader,
+            plaintext: Vec::new(),
+            segment_bytes,
+            segment,
+            offset,
+            next,
+            reported_bytes: 0,
+        })
     }
 
     /// The number of the next frame.
     pub(super) fn next(&self) -> u64 {
         self.next
+    }
+
+    /// The bytes read from the device since the last call.
+    pub(super) fn take_read_bytes(&mut self) -> u64 {
+        self.reader.read_bytes() - std::mem::replace(&mut self.reported_bytes, self.reader.read_bytes())
     }
 
     /// Advances over the next frame, returning its length in bytes and its records. `None` if it is gone or corrupt.

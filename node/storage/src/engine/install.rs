@@ -19,6 +19,7 @@ use super::records::move_pending;
 use super::state::write_state;
 use super::{Content, Position};
 use crate::{
+    background::IoClass,
     limits::FLUSH_POLL_INTERVAL,
     mutants,
     space::{FinishedBatch, ManifestRow, RootReference, StateReference},
@@ -59,7 +60,9 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let _pin = self.state.pages.pin_partition(id);
         batch.set_owner(id);
         if let Some(old) = replaced.as_ref().and_then(|replaced| replaced.root) {
-            self.state.release_tree(&mut batch, &old).await;
+            // Flushes of the partition wait for this, so it must not wait behind other snapshots.
+            let release = self.state.release_tree(&mut batch, &old);
+            self.state.pages.background().run_as(IoClass::Checkpoint, release).await;
         }
         if let Some(old) = replaced.and_then(|replaced| replaced.state) {
             self.state.release_state(&mut batch, old);

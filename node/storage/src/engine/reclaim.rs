@@ -13,6 +13,7 @@ use super::checkpoint::error::CheckpointError;
 use super::defragment::Defragmenter;
 use super::fold_advisor::FoldAdvisor;
 use super::headroom::Headroom;
+use crate::background::IoClass;
 use crate::limits::{
     NEARLY_FULL_FLUSH_INTERVAL_NS, PAUSE_NS_PER_WASTED_BYTE, RECLAIM_PAUSE_NS_MAX, SPACE_POLL_INTERVAL,
 };
@@ -299,8 +300,8 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
         let (root, headroom) = (rewrite.root, state.headroom());
         let step_bytes = state.pages.step_blocks() * BLOCK_BYTES as u64;
         let budget = ((headroom.free() / BUDGET_PART).min(step_bytes / 2) >> pass.halvings).max(1);
-        let folded =
-            crate::attributed(id, rewrite.flush(budget).fold_from(root, pass.next_key.clone())).await;
+        let fold = async { rewrite.flush(budget).fold_from(root, pass.next_key.clone()).await };
+        let folded = crate::attributed(id, state.pages.background().run_as(IoClass::Fold, fold)).await;
         let (root, next_key) = folded.inspect_err(|error| rewrite.on_error(error))?;
         // Scattered new items split the leaves of the base, which can take more than their runs did.
         if !rewrite.install(root, headroom.spare()).await? {

@@ -2,7 +2,7 @@
 //!
 //! Each round checks every tree page on disk against its parent's reference, and every durable, live WAL frame. Trees
 //! are walked in short stretches, each with its own pin, so that an hours-long walk does not retain pages freed by
-//! flushes.
+//! flushes. Neighbouring pages and frames are read together, in up to a burst.
 //!
 //! Checkpoints record the round's position, and a restart resumes there.
 //!
@@ -14,18 +14,18 @@ use super::checkpoint::schedule::Schedule;
 use super::damage::{ContentVersion, DamageTracker};
 use super::frames::frame_at;
 use super::state::EngineState;
-use crate::background::IoClass;
+use crate::background::{DEFAULT_RATE, IoClass, PacedWork};
 use crate::{
     attribution::attributed,
+    key_bounds::KeyBounds,
     limits::{
-        SCRUB_PAUSED_POLL_NS, SCRUB_PIN_NS, SCRUB_READ_BYTES, SCRUB_ROUND_NS, SCRUB_SAVE_NS,
+        SCRUB_OPERATION_BYTES_MIN, SCRUB_PAUSED_POLL_NS, SCRUB_PIN_NS, SCRUB_ROUND_NS, SCRUB_SAVE_NS,
         SCRUB_SLEEP_NS_MIN,
     },
-    partition::Partition,
-    space::{PageError, ScrubPosition},
+    space::{PageError, Pin, RootReference, ScrubPosition},
     tree::{
         TreeError,
-        verify::{Fault, Walk},
+        verify::{Fault, ReadTotals, Walk},
     },
     wal::{
         frame::{BOOKMARKS_FROM, FrameHeader},
@@ -34,7 +34,7 @@ use crate::{
         segment::LiveSegment,
     },
 };
-use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
+use evenkeel_host::{BLOCK_BYTES, BURST_BYTES, Disk, FileId, Runtime};
 use evenkeel_model::PartitionId;
 use std::rc::Rc;
 use std::{
@@ -145,7 +145,8 @@ impl<D: Disk, R: Runtime> Scrubber<D, R> {
     }
 
     /// Scrubs repeatedly until the engine is closed or [scrubs are stopped](Self::stop_scrub). `bytes_per_second` is
-    /// polled continuously; 0 pauses. `report` is called once per new fault.
+    /// polled continuously; 0 pauses, and [`DEFAULT_RATE`] takes a share of the drive.
+    /// `report` is called once per new fault.
     pub async fn scrub(&self, bytes_per_second: impl Fn() -> u64, report: impl FnMut(&ScrubFault)) {
         let mut round = Round::new(self, bytes_per_second, report);
         round.saved_ns = Some(self.state.runtime.now_ns());
@@ -214,12 +215,22 @@ impl<D: Disk, R: Runtime> Scrubber<D, R> {
     }
 }
 
+/// A partition's tree, pinned for one stretch.
+struct ScrubbedTree<D: Disk, R: Runtime> {
+    _pin: Pin<D, R>,
+    epoch: ContentVersion,
+    root: RootReference,
+    clip: KeyBounds,
+}
+
 /// One walk over everything. Its steps return `None` when the walk must end.
 struct Round<'a, D: Disk, R: Runtime, P, F> {
     scrubber: &'a Scrubber<D, R>,
     bytes_per_second: P,
     /// The sleep that the bytes read since the last one require.
     owed_ns: u64,
+    /// When `owed_ns` was last brought up to date.
+    charged_ns: u64,
     /// When saving the position was last requested; `None` if this scrub keeps no position.
     saved_ns: Option<u64>,
     /// Faults found in this round.
@@ -229,7 +240,15 @@ struct Round<'a, D: Disk, R: Runtime, P, F> {
 
 impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D, R, P, F> {
     fn new(scrubber: &'a Scrubber<D, R>, bytes_per_second: P, report: F) -> Self {
-        Round { scrubber, bytes_per_second, owed_ns: 0, saved_ns: None, found: BTreeMap::new(), report }
+        Round {
+            scrubber,
+            bytes_per_second,
+            owed_ns: 0,
+            charged_ns: 0,
+            saved_ns: None,
+            found: BTreeMap::new(),
+            report,
+        }
     }
 
     /// Records progress. Requests a checkpoint at intervals, and at the end of a round.
@@ -246,6 +265,8 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
     async fn run(&mut self, from: &ScrubPosition) -> Option<()> {
         self.found.clear();
         let scrubber = self.scrubber;
+        self.charged_ns = scrubber.state.runtime.now_ns();
+        let queue = scrubber.state.pages.background();
         let after = |last| scrubber.state.partitions.borrow().tree_after(last);
         let (mut next, mut key, frame) = match from.clone() {
             ScrubPosition::Start => (after(None), Vec::new(), None),
@@ -255,12 +276,12 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         while let Some(id) = next {
             let key = std::mem::take(&mut key);
             if !scrubber.state.is_quarantined(id) {
-                attributed(id, self.walk(id, key)).await?;
+                attributed(id, queue.run_as(IoClass::Scrub, self.walk(id, key))).await?;
             }
             next = after(Some(id));
         }
-        self.read_log(frame).await?;
-        if !scrubber.state.pages.verify_manifest().await {
+        queue.run_as(IoClass::Scrub, self.read_log(frame)).await?;
+        if !queue.run_as(IoClass::Scrub, scrubber.state.pages.verify_manifest()).await {
             scrubber.schedule.request_checkpoint();
         }
         self.settle().await?;
@@ -282,49 +303,67 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
     }
 
     /// Checks a partition's tree. If a flush replaces it meanwhile, continues in the new one.
-    async fn walk(&mut self, id: PartitionId, from: Vec<u8>) -> Option<()> {
-        let mut lower = Some(from);
-        while let Some(from) = lower.take() {
+    async fn walk(&mut self, id: PartitionId, mut from: Vec<u8>) -> Option<()> {
+        self.advance(ScrubPosition::Tree(id, from.clone()));
+        let Some(mut tree) = self.pin_tree(id) else { return Some(()) };
+        let mut walk = Walk::new(self.scrubber.state.pages.clone(), &tree.root);
+        let mut is_new = true;
+        loop {
+            if is_new {
+                let mut end = None;
+                tree.clip.narrow(&mut from, &mut end);
+                walk.move_to(&tree.root, from.clone(), end);
+            }
+            self.check_stretch(id, tree.epoch, &mut walk, &from).await?;
+            let Some(next) = walk.next_key() else { return Some(()) };
+            from = next.to_vec();
             self.advance(ScrubPosition::Tree(id, from.clone()));
-            let pages = &self.scrubber.state.pages;
-            let present = {
-                let partitions = self.scrubber.state.partitions.borrow();
-                let tree = |one: &Partition| {
-                    Some((
-                        self.scrubber.state.pin_pages(id, one),
-                        ContentVersion::of(id, one),
-                        one.content.tree()?,
-                        one.content.memtable().clip().clone(),
-                    ))
-                };
-                partitions.get(id).and_then(tree)
-            };
-            let Some((pin, epoch, root, clip)) = present else { return Some(()) };
-            let (mut from, mut end) = (from, None);
-            clip.narrow(&mut from, &mut end);
-            let began_ns = self.scrubber.state.runtime.now_ns();
-            let mut walk = Walk::within(pages.clone(), &root, from.clone(), end);
-            while let Some((page, checked)) = walk.step().await {
-                self.scrubber.progress.borrow_mut().counts.pages += 1;
-                let is_leaf = page.is_leaf;
-                if let Err(fault) = checked {
-                    match &fault {
-                        Fault::Unreadable(error) => self.scrubber.damage.on_error(epoch, error),
-                        Fault::OutOfPlace { .. } => {
-                            self.scrubber.damage.note_damage(epoch, || fault.clone().into())
-                        }
+            let Some(current) = self.pin_tree(id) else { return Some(()) };
+            is_new = current.root != tree.root || current.clip != tree.clip;
+            tree = current;
+        }
+    }
+
+    fn pin_tree(&self, id: PartitionId) -> Option<ScrubbedTree<D, R>> {
+        let partitions = self.scrubber.state.partitions.borrow();
+        let partition = partitions.get(id)?;
+        Some(ScrubbedTree {
+            _pin: self.scrubber.state.pin_pages(id, partition),
+            epoch: ContentVersion::of(id, partition),
+            root: partition.content.tree()?,
+            clip: partition.content.memtable().clip().clone(),
+        })
+    }
+
+    /// Checks pages until the tree ends or its pin is due for renewal.
+    async fn check_stretch(
+        &mut self,
+        id: PartitionId,
+        epoch: ContentVersion,
+        walk: &mut Walk<D, R>,
+        from: &[u8],
+    ) -> Option<()> {
+        let mut began_ns = None;
+        while let Some((page, checked)) = walk.step().await {
+            self.scrubber.progress.borrow_mut().counts.pages += 1;
+            if let Err(fault) = checked {
+                match &fault {
+                    Fault::Unreadable(error) => self.scrubber.damage.on_error(epoch, error),
+                    Fault::OutOfPlace { .. } => {
+                        self.scrubber.damage.note_damage(epoch, || fault.clone().into())
                     }
-                    self.note(ScrubFault::Page { partition: id, block: page.extent.first_block, fault });
                 }
-                self.throttle(page.extent.bytes()).await?;
-                let spent_ns = self.scrubber.state.runtime.now_ns().saturating_sub(began_ns);
-                // Each layer has a leaf that begins before the stretch.
-                if is_leaf && spent_ns >= SCRUB_PIN_NS && walk.next_key().is_none_or(|next| *next > *from) {
-                    lower = walk.next_key().map(<[u8]>::to_vec);
+                self.note(ScrubFault::Page { partition: id, block: page.extent.first_block, fault });
+            }
+            self.throttle(page.extent.bytes(), walk.take_reads()).await?;
+            // Each layer has a leaf that begins before the stretch. The time starts after those, or a slow scrub of a tree
+            // that often changes would do little but return to its position.
+            if page.is_leaf && walk.next_key().is_some_and(|next| next > from) {
+                let now_ns = self.scrubber.state.runtime.now_ns();
+                if now_ns.saturating_sub(*began_ns.get_or_insert(now_ns)) >= SCRUB_PIN_NS {
                     break;
                 }
             }
-            drop(pin);
         }
         Some(())
     }
@@ -338,15 +377,21 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         self.found.insert(place, fault);
     }
 
-    /// Charges bytes just read to the drive's budget and the rate limit. A rate of 0 ends the walk, which would otherwise
-    /// pin obsolete pages.
-    async fn throttle(&mut self, bytes: usize) -> Option<()> {
+    /// Charges bytes just checked, and the overhead of their reads, to the rate limit. A rate of 0 ends the walk, which would
+    /// otherwise pin obsolete pages.
+    async fn throttle(&mut self, bytes: usize, reads: ReadTotals) -> Option<()> {
         self.scrubber.progress.borrow_mut().counts.bytes += bytes as u64;
-        let began_ns = self.scrubber.state.runtime.now_ns();
-        self.scrubber.state.pages.background().admit(IoClass::Scrub, bytes).await;
-        let waited_ns = self.scrubber.state.runtime.now_ns().saturating_sub(began_ns);
-        let cost_ns = (bytes as u128 * 1_000_000_000).checked_div((self.bytes_per_second)().into())? as u64;
-        self.owed_ns = self.owed_ns.saturating_add(cost_ns).saturating_sub(waited_ns);
+        let configured = (self.bytes_per_second)();
+        let mut cost_bytes = bytes as u64 + reads.unused_bytes;
+        if configured == DEFAULT_RATE {
+            cost_bytes += (reads.operations * SCRUB_OPERATION_BYTES_MIN).saturating_sub(reads.bytes);
+        }
+        let rate = self.scrubber.state.pages.background().rate(PacedWork::Scrub, configured);
+        let cost_ns = (u128::from(cost_bytes) * 1_000_000_000).checked_div(rate.into())? as u64;
+        // Time spent waiting for the drive counts towards the pause.
+        let now_ns = self.scrubber.state.runtime.now_ns();
+        let spent_ns = now_ns.saturating_sub(std::mem::replace(&mut self.charged_ns, now_ns));
+        self.owed_ns = self.owed_ns.saturating_add(cost_ns).saturating_sub(spent_ns);
         if self.owed_ns >= SCRUB_SLEEP_NS_MIN {
             return self.settle().await;
         }
@@ -357,7 +402,9 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
     /// Sleeps for the bytes read so far.
     async fn settle(&mut self) -> Option<()> {
         let owed_ns = std::mem::take(&mut self.owed_ns);
-        self.sleep(owed_ns).await
+        self.sleep(owed_ns).await?;
+        self.charged_ns = self.scrubber.state.runtime.now_ns();
+        Some(())
     }
 
     /// Waits; returns `None` if the walk must end.
@@ -382,7 +429,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
             (live, log.commits.durable(), log.config().segment_bytes)
         };
         let disk = self.scrubber.state.pages.disk().clone();
-        let mut reader = Reader::new(disk, segment_bytes, SCRUB_READ_BYTES);
+        let mut reader = Reader::new(disk, segment_bytes, BURST_BYTES);
         let mut previous = None;
         for (index, &segment) in live.iter().enumerate() {
             let start = match from {
@@ -395,6 +442,28 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
             previous = self.read_segment(&mut reader, segment_bytes, segment, start, previous, end).await?;
         }
         Some(())
+    }
+
+    /// Reads a frame, and charges any device read to the drive's budget.
+    async fn read_frame(
+        &self,
+        reader: &mut Reader<D>,
+        segment_bytes: u64,
+        segment: LiveSegment,
+        offset: u64,
+    ) -> Result<(FrameHeader, u128), String> {
+        let before = reader.read_bytes();
+        let mut read = frame_at(reader, segment_bytes, segment, offset).await;
+        if read.is_err() {
+            // A large read may have failed because of another frame's block.
+            reader.set_window(BLOCK_BYTES);
+            read = frame_at(reader, segment_bytes, segment, offset).await;
+            reader.set_window(BURST_BYTES);
+        }
+        if let bytes @ 1.. = reader.read_bytes() - before {
+            self.scrubber.state.pages.background().admit(IoClass::Scrub, bytes as usize).await;
+        }
+        read
     }
 
     /// Checks a segment's frames from `first`, at `offset`, to before `end`. The first must chain to `previous`, if known.
@@ -411,7 +480,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         // After a bad frame, the next sequence number is unknown.
         let (mut next, mut previous) = (Some(first), previous);
         while offset < segment_bytes && next.is_none_or(|next| next < end) {
-            let read = frame_at(reader, segment_bytes, segment, offset).await;
+            let read = self.read_frame(reader, segment_bytes, segment, offset).await;
             let follows = |header: &FrameHeader| {
                 next.is_none_or(|next| header.sequence == next)
                     && previous.is_none_or(|previous| header.previous == previous)
@@ -422,7 +491,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
                     self.scrubber.progress.borrow_mut().counts.frames += 1;
                     let at = FrameLocation { frame: header.sequence, segment: segment.sequence, offset };
                     self.advance(ScrubPosition::Log(at));
-                    self.throttle(header.frame_bytes as usize).await?;
+                    self.throttle(header.frame_bytes as usize, ReadTotals::default()).await?;
                     offset += u64::from(header.frame_bytes);
                     (next, previous) = (Some(header.sequence + 1), Some(checksum));
                     continue;
@@ -440,7 +509,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
                 self.scrubber.state.log.borrow_mut().ring.stop_retaining(segment.sequence);
             }
             (next, previous) = (None, None);
-            self.throttle(BLOCK_BYTES).await?;
+            self.throttle(BLOCK_BYTES, ReadTotals::default()).await?;
             offset += BLOCK_BYTES as u64;
         }
         Some(previous)

@@ -5,6 +5,7 @@
 //! its items were deleted.
 
 use super::checkpoint::TreeWriter;
+use crate::background::IoClass;
 use crate::limits::FLUSH_POLL_INTERVAL;
 use crate::tree;
 use evenkeel_host::{Disk, Runtime};
@@ -35,7 +36,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let Some(root) = self.rewritable_root(id) else { return 0 };
         // The batch is never finished, so it frees nothing.
         let mut batch = pages.batch();
-        tree::release(pages, &mut batch, &root).await;
+        pages.background().run_as(IoClass::Snapshot, tree::release(pages, &mut batch, &root)).await;
         batch.released_bytes()
     }
 

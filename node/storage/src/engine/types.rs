@@ -190,6 +190,8 @@ pub struct EngineStatistics {
     pub records: u64,
     /// Bytes submitted, padding included.
     pub frame_bytes: u64,
+    /// Bytes of the empty frame that an idle WAL writes again in place.
+    pub rewritten_bytes: u64,
     /// Highest frame sequence known durable.
     pub frame_durable: u64,
     /// Frames not yet confirmed durable by a later frame. Corruption in them looks like a torn write. Zero once an idle

@@ -11,7 +11,7 @@
 
 use super::frames::{Frames, Records, WalReader};
 use crate::background::IoClass;
-use crate::limits::{SCRUB_READ_BYTES, TAIL_READ_BYTES};
+use crate::limits::{SHORT_READ_BYTES, TAIL_READ_BYTES};
 use crate::pace::Pacer;
 use crate::wal::record::{RecordFault, RecordView};
 use crate::wal::tail_cache::{Batch, TailCache};
@@ -74,7 +74,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
             return self.read_cached(fresh, from, visit).await;
         }
         let is_long = self.log_bytes_from(from).min(bytes_max) >= 2 * TAIL_READ_BYTES as u64;
-        let read_bytes = if is_long { TAIL_READ_BYTES } else { SCRUB_READ_BYTES };
+        let read_bytes = if is_long { TAIL_READ_BYTES } else { SHORT_READ_BYTES };
         let Some(mut frames) = Frames::before(self, from, read_bytes) else {
             return self.broken_at(from, next);
         };
@@ -93,7 +93,9 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
                     return self.broken_at(frame, next);
                 }
             }
-            self.state.pages.background().admit(IoClass::Archive, frame_bytes as usize).await;
+            if let read_bytes @ 1.. = frames.take_read_bytes() {
+                self.state.pages.background().admit(IoClass::Archive, read_bytes as usize).await;
+            }
             pace.yield_if_due().await;
         }
         // At most an empty frame follows `end`.

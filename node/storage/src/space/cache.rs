@@ -169,6 +169,8 @@ pub struct CacheCounts {
     pub shared_reads: u64,
     pub device_reads: u64,
     pub device_read_bytes: u64,
+    /// Bytes of the page file that were read outside every background class.
+    pub foreground_read_bytes: u64,
     pub evictions: u64,
     /// Pages whose checksum was wrong.
     pub corrupt_pages: u64,
@@ -527,14 +529,18 @@ impl<D: Disk> PageCache<D> {
         self.state.borrow().read_latency.snapshot()
     }
 
-    fn count_read(&self, bytes: usize) {
+    pub(super) fn count_read(&self, bytes: usize) {
         let counts = &mut self.state.borrow_mut().counts;
         counts.device_reads += 1;
         counts.device_read_bytes += bytes as u64;
     }
 
+    pub(super) fn count_foreground_read(&self, bytes: usize) {
+        self.state.borrow_mut().counts.foreground_read_bytes += bytes as u64;
+    }
+
     /// Compares what was read with its reference, and then decrypts it.
-    fn check<R: Runtime>(
+    pub(super) fn check<R: Runtime>(
         &self,
         runtime: &R,
         reference: PageReference,

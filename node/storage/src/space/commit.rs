@@ -260,6 +260,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let pair_count = if self.runtime.mutant_enabled(mutants::ONE_PAIR) { 1 } else { 2 };
         // One pair at a time, so that a power cut can tear only one and the other still names a whole checkpoint.
         for pair in &anchor::PAIRS[..pair_count] {
+            self.background.admit_writes(IoClass::Checkpoint, pair.len() * BLOCK_BYTES, pair.len()).await;
             anchor::write_unsynced(&self.disk, superblock, pair).await?;
             self.sync().await?;
         }

@@ -110,6 +110,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         self.inner.end_of_checkpoint().await;
         let pieces = self.inner.space.borrow().manifest.pieces.clone();
         for piece in pieces {
+            self.admit_read(piece.extent.bytes()).await;
             if read_piece(&self.inner.disk, &piece).await.is_err() {
                 let chain = &mut self.inner.space.borrow_mut().manifest;
                 if chain.pieces.contains(&piece) {

@@ -187,10 +187,9 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         reference: PageReference,
         kind: PageKind,
     ) -> Result<Page<D::Buffer>, PageError> {
-        if let Some(class) = self.inner.background.current()
-            && self.inner.cache.lacks(&reference, kind)
-        {
-            self.admit_reads(class, reference.extent.bytes()).await;
+        let is_foreground = self.inner.background.current().is_none();
+        if !is_foreground && self.inner.cache.lacks(&reference, kind) {
+            self.admit_read(reference.extent.bytes()).await;
         }
         // A request waits for the drive before it announces its read to the cache. Until then no other request depends
         // on it, so it can be dropped when it expires.
@@ -200,6 +199,9 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             }
             _ => None,
         };
+        if is_foreground && self.inner.cache.lacks(&reference, kind) {
+            self.inner.cache.count_foreground_read(reference.extent.bytes());
+        }
         self.inner.cache.read_admitted(&self.inner.runtime, reference, kind, permit).await
     }
 
@@ -217,10 +219,16 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         self.inner.disk.queue()
     }
 
-    /// Waits for a background job's turn. That must come before its reads are announced to the cache, or a request for the
-    /// same page would wait too. Boxed, to keep the futures of requests small.
-    pub(crate) async fn admit_reads(&self, class: IoClass, bytes: usize) {
-        Box::pin(self.inner.background.admit(class, bytes)).await;
+    /// Accounts for one device read. A background job waits for its turn, which must come before the read is announced to
+    /// the cache, or a request for the same page would wait too.
+    pub(crate) async fn admit_read(&self, bytes: usize) {
+        match self.inner.background.current() {
+            Some(class) => {
+                // Boxed, to keep the futures of requests small.
+                Box::pin(self.inner.background.admit(class, bytes)).await;
+            }
+            None => self.inner.cache.count_foreground_read(bytes),
+        }
     }
 
     pub(crate) fn background(&self) -> &Rc<BackgroundQueue<R>> {
@@ -243,7 +251,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         &self.inner.cache
     }
 
-    /// Prefetches leaves. The reads hold `pin` even if the caller is cancelled.
+    /// Prefetches leaves. The reads hold `pin` even if the caller is cancelled. A background job must have
+    /// [waited for its turn](Self::admit_prefetch).
     pub(crate) fn prefetch_leaves(
         &self,
         references: &[PageReference],
@@ -251,12 +260,54 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         access: Access,
         permit: Option<Permit>,
     ) -> Vec<PageRead<D::Buffer>> {
+        if self.inner.background.current().is_none() {
+            let missing = references.iter().filter(|leaf| self.inner.cache.lacks(leaf, PageKind::Leaf));
+            self.inner.cache.count_foreground_read(missing.map(|leaf| leaf.extent.bytes()).sum());
+        }
         let _scope = self.drive_queue().map(|queue| queue.enter(self.flow()));
         self.inner.cache.prefetch_all(&self.inner.runtime, references, access, pin, permit)
     }
 
-    /// The page as the device has it now, for scrubs.
+    /// Waits for a background job's turn for the device reads that a prefetch of these leaves takes.
+    pub(crate) async fn admit_prefetch(&self, class: IoClass, leaves: impl Iterator<Item = PageReference>) {
+        let missing = leaves.filter(|leaf| self.inner.cache.lacks(leaf, PageKind::Leaf));
+        let mut extents: Vec<Extent> = missing.map(|leaf| leaf.extent).collect();
+        extents.sort_unstable_by_key(|extent| extent.first_block);
+        let adjoins =
+            |one: &Extent, next: &Extent| one.first_block + u64::from(one.blocks) == next.first_block;
+        let bytes: usize = extents.iter().map(|extent| extent.bytes()).sum();
+        if bytes > 0 {
+            self.inner.background.admit_reads(class, bytes, extents.chunk_by(adjoins).count()).await;
+        }
+    }
+
+    /// Reads blocks in one operation, bypassing the cache. The pages in them must be [checked](Self::check).
+    pub(crate) async fn read_extent(&self, extent: Extent) -> Result<D::Buffer, DiskError> {
+        let (disk, bytes) = (&self.inner.disk, extent.bytes());
+        // A disk may submit the read when it is called, which must be after the turn.
+        let read = async {
+            self.inner.cache.count_read(bytes);
+            disk.read(FileId::Pages, extent.offset(), disk.page_buffer(bytes)).await
+        };
+        let Some(class) = self.inner.background.current() else {
+            self.inner.cache.count_foreground_read(bytes);
+            return read.await;
+        };
+        self.inner.background.admit(class, bytes).await.measure(read).await
+    }
+
+    /// Compares stored bytes with their reference, and then decrypts them.
+    pub(crate) fn check(
+        &self,
+        reference: PageReference,
+        stored: D::Buffer,
+    ) -> Result<Page<D::Buffer>, PageError> {
+        self.inner.cache.check(&self.inner.runtime, reference, stored)
+    }
+
+    /// The page as the device has it now.
     pub async fn read_from_device(&self, reference: PageReference) -> Result<Page<D::Buffer>, PageError> {
+        self.admit_read(reference.extent.bytes()).await;
         self.inner.cache.read_from_device(&self.inner.runtime, reference).await
     }
 
@@ -351,6 +402,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
     /// Reads the first block several times at once, so that the caller can time the device.
     pub async fn probe(&self) {
         const READS: usize = 8;
+        self.inner.cache.count_foreground_read(READS * BLOCK_BYTES);
         let disk = &self.inner.disk;
         evenkeel_host::join::all(
             (0..READS).map(|_| disk.read(FileId::Pages, 0, disk.page_buffer(BLOCK_BYTES))),

@@ -79,12 +79,11 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
     /// The next leaf, whether it was announced or not.
     pub(super) async fn leaf(&mut self, reference: PageReference) -> Result<LeafPage<D>, TreeError> {
         let is_first = self.begun.is_empty();
-        if let Some(class) = self.pages.background().current() {
-            let missing = self.due().filter(|leaf| self.pages.cache().lacks(leaf, PageKind::Leaf));
-            let bytes = missing.map(|leaf| leaf.extent.bytes()).sum::<usize>();
-            if bytes > 0 {
-                self.pages.admit_reads(class, bytes).await;
-            }
+        if let Some(class) = self.pages.background().current()
+            && self.due().next().is_some()
+        {
+            // Boxed, to keep the futures of requests small.
+            Box::pin(self.pages.admit_prefetch(class, self.due())).await;
         }
         let permit = self.admit_refill().await;
         if self.prefetch_more(permit) && !is_first {

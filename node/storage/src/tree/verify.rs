@@ -2,6 +2,10 @@
 //!
 //! Reads bypass the cache. A bad page is reported and its subtree skipped.
 
+mod reads;
+
+pub(crate) use reads::ReadTotals;
+
 use super::filter::Probe;
 use super::inner::{InnerView, Sums};
 use super::leaf::LeafView;
@@ -10,6 +14,7 @@ use super::pages::TreeError;
 use super::subtree::Subtree;
 use crate::space::{DecodeError, Extent, Page, Pages, RootReference};
 use evenkeel_host::{Disk, FileId, Runtime};
+use reads::PageReader;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
@@ -51,7 +56,7 @@ pub struct VerifiedPage {
 
 /// A walk over the pages of a tree, one page per step.
 pub struct Walk<D: Disk, R: Runtime> {
-    pages: Pages<D, R>,
+    reader: PageReader<D, R>,
     /// Pages entirely before this key are skipped.
     lower: Vec<u8>,
     /// Pages entirely at or after this key are skipped.
@@ -63,13 +68,21 @@ pub struct Walk<D: Disk, R: Runtime> {
 impl<D: Disk, R: Runtime> Walk<D, R> {
     /// Starts at the root. The caller must pin the pages.
     pub fn new(pages: Pages<D, R>, root: &RootReference) -> Self {
-        Walk::within(pages, root, Vec::new(), None)
+        let (reader, rest) = (PageReader::new(pages), vec![Subtree::of_root(root)]);
+        Walk { reader, lower: Vec::new(), upper: None, rest, walked: VerifyTotals::default() }
     }
 
-    /// Begins at the root, and skips pages that have no keys from `lower` (inclusive) to `upper` (exclusive).
-    pub fn within(pages: Pages<D, R>, root: &RootReference, lower: Vec<u8>, upper: Option<Vec<u8>>) -> Self {
-        let rest = vec![Subtree::of_root(root)];
-        Walk { pages, lower, upper, rest, walked: VerifyTotals::default() }
+    /// Continues at a root, and skips pages that have no keys from `lower` (inclusive) to `upper` (exclusive). Pages that
+    /// were read ahead are not read again if that tree has them too.
+    pub(crate) fn move_to(&mut self, root: &RootReference, lower: Vec<u8>, upper: Option<Vec<u8>>) {
+        self.reader.discard_before(&lower);
+        self.rest = vec![Subtree::of_root(root)];
+        (self.lower, self.upper) = (lower, upper);
+    }
+
+    /// The device reads since the last call.
+    pub(crate) fn take_reads(&mut self) -> ReadTotals {
+        std::mem::take(&mut self.reader.totals)
     }
 
     /// The lower bound of the keys in the pages still to be checked; `None` if there are no such pages.
@@ -106,7 +119,7 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
     }
 
     async fn visit(&mut self, subtree: &Subtree) -> Result<(), Fault> {
-        let page = self.pages.read_from_device(subtree.child.page).await.map_err(TreeError::from)?;
+        let page = self.reader.read(subtree, self.rest.iter().rev()).await.map_err(TreeError::from)?;
         if subtree.level == 0 {
             let items = Self::check_leaf(subtree, &page.decompressed())?;
             self.walked.leaves += 1;

@@ -378,6 +378,7 @@ impl<D: Disk> Log<D> {
             let place = self.empty_place?;
             let buffer = self.empty.take().expect("the empty frame is not being written");
             self.flights[0] = Some(InFlightFrame::Again);
+            self.statistics.rewritten_bytes += BLOCK_BYTES as u64;
             return Some(Write { place, buffer, bytes: BLOCK_BYTES, lane: 0 });
         }
         let place = self.ring.place(self.sequence_next, BLOCK_BYTES)?;

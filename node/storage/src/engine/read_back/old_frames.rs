@@ -5,7 +5,7 @@
 use crate::engine::frames::WalReader;
 use crate::{
     engine::{Position, frames::Frames},
-    limits::{SCRUB_READ_BYTES, TAIL_READ_BYTES},
+    limits::{SHORT_READ_BYTES, TAIL_READ_BYTES},
     partition::{IndexPoint, OldRecord, Predecessor},
     partitions::read_entry,
     wal::{
@@ -51,7 +51,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
     ) -> Option<(RecordIndex, Vec<OldRecord>)> {
         let bytes = self.log_bytes_from(at.frame).saturating_sub(self.log_bytes_from(end));
         let mut frames =
-            Frames::before(self, at.frame, (bytes as usize).clamp(SCRUB_READ_BYTES, TAIL_READ_BYTES))?;
+            Frames::before(self, at.frame, (bytes as usize).clamp(SHORT_READ_BYTES, TAIL_READ_BYTES))?;
         let (mut index, mut found, mut last_checksums) =
             (RecordIndex::new(self.state.pages.layout()), Vec::new(), BTreeMap::new());
         let slicer = self.state.pages.slicer();
@@ -60,7 +60,6 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
                 return None;
             }
             let (frame_bytes, records) = frames.pass().await?;
-            self.state.log.borrow_mut().count_read_back(0, frame_bytes);
             index.add_frame(at, records.0);
             for record in records.flatten().filter(|record| self.precedes_index(&record.header)) {
                 let (RecordHeader { partition, generation, slot, .. }, checksum) =
@@ -80,6 +79,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
                     predecessor,
                 });
             }
+            self.state.log.borrow_mut().count_read_back(0, frames.take_read_bytes());
             (at.frame, at.offset) = (at.frame + 1, at.offset + frame_bytes);
             slicer.yield_if_due().await;
         }
