@@ -158,15 +158,16 @@ pub struct StorageSection {
     /// Page file size limit; near it, puts are rejected.
     pub page_bytes_max: u64,
     pub page_cache_bytes: u64,
-    /// Read rate of the continuous scrub; 0 disables it.
-    pub scrub_bytes_per_second: u64,
+    /// Read rate of the continuous scrub; 0 disables it. Without it, shards share a part of their drive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scrub_bytes_per_second: Option<u64>,
     /// Delay between an item's expiry and its deletion.
     pub ttl_delay_seconds: u32,
     /// Maximum TTL deletions per second.
     pub ttl_deletes_per_second: u32,
-    /// Read rate of index backfills.
-    #[serde(alias = "index_backfill_bytes_per_second")]
-    pub index_fill_bytes_per_second: u64,
+    /// Read rate of index backfills. Without it, shards share a part of their drive.
+    #[serde(alias = "index_backfill_bytes_per_second", skip_serializing_if = "Option::is_none")]
+    pub index_fill_bytes_per_second: Option<u64>,
     /// Size at which a partition is split. Written only if set, so that earlier releases can read the file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition_bytes_max: Option<u64>,
@@ -190,8 +191,6 @@ pub struct StorageSection {
     pub drive_queue_depth: Option<u32>,
 }
 
-pub(crate) const SNAPSHOT_BYTES_PER_SECOND: u64 = 512 << 20;
-
 impl Default for StorageSection {
     fn default() -> Self {
         StorageSection {
@@ -200,10 +199,10 @@ impl Default for StorageSection {
             table_bytes_max: 1 << 30,
             page_bytes_max: 4 << 40,
             page_cache_bytes: 1 << 30,
-            scrub_bytes_per_second: 4 << 20,
+            scrub_bytes_per_second: None,
             ttl_delay_seconds: 60,
             ttl_deletes_per_second: 1000,
-            index_fill_bytes_per_second: 16 << 20,
+            index_fill_bytes_per_second: None,
             partition_bytes_max: None,
             snapshot_bytes_per_second: None,
             background_bytes_per_second: None,
@@ -369,7 +368,7 @@ impl NodeConfig {
         if storage.drive_bytes_per_second.is_some_and(|rate| (1..10_000_000).contains(&rate)) {
             return Err(fault("storage.drive_bytes_per_second", "must be 0 or at least 10000000"));
         }
-        if (1..4096).contains(&storage.scrub_bytes_per_second) {
+        if storage.scrub_bytes_per_second.is_some_and(|rate| (1..4096).contains(&rate)) {
             return Err(fault("storage.scrub_bytes_per_second", "must be 0 or at least 4096"));
         }
         if storage.drive_queue_depth.is_some_and(|depth| (1..QUEUE_DEPTH_MIN).contains(&depth)) {
@@ -379,7 +378,7 @@ impl NodeConfig {
         if storage.ttl_deletes_per_second == 0 {
             return Err(fault("storage.ttl_deletes_per_second", "must be at least 1"));
         }
-        if storage.index_fill_bytes_per_second < 4096 {
+        if storage.index_fill_bytes_per_second.is_some_and(|rate| rate < 4096) {
             return Err(fault("storage.index_fill_bytes_per_second", "must be at least 4096"));
         }
         if storage.partition_bytes_max.is_some_and(|bytes| bytes < 1 << 20) {
@@ -561,9 +560,9 @@ mod tests {
         new.cluster.replace_after_seconds = 900;
         new.cluster.remove_after_seconds = Some(3600);
         new.cluster.metadata = vec!["m1:7100".to_owned()];
-        new.storage.scrub_bytes_per_second = 0;
+        new.storage.scrub_bytes_per_second = Some(0);
         (new.storage.ttl_delay_seconds, new.storage.ttl_deletes_per_second) = (0, 1);
-        new.storage.index_fill_bytes_per_second = 4096;
+        new.storage.index_fill_bytes_per_second = Some(4096);
         new.storage.partition_bytes_max = Some(1 << 20);
         new.storage.snapshot_bytes_per_second = Some(0);
         new.admission = AdmissionSection { throttle: false, partition_units: 1000 };

@@ -219,12 +219,13 @@ const STORAGE: &[Key] = &[
         "1073741824",
         "Page cache size. The default follows `node.memory_bytes`.",
     ),
-    Key::default(
+    Key::optional(
         "scrub_bytes_per_second",
         ValueKind::Number,
         "4194304",
-        "Read rate of the continuous scrub for corruption. 0 disables it.",
-    )
+        "Read rate of each shard's continuous scrub for corruption. 0 disables it. By default the shards \
+         of a drive share an eighth of its bandwidth, up to 4 MiB each.",
+    ).defaults_to("4194304")
     .live(),
     Key::default(
         "ttl_delay_seconds",
@@ -235,12 +236,13 @@ const STORAGE: &[Key] = &[
     .live(),
     Key::default("ttl_deletes_per_second", ValueKind::Number, "1000", "Maximum TTL deletions per second.")
         .live(),
-    Key::default(
+    Key::optional(
         "index_fill_bytes_per_second",
         ValueKind::Number,
         "16777216",
-        "Read rate of index backfills.",
-    )
+        "Read rate of each shard's index backfills. By default the shards of a drive share a quarter of \
+         its bandwidth, up to 16 MiB each.",
+    ).defaults_to("16777216")
     .live(),
     Key::optional(
         "partition_bytes_max",
@@ -253,9 +255,9 @@ const STORAGE: &[Key] = &[
         "snapshot_bytes_per_second",
         ValueKind::Number,
         "536870912",
-        "Limit on the snapshot bytes that each shard sends and receives. 0 for no limit. The default is \
-         512 MiB.",
-    ).defaults_to("536870912")
+        "Limit on the snapshot bytes that each shard sends and receives. With the default, 0, only the \
+         drive's background budget limits them.",
+    ).defaults_to("0")
     .live(),
     Key::optional(
         "background_bytes_per_second",

@@ -311,14 +311,17 @@ fn settings(config: &NodeConfig) -> Settings {
     Settings {
         replace_after_seconds: config.cluster.replace_after_seconds,
         remove_after_seconds: config.cluster.remove_after_seconds.unwrap_or(0),
-        snapshot_bytes_per_second: config
+        snapshot_bytes_per_second: config.storage.snapshot_bytes_per_second.unwrap_or(0),
+        scrub_bytes_per_second: config
             .storage
-            .snapshot_bytes_per_second
-            .unwrap_or(crate::config::SNAPSHOT_BYTES_PER_SECOND),
-        scrub_bytes_per_second: config.storage.scrub_bytes_per_second,
+            .scrub_bytes_per_second
+            .unwrap_or(evenkeel_storage::DEFAULT_RATE),
         ttl_delay_seconds: config.storage.ttl_delay_seconds,
         ttl_deletes_per_second: config.storage.ttl_deletes_per_second,
-        index_fill_bytes_per_second: config.storage.index_fill_bytes_per_second,
+        index_fill_bytes_per_second: config
+            .storage
+            .index_fill_bytes_per_second
+            .unwrap_or(evenkeel_storage::DEFAULT_RATE),
         partition_bytes_max: config.storage.partition_bytes_max.unwrap_or(PARTITION_BYTES_MAX),
         reference_bytes_per_second: config
             .archive

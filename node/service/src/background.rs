@@ -19,6 +19,7 @@ use evenkeel_control::{clean_up_orphans, replace_failed_members};
 use evenkeel_host::join::{NamedLoop, loops, unless};
 use evenkeel_host::{Disk, Runtime, Urgency};
 use evenkeel_partition::Stopped;
+use evenkeel_storage::PacedWork;
 use evenkeel_wire::message::Shares;
 use evenkeel_wire::{Kind, decode};
 use std::cell::Cell;
@@ -138,8 +139,14 @@ async fn join_cluster<D: Disk, R: Runtime>(
 /// Runs the index, TTL and transaction workers at the configured rates.
 async fn run_workers<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
     let [fill, deletes, delay] = [(); 3].map(|()| Arc::clone(&service.context.node.settings));
+    let shard = Rc::downgrade(&service.context.shard);
     let pace = RateLimits {
-        refill_bytes_per_second: Box::new(move || fill.index_fill_bytes_per_second()),
+        refill_bytes_per_second: Box::new(move || {
+            let configured = fill.index_fill_bytes_per_second();
+            shard
+                .upgrade()
+                .map_or(configured, |shard| shard.background().rate(PacedWork::Backfill, configured))
+        }),
         expired_per_second: Box::new(move || deletes.ttl_deletes_per_second()),
         expiry_delay: Box::new(move || delay.ttl_delay()),
     };

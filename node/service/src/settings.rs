@@ -90,7 +90,7 @@ impl LiveSettings {
         (seconds > 0).then(|| Duration::from_secs(seconds.into()))
     }
 
-    /// The scrub's read rate; 0 if disabled.
+    /// The scrub's read rate per shard; 0 if disabled, `DEFAULT_RATE` if not configured.
     pub fn scrub_bytes_per_second(&self) -> u64 {
         self.scrub_bytes_per_second.load(Ordering::Relaxed)
     }
@@ -110,7 +110,7 @@ impl LiveSettings {
         self.ttl_deletes_per_second.load(Ordering::Relaxed)
     }
 
-    /// Index backfill read rate per shard.
+    /// Index backfill read rate per shard; `DEFAULT_RATE` if not configured.
     pub fn index_fill_bytes_per_second(&self) -> u64 {
         self.index_fill_bytes_per_second.load(Ordering::Relaxed)
     }
