@@ -2,6 +2,8 @@
 //!
 //! Operations start in the order of submission, a limited number at a time. Each takes its share of the limits on operations
 //! and bytes, and then the latency. The limits save up no credit, and the drive draws no random numbers.
+//!
+//! It has no volatile cache, which would make bulk writes slow to simulate. Tests of durability use disks without a drive.
 
 use super::TestRuntime;
 use crate::disk::BURST_BYTES;

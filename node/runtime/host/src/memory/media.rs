@@ -93,10 +93,11 @@ impl File {
     pub(super) fn extend(&mut self, from: u64, to: u64) {
         self.holes.retain(|hole| !(from..to).contains(hole));
         let (from, to) = (position(from), position(to));
-        if self.durable.len() < to {
-            self.medium().resize(to, 0);
-        }
-        self.medium()[from..to].fill(0);
+        // Unoptimised, `resize` and `fill` loop over every byte.
+        let length = self.durable.len();
+        let old = from.min(length)..to.min(length);
+        self.medium()[old.clone()].copy_from_slice(&vec![0; old.len()]);
+        self.medium().extend_from_slice(&vec![0; to.saturating_sub(length)]);
         for sector in from / SECTOR_BYTES..to / SECTOR_BYTES {
             self.cached.remove(&sector);
         }

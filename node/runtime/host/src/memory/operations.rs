@@ -227,8 +227,9 @@ impl State {
                 return Err(failure(operation, file, offset, io::ErrorKind::Other));
             }
         }
+        let is_durable = through || self.drive.is_some();
         let found = self.file(operation, file, offset)?;
-        if through {
+        if is_durable {
             found.write_through(to, bytes)
         } else {
             found.cache(to, bytes)
