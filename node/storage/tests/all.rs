@@ -8,6 +8,7 @@ mod crash;
 mod damage;
 mod device_io;
 mod drive_queue;
+mod drives;
 mod encryption;
 mod engine;
 mod frames;

@@ -4,11 +4,12 @@ pub mod mutant;
 pub mod shard;
 pub mod table;
 
+use evenkeel_host::Disk;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::{Ballot, ClusterId, Generation, NodeId, PartitionId, ShardId, Slot, Timestamp};
 use evenkeel_storage::{
-    DataKey, DataKeys, Durable, EngineConfig, Entry, Limits, Operation, PageSettings, RecoveredPartition,
-    Refused, WalConfig,
+    DataKey, DataKeys, Durable, Engine, EngineConfig, Entry, Limits, Operation, PageSettings,
+    RecoveredPartition, Refused, WalConfig,
 };
 use std::{cell::RefCell, ops::ControlFlow, rc::Rc, time::Duration};
 
@@ -102,7 +103,7 @@ pub trait Appends {
     fn apply_to(&self, id: PartitionId, slot: Slot);
 }
 
-impl Appends for TestEngine {
+impl<D: Disk> Appends for Engine<D, TestRuntime> {
     fn append_next(&self, id: PartitionId, entry: Entry) -> Result<Durable, Refused> {
         self.admits(id, [&entry])?;
         let checksum =
