@@ -153,6 +153,10 @@ impl MemoryDisk {
     /// Ids of all in-flight operations, from `first` on.
     pub fn operations_since(&self, first: u64) -> Vec<u64> {
         let state = self.state.borrow();
+        // The simulator calls this after every turn of a core, and few turns start an operation.
+        if first >= state.next_id {
+            return Vec::new();
+        }
         let open = state.operations.range(first..).filter(|(_, operation)| operation.outcome.is_none());
         open.map(|(&id, _)| id).collect()
     }
@@ -378,11 +382,10 @@ impl Future for PendingOperation {
         let operation = state.operations.get_mut(&this.id).expect("kept until its waiter is gone");
         if let Some(outcome) = operation.outcome.take() {
             operation.abandoned = true;
-            let mut buffer = this.buffer.take().unwrap_or(MemoryBuffer(Box::default()));
-            return Poll::Ready(outcome.map(|bytes| {
-                buffer[..bytes.len()].copy_from_slice(&bytes);
-                buffer
-            }));
+            let buffer = this.buffer.take().unwrap_or(MemoryBuffer(Box::default()));
+            // The bytes of a read replace its buffer, which has their length.
+            let filled = |bytes: Vec<u8>| if bytes.is_empty() { buffer } else { MemoryBuffer(bytes.into()) };
+            return Poll::Ready(outcome.map(filled));
         }
         this.polled = true;
         operation.waker = Some(context.waker().clone());
@@ -491,13 +494,17 @@ impl Disk for MemoryDisk {
         for group in buffers.chunks_mut(buffers_per_read) {
             let bytes: usize = group.iter().map(|buffer| buffer.len()).sum();
             let read = self.read(file, offset, self.buffer(bytes)).await?;
+            offset += bytes as u64;
+            if let [only] = group {
+                *only = read;
+                continue;
+            }
             let mut rest = &read[..];
             for buffer in group {
                 let (part, after) = rest.split_at(buffer.len());
                 buffer.copy_from_slice(part);
                 rest = after;
             }
-            offset += bytes as u64;
         }
         Ok(buffers)
     }

@@ -48,17 +48,16 @@ impl File {
 
     /// All of the file as it would be read now.
     pub(super) fn visible(&self) -> Vec<u8> {
-        let mut bytes = self.durable.to_vec();
-        self.read(0, &mut bytes);
-        bytes
+        self.read(0, self.durable.len())
     }
 
-    /// Fills `buffer`, which is whole sectors long, from `offset`.
-    pub(super) fn read(&self, offset: usize, buffer: &mut [u8]) {
-        buffer.copy_from_slice(&self.durable[offset..offset + buffer.len()]);
-        for (sector, written) in self.cached.range(sectors(offset as u64, buffer.len())) {
-            buffer[sector * SECTOR_BYTES - offset..][..SECTOR_BYTES].copy_from_slice(written);
+    /// Reads whole sectors from `offset`.
+    pub(super) fn read(&self, offset: usize, bytes: usize) -> Vec<u8> {
+        let mut content = self.durable[offset..offset + bytes].to_vec();
+        for (sector, written) in self.cached.range(sectors(offset as u64, bytes)) {
+            content[sector * SECTOR_BYTES - offset..][..SECTOR_BYTES].copy_from_slice(written);
         }
+        content
     }
 
     /// Writes sectors into the volatile cache.

@@ -67,7 +67,7 @@ pub(super) struct State {
     pub(super) history: Vec<Append>,
     /// In the order of submission.
     pub(super) operations: BTreeMap<u64, Submitted>,
-    next_id: u64,
+    pub(super) next_id: u64,
     pub(super) clock: u64,
     pub(super) bytes_read: u64,
     /// Appends complete by themselves, in order, each when it is waited for.
@@ -220,8 +220,7 @@ impl State {
                 let sectors = bytes.len() / SECTOR_BYTES;
                 let landings = self.faults.landings(PowerLossMode::Mixed, sectors, SECTOR_BYTES);
                 let found = self.file(operation, file, offset)?;
-                let mut whole = vec![0; bytes.len()];
-                found.read(position(offset), &mut whole);
+                let mut whole = found.read(position(offset), bytes.len());
                 land(&mut whole, 0, bytes, &landings);
                 found.cache(offset, &whole);
                 return Err(failure(operation, file, offset, io::ErrorKind::Other));
@@ -251,9 +250,7 @@ impl State {
             let bit = self.faults.random.below(8) as u32;
             self.rot(file, at, bit);
         }
-        let mut content = vec![0; bytes];
-        self.file("read", file, offset)?.read(position(offset), &mut content);
-        Ok(content)
+        Ok(self.file("read", file, offset)?.read(position(offset), bytes))
     }
 
     pub(super) fn rot(&mut self, file: FileId, at: u64, bit: u32) {
@@ -360,8 +357,7 @@ impl State {
         let mut files = self.files.clone();
         for write in self.writes_in_flight() {
             let Some(file) = files.get_mut(&write.file) else { continue };
-            let mut content = vec![0; write.bytes.len()];
-            file.read(position(write.offset), &mut content);
+            let mut content = file.read(position(write.offset), write.bytes.len());
             land(&mut content, 0, &write.bytes, &landings(&write));
             file.cache(write.offset, &content);
         }
