@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A shard address and its node's incarnation.
 type Home = (CoreAddr, u32);
 
-/// The members on the cores that can be seen, by partition and number.
-type HostedReplicas = BTreeMap<CoreAddr, BTreeMap<(usize, u32), HostedReplica>>;
+/// The members on the cores that can be seen.
+type HostedReplicas = BTreeMap<CoreAddr, Vec<HostedReplica>>;
 
 /// The record of all past and present members.
 #[derive(Default, Debug)]
@@ -46,9 +46,7 @@ impl Census {
                     return Err(Violation::NumberReused { partition, member, one, other });
                 }
             }
-            let by_number =
-                here.into_iter().map(|resident| ((resident.partition, resident.member), resident));
-            hosted.insert(place, by_number.collect());
+            hosted.insert(place, here);
         }
         check_keys(world, copies)?;
         for (_, copy) in copies {
@@ -74,7 +72,7 @@ impl Census {
         for descriptor @ &ReplicaLocation { member, place, .. } in &group.members {
             let is_there = descriptor.incarnation == world.incarnation(place.node);
             let Some(here) = hosted.get(&place).filter(|_| is_there) else { continue };
-            match here.get(&(partition, member)) {
+            match here.iter().rfind(|resident| resident.partition == partition && resident.member == member) {
                 Some(resident) if resident.end == 0 && !may_be_initial(member) => {
                     return Err(Violation::TakenInEarly { partition, member, place });
                 }
@@ -145,11 +143,14 @@ fn check_keys<C: Core>(world: &World<C>, copies: &[(CoreAddr, ReplicaState)]) ->
 
 /// Checks that a group has no two members in one zone, as far as one of them knows.
 fn check_zones<C: Core>(world: &World<C>, replica: &ReplicaState) -> Result<(), Violation> {
-    let mut zones = BTreeMap::new();
-    for descriptor in &replica.members {
-        if let Some(one) = zones.insert(world.shape.zone(descriptor.place.node), descriptor.place) {
-            let (partition, other) = (replica.partition, descriptor.place);
-            return Err(Violation::ZoneShared { partition, one, other });
+    let zone = |descriptor: &ReplicaLocation| world.shape.zone(descriptor.place.node);
+    for (index, other) in replica.members.iter().enumerate() {
+        if let Some(one) = replica.members[..index].iter().find(|one| zone(one) == zone(other)) {
+            return Err(Violation::ZoneShared {
+                partition: replica.partition,
+                one: one.place,
+                other: other.place,
+            });
         }
     }
     Ok(())
