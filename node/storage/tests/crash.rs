@@ -339,6 +339,7 @@ fn check_every_flip(recording: &Recording, files: &Files) -> Result<(u64, u64), 
     let (live, _) = frames(files);
     let highest_durable = live.iter().map(|(_, header)| header.durable).max().unwrap();
     let (mut reported, mut harmless) = (0, 0);
+    let intact = disk_of(files);
     for (&file, bytes) in files {
         for at in 0..bytes.len() {
             let owner = live.iter().find(|(of, header)| {
@@ -349,10 +350,9 @@ fn check_every_flip(recording: &Recording, files: &Files) -> Result<(u64, u64), 
             if owner.is_none() && at % 97 != 0 {
                 continue;
             }
-            let disk = disk_of(files);
-            let mut damaged = bytes.clone();
-            damaged[at] ^= 1 << (at % 8);
-            disk.set_content(file, damaged);
+            // Nothing is in flight, so this is an equal disk, which shares the files until they change.
+            let disk = intact.cut_power(|_, _, _| false);
+            disk.rot(file, at as u64, (at % 8) as u32);
             let covered = owner.is_some_and(|(_, header)| header.sequence <= highest_durable);
             let runtime = TestRuntime::new(3);
             match open(&runtime, &disk, config()) {
