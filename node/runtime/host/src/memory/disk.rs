@@ -195,8 +195,12 @@ impl MemoryDisk {
     /// Indexes in the [`history`](Self::history) of the appends in flight.
     pub fn in_flight(&self) -> Vec<usize> {
         let state = self.state.borrow();
-        let open = |(index, append): (usize, &Append)| append.completed.is_none().then_some(index);
-        state.history.iter().enumerate().filter_map(open).collect()
+        // Tests call this at every step, so it must not scan the history.
+        let open = state.operations.values().filter_map(|operation| match operation.work {
+            Work::Append { index, .. } if operation.outcome.is_none() => Some(index),
+            _ => None,
+        });
+        open.collect()
     }
 
     /// Operations of every kind that have not completed.
