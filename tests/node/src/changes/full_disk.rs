@@ -27,7 +27,10 @@ fn large_item(id: u64) -> Attributes {
 /// The same with a time in the attribute `until`.
 fn expiring_item(id: u64, until: u64) -> Attributes {
     let mut random = Random(id + 1);
-    let payload = (0..PAYLOAD_BYTES / 8).flat_map(|_| random.bits().to_le_bytes()).collect();
+    let mut payload = Vec::with_capacity(PAYLOAD_BYTES as usize);
+    for _ in 0..PAYLOAD_BYTES / 8 {
+        payload.extend_from_slice(&random.bits().to_le_bytes());
+    }
     let vector = AttributeValue::L(vec![number(1), number(id)]);
     let kept = AttributeValue::B(payload);
     attributes(
