@@ -52,6 +52,16 @@ impl PhaseTracker {
     }
 }
 
+/// Reports what the shard's WAL and requests have used of its drive, so that background work takes only the rest.
+pub fn report_foreground(service: &CoreService) {
+    let shard = &service.context.shard;
+    let engine = shard.statistics();
+    let cache = shard.cache_counts();
+    let wal_bytes = engine.frame_bytes + engine.rewritten_bytes + engine.bytes_read_back;
+    let bytes = wal_bytes + cache.foreground_read_bytes;
+    shard.background().report_foreground(engine.frames + cache.foreground_reads, bytes);
+}
+
 /// Publishes one shard's [`METRICS`].
 pub struct BackgroundReporter([(IoClass, Counter, HistogramHandle); IoClass::ALL.len()]);
 

@@ -1,6 +1,6 @@
 //! One shard on its core: opens what is on disk, then serves until it is told to stop.
 
-use crate::background_io::PhaseTracker;
+use crate::background_io::{PhaseTracker, report_foreground};
 use crate::config::NodeConfig;
 use crate::core_types::{CoreService, CoreShard, ShardDisk};
 use crate::dns::DnsCache;
@@ -224,6 +224,7 @@ async fn work(
         reporter.report(service, links, endpoint.statistics(), room_bytes(plan, service)).await;
         pause(&service.context.runtime).await;
         phase.update(service, &plan.config.own().zone);
+        report_foreground(service);
         sampler.tick(service, || room_bytes(plan, service));
         pause(&service.context.runtime).await;
         plan.health.set_catching_up(plan.shard.0.into(), service.heartbeats.health().health.is_catching_up);

@@ -15,10 +15,11 @@ pub use budget::{DriveBudget, DriveLimits};
 pub use rates::{DEFAULT_RATE, PacedWork};
 
 use crate::mutants;
-use budget::{Direction, Priority, TURN_BYTES, WAIT_NS_MIN, Work};
+use budget::{Direction, OPERATION_BYTES, Priority, TURN_BYTES, WAIT_NS_MIN, Work};
 use evenkeel_host::{FillPace, Histogram, HistogramSnapshot, Runtime};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -271,10 +272,10 @@ impl<R: Runtime> BackgroundQueue<R> {
             }
             let began_ns = self.now_ns();
             account.waits.record(began_ns.saturating_sub(queued_ns));
-            // A small operation shows the drive's latency instead of its bandwidth.
-            if work.bytes >= TURN_BYTES {
-                let bytes = drive.charged_bytes(priority, work);
-                turn.sample = Some(Sample { direction, bytes, began_ns });
+            // A small operation shows the drive's latency instead of its bandwidth, and so do scattered reads.
+            let is_scattered = direction == Direction::Read && work.bytes < work.operations * OPERATION_BYTES;
+            if work.bytes >= TURN_BYTES && !is_scattered {
+                turn.sample = Some(Sample { direction, bytes: work.bytes, began_ns });
             }
         }
         account.bytes.update(|total| total + work.bytes);
@@ -310,6 +311,11 @@ struct Sample {
 }
 
 impl<R: Runtime> BackgroundQueue<R> {
+    /// Measures reads that the job starts now and does not await. `None` if they would not show the drive's bandwidth.
+    pub(crate) fn stopwatch(self: &Rc<Self>, turn: Turn<'_, R>) -> Option<Rc<Stopwatch<R>>> {
+        turn.sample.map(|sample| Rc::new(Stopwatch { queue: Rc::clone(self), sample }))
+    }
+
     /// Records an operation that ends now.
     fn observe(&self, sample: Sample) {
         let Sample { direction, bytes, began_ns } = sample;
@@ -325,5 +331,17 @@ impl<R: Runtime> Turn<'_, R> {
             self.queue.observe(sample);
         }
         result
+    }
+}
+
+/// Records the duration of a turn's operations when it is dropped.
+pub(crate) struct Stopwatch<R: Runtime> {
+    queue: Rc<BackgroundQueue<R>>,
+    sample: Sample,
+}
+
+impl<R: Runtime> Drop for Stopwatch<R> {
+    fn drop(&mut self) {
+        self.queue.observe(self.sample);
     }
 }

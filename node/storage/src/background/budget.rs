@@ -125,7 +125,7 @@ impl DriveBudget {
     }
 
     /// The bytes that `work` costs. Writers wait for required work, so it is not charged for operations by a guess.
-    pub(super) fn charged_bytes(&self, priority: Priority, work: Work) -> u64 {
+    fn charged_bytes(&self, priority: Priority, work: Work) -> u64 {
         if priority == Priority::Required || self.limits.operations_per_second > 0 {
             return work.bytes;
         }
@@ -180,7 +180,7 @@ impl DriveBudget {
         start_ns.saturating_sub(now_ns)
     }
 
-    /// Records a large operation of `bytes`, as they were charged.
+    /// Records a large operation.
     pub(super) fn observe(&self, direction: Direction, bytes: u64, began_ns: u64, ended_ns: u64) {
         // An operation of a probe may begin a moment before the probe does.
         self.meter(direction).observe(bytes, began_ns + WAIT_NS_MIN, ended_ns + WAIT_NS_MIN);

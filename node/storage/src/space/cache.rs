@@ -171,6 +171,8 @@ pub struct CacheCounts {
     pub device_read_bytes: u64,
     /// Bytes of the page file that were read outside every background class.
     pub foreground_read_bytes: u64,
+    /// The number of those reads. The refill of a read-ahead window counts as one.
+    pub foreground_reads: u64,
     pub evictions: u64,
     /// Pages whose checksum was wrong.
     pub corrupt_pages: u64,
@@ -536,7 +538,9 @@ impl<D: Disk> PageCache<D> {
     }
 
     pub(super) fn count_foreground_read(&self, bytes: usize) {
-        self.state.borrow_mut().counts.foreground_read_bytes += bytes as u64;
+        let counts = &mut self.state.borrow_mut().counts;
+        counts.foreground_read_bytes += bytes as u64;
+        counts.foreground_reads += u64::from(bytes > 0);
     }
 
     /// Compares what was read with its reference, and then decrypts it.

@@ -23,7 +23,7 @@ use super::{
     pins::PinKey,
     wait::{Detached, detach},
 };
-use crate::background::{BackgroundQueue, IoClass};
+use crate::background::{BackgroundQueue, IoClass, Stopwatch};
 use crate::encryption::{BlockLayout, Cipher};
 use evenkeel_host::queue::{Flow, Permit, ShardQueue};
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, HistogramSnapshot, Runtime, Slicer, Urgency};
@@ -259,26 +259,35 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         pin: &Pin<D, R>,
         access: Access,
         permit: Option<Permit>,
+        stopwatch: Option<Rc<Stopwatch<R>>>,
     ) -> Vec<PageRead<D::Buffer>> {
         if self.inner.background.current().is_none() {
             let missing = references.iter().filter(|leaf| self.inner.cache.lacks(leaf, PageKind::Leaf));
             self.inner.cache.count_foreground_read(missing.map(|leaf| leaf.extent.bytes()).sum());
         }
         let _scope = self.drive_queue().map(|queue| queue.enter(self.flow()));
-        self.inner.cache.prefetch_all(&self.inner.runtime, references, access, pin, permit)
+        let keep = (pin.clone(), stopwatch);
+        self.inner.cache.prefetch_all(&self.inner.runtime, references, access, &keep, permit)
     }
 
     /// Waits for a background job's turn for the device reads that a prefetch of these leaves takes.
-    pub(crate) async fn admit_prefetch(&self, class: IoClass, leaves: impl Iterator<Item = PageReference>) {
+    pub(crate) async fn admit_prefetch(
+        &self,
+        class: IoClass,
+        leaves: impl Iterator<Item = PageReference>,
+    ) -> Option<Rc<Stopwatch<R>>> {
         let missing = leaves.filter(|leaf| self.inner.cache.lacks(leaf, PageKind::Leaf));
         let mut extents: Vec<Extent> = missing.map(|leaf| leaf.extent).collect();
         extents.sort_unstable_by_key(|extent| extent.first_block);
         let adjoins =
             |one: &Extent, next: &Extent| one.first_block + u64::from(one.blocks) == next.first_block;
         let bytes: usize = extents.iter().map(|extent| extent.bytes()).sum();
-        if bytes > 0 {
-            self.inner.background.admit_reads(class, bytes, extents.chunk_by(adjoins).count()).await;
+        if bytes == 0 {
+            return None;
         }
+        let queue = &self.inner.background;
+        let operations = extents.chunk_by(adjoins).count();
+        queue.stopwatch(queue.admit_reads(class, bytes, operations).await)
     }
 
     /// Reads blocks in one operation, bypassing the cache. The pages in them must be [checked](Self::check).

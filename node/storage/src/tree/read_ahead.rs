@@ -3,9 +3,11 @@
 //! A traversal announces the leaves it will need, in order. It may read others in between.
 
 use super::pages::{LeafPage, TreeError, TreePage, leaf_page};
+use crate::background::Stopwatch;
 use crate::space::{Access, PageKind, PageRead, PageReference, Pages, Pin};
 use evenkeel_host::{BLOCK_BYTES, BURST_BYTES, Disk, Runtime, queue::Permit};
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 /// Size of the read-ahead window. Limited to one write burst, since the WAL shares the device.
 const AHEAD_BYTES: usize = BURST_BYTES;
@@ -71,7 +73,7 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
         let beyond = self.beyond.take()?;
         // A background job must wait for its turn first.
         if self.pages.background().current().is_none() {
-            self.prefetch_more(None);
+            self.prefetch_more(None, None);
         }
         Some(beyond)
     }
@@ -79,14 +81,15 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
     /// The next leaf, whether it was announced or not.
     pub(super) async fn leaf(&mut self, reference: PageReference) -> Result<LeafPage<D>, TreeError> {
         let is_first = self.begun.is_empty();
+        let mut stopwatch = None;
         if let Some(class) = self.pages.background().current()
             && self.due().next().is_some()
         {
             // Boxed, to keep the futures of requests small.
-            Box::pin(self.pages.admit_prefetch(class, self.due())).await;
+            stopwatch = Box::pin(self.pages.admit_prefetch(class, self.due())).await;
         }
         let permit = self.admit_refill().await;
-        if self.prefetch_more(permit) && !is_first {
+        if self.prefetch_more(permit, stopwatch) && !is_first {
             // Yield, or a long, fully cached range would starve other tasks.
             self.pages.disk().yield_now().await;
         }
@@ -119,7 +122,7 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
     }
 
     /// Starts the reads that are due; returns whether there were any.
-    fn prefetch_more(&mut self, permit: Option<Permit>) -> bool {
+    fn prefetch_more(&mut self, permit: Option<Permit>, stopwatch: Option<Rc<Stopwatch<R>>>) -> bool {
         let next: Vec<_> = self.due().collect();
         if next.is_empty() {
             return false;
@@ -128,7 +131,7 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
             self.wanted_bytes -= reference.extent.bytes();
             self.begun_bytes += reference.extent.bytes();
         }
-        let begun = self.pages.prefetch_leaves(&next, &self.pin, self.access, permit);
+        let begun = self.pages.prefetch_leaves(&next, &self.pin, self.access, permit, stopwatch);
         self.begun.extend(next.into_iter().zip(begun));
         true
     }
