@@ -4,7 +4,8 @@
 
 use super::steps::{self, Io, Outcome, Pick, Picker, Request, Span, Step, Tally};
 use crate::error::{BenchError, InPhase};
-use evenkeel_driver::{Core, CoreConfig, CoreDisk, CoreRuntime, DiskConfig, run_core};
+use evenkeel_driver::{Core, CoreConfig, CoreDisk, CoreRuntime, DeviceQueue, DiskConfig, run_core};
+use evenkeel_host::queue::{DriveQueue, QueuedDisk};
 use evenkeel_host::{BLOCK_BYTES, Runtime};
 use evenkeel_model::{Ballot, ClusterId, Generation, NodeId, PartitionId, ShardId, Timestamp};
 use evenkeel_storage::{
@@ -14,8 +15,10 @@ use evenkeel_storage::{
 use std::cell::Cell;
 use std::future::Future;
 use std::ops::ControlFlow;
+use std::os::unix::fs::MetadataExt;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
@@ -91,7 +94,7 @@ pub fn perform(request: Request) -> Result<Outcome, BenchError> {
 
 struct EvenkeelEngine {
     core: Core,
-    engine: Engine<CoreDisk, CoreRuntime>,
+    engine: Engine<QueuedDisk<CoreDisk, CoreRuntime>, CoreRuntime>,
     request: Request,
     /// The applied position of each partition.
     applied: Vec<Cell<Position>>,
@@ -131,6 +134,9 @@ fn partition(key: &[u8]) -> PartitionId {
 impl EvenkeelEngine {
     async fn open(core: &Core, request: Request) -> Result<EvenkeelEngine, String> {
         let disk = core.open_disk(&request.directory, DiskConfig::default()).await.map_err(text)?;
+        let device = DeviceQueue::or_default(request.directory.metadata().map_err(text)?.dev());
+        let drive = Arc::new(DriveQueue::new(device.depth, device.split_bytes));
+        let disk = QueuedDisk::new(disk, core.runtime(), &drive);
         let opened = Engine::open(disk, core.runtime(), config(&request)).await;
         let (engine, recovery) = opened.map_err(text)?;
         for found in &recovery.partitions {
@@ -485,7 +491,10 @@ impl EvenkeelEngine {
 }
 
 /// Runs checkpoints as needed until the engine stops, as a shard does.
-async fn run_checkpoints(engine: Engine<CoreDisk, CoreRuntime>, runtime: CoreRuntime) {
+async fn run_checkpoints(
+    engine: Engine<QueuedDisk<CoreDisk, CoreRuntime>, CoreRuntime>,
+    runtime: CoreRuntime,
+) {
     while let Some(due) = engine.schedule().checkpoints_due().await {
         let mut failed = false;
         for id in due {

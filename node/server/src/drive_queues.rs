@@ -11,11 +11,7 @@ use std::sync::Arc;
 pub fn drive_queues(store: &Store, configured_depth: u32) -> Vec<Arc<DriveQueue>> {
     let (mut drives, mut queues) = (BTreeMap::new(), Vec::new());
     for shard in &store.shards {
-        let device = DeviceQueue::of(shard.device).unwrap_or_else(|| DeviceQueue {
-            names: vec![shard.device.to_string()],
-            depth: DeviceQueue::DEFAULT_DEPTH,
-            split_bytes: DeviceQueue::DEFAULT_SPLIT_BYTES,
-        });
+        let device = DeviceQueue::or_default(shard.device);
         let depth = if configured_depth == 0 { device.depth } else { configured_depth };
         let new = || Arc::new(DriveQueue::new(depth, device.split_bytes));
         queues.push(Arc::clone(drives.entry(device.names).or_insert_with(new)));

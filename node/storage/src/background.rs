@@ -1,7 +1,7 @@
 //! Schedules a shard's background I/O.
 //!
 //! A drive serves operations roughly in order, so a WAL write or a cold read waits for all bytes that were submitted before
-//! it. Those two therefore go straight to the drive. Everything else passes the shard's [`BackgroundQueue`], which takes turns
+//! it. Those two therefore wait for no budget. Everything else passes the shard's [`BackgroundQueue`], which takes turns
 //! with the other shards on the drive's [`DriveBudget`].
 
 mod budget;

@@ -23,13 +23,22 @@ impl DeviceQueue {
     /// The depth of a device that sysfs does not describe: that of a small cloud volume.
     pub const DEFAULT_DEPTH: u32 = 64;
     /// The same for the size of an operation.
-    pub const DEFAULT_SPLIT_BYTES: usize = 256 * 1024;
+    const DEFAULT_SPLIT_BYTES: usize = 256 * 1024;
 
     /// The queue behind the file system with this device number. `None` if it has no block device of its own, as with
     /// btrfs, ZFS, overlayfs, tmpfs and NFS.
     pub fn of(device: u64) -> Option<DeviceQueue> {
         let link = format!("/sys/dev/block/{}:{}", libc::major(device), libc::minor(device));
         DeviceQueue::at(Path::new("/sys/block"), Path::new(&link))
+    }
+
+    /// Like [`of`](Self::of), with the defaults for a file system that sysfs does not describe.
+    pub fn or_default(device: u64) -> DeviceQueue {
+        DeviceQueue::of(device).unwrap_or_else(|| DeviceQueue {
+            names: vec![device.to_string()],
+            depth: DeviceQueue::DEFAULT_DEPTH,
+            split_bytes: DeviceQueue::DEFAULT_SPLIT_BYTES,
+        })
     }
 
     /// `disks` is the directory that lists all whole disks.
