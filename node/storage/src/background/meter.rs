@@ -17,19 +17,28 @@ const PROBE_INTERVAL_NS: u64 = 200_000_000;
 /// A probe lasts as long as three consecutive bursts. That adds one burst to the queue of a drive that has no parallelism.
 const PROBE_BYTES: u64 = 3 * MIB / 4;
 const PROBE_NS_MAX: u64 = PROBE_INTERVAL_NS / 4;
+/// The size of a sample outside probes.
+const SAMPLE_BYTES: u64 = 6 * MIB;
 
 /// Completed operations, and the time for which they kept the drive busy.
 #[derive(Debug, Default)]
 struct Sample {
     bytes: AtomicU64,
     busy_ns: AtomicU64,
+    /// When the last operation ended.
+    ended_ns: AtomicU64,
 }
 
 impl Sample {
-    /// Returns the busy time so far.
-    fn add(&self, bytes: u64, busy_ns: u64) -> u64 {
+    /// Adds an operation, and the part of its time that no earlier one has covered.
+    fn add(&self, bytes: u64, began_ns: u64, ended_ns: u64) {
+        let covered_ns = self.ended_ns.fetch_max(ended_ns, Relaxed);
+        self.busy_ns.fetch_add(ended_ns.saturating_sub(covered_ns.max(began_ns)), Relaxed);
         self.bytes.fetch_add(bytes, Relaxed);
-        self.busy_ns.fetch_add(busy_ns, Relaxed) + busy_ns
+    }
+
+    fn bytes(&self) -> u64 {
+        self.bytes.load(Relaxed)
     }
 
     /// Starts a new sample. `None` if this one is empty.
@@ -44,11 +53,10 @@ pub(super) struct Meter {
     latency_ns_per_mib: AtomicU64,
     /// How long overlapping operations take together; 0 if unknown.
     busy_ns_per_mib: AtomicU64,
-    /// When the last operation ended.
-    ended_ns: AtomicU64,
     /// The latest half of a probe interval in which an operation began.
     half_interval: AtomicU64,
     recent: Sample,
+    /// Separate, so that a probe's wait behind a backlog counts against it.
     probe: Sample,
 }
 
@@ -75,7 +83,6 @@ impl Meter {
     /// Records a large operation.
     pub(super) fn observe(&self, bytes: u64, began_ns: u64, ended_ns: u64) {
         let took_ns = ended_ns.saturating_sub(began_ns);
-        let busy_ns = ended_ns.saturating_sub(self.ended_ns.fetch_max(ended_ns, Relaxed).max(began_ns));
         let half_interval = began_ns / (PROBE_INTERVAL_NS / 2);
         if self.half_interval.fetch_max(half_interval, Relaxed) < half_interval
             && let Some(sample) = self.probe.take_ns_per_mib()
@@ -83,15 +90,16 @@ impl Meter {
             self.follow_busy_time(sample);
         }
         if self.probe_start_ns(began_ns).is_some() {
-            // The wait for the first completion is part latency and part work on the whole probe.
-            let is_first = self.probe.bytes.load(Relaxed) == 0;
-            self.probe.add(bytes, if is_first { busy_ns.max(took_ns / 2) } else { busy_ns });
+            // Some of the wait for the first completion is latency, during which the drive could do other work.
+            let idle_ns = if self.probe.bytes() == 0 { took_ns / 4 } else { 0 };
+            self.probe.add(bytes, began_ns + idle_ns, ended_ns);
         } else {
             self.follow_latency(took_ns.saturating_mul(MIB) / bytes);
         }
+        self.recent.add(bytes, began_ns, ended_ns);
         // Outside a probe, a slow sample may only show that the budget held work back.
         let estimate = self.busy_ns_per_mib.load(Relaxed);
-        if self.recent.add(bytes, busy_ns) >= self.probe_ns()
+        if self.recent.bytes() >= SAMPLE_BYTES
             && let Some(sample) = self.recent.take_ns_per_mib()
             && (estimate == 0 || sample < estimate)
         {

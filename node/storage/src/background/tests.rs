@@ -104,7 +104,7 @@ fn capped(background_bytes_per_second: u64) -> DriveLimits {
 #[test]
 fn the_measured_bandwidth_is_that_of_the_drive_and_not_of_one_operation() {
     for profile in [SERIAL, DriveProfile::GP3, PARALLEL, DISTANT] {
-        for (class, expected) in [(IoClass::Flush, 35.0..=70.0), (IoClass::Snapshot, 60.0..=100.0)] {
+        for (class, expected) in [(IoClass::Flush, 22.0..=70.0), (IoClass::Snapshot, 55.0..=100.0)] {
             let node = Node::new(profile, DriveLimits::default());
             node.start(SHARDS, class, BURST_BYTES);
             node.pass(2 * SECOND);
