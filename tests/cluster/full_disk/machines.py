@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from deployment import MIB, Server
-from testbed import Testbed, run
+from testbed import Testbed
 
 # XFS needs at least 300 MiB, so a ballast file takes the space that a node is not to have.
 IMAGE_MIB = 320
@@ -43,11 +43,6 @@ class Loopback(Testbed):
             server.settings["http.listen"] = f"{address}:8000"
 
     def mount_disk(self, directory: Path, file_system: str, free_mib: int) -> None:
-        """Mounts a new loop device, which the kernel releases when it is unmounted."""
-        image = directory.with_suffix(".img")
-        run("truncate", "--size", f"{IMAGE_MIB}M", image)
-        run(*MKFS[file_system], image)
-        run("mount", "-o", "loop", image, directory)
-        self.stack.callback(run, "umount", "--lazy", directory)
+        self.mount(directory, self.new_drive(directory.with_suffix(".img"), MKFS[file_system], IMAGE_MIB))
         with (directory / "ballast").open("wb") as ballast:
             os.posix_fallocate(ballast.fileno(), 0, shutil.disk_usage(directory).free - free_mib * MIB)

@@ -1,7 +1,5 @@
 """Latency per second while every kind of background work runs, with ten times as much data as memory."""
 
-import re
-import signal
 import statistics
 from typing import Any
 
@@ -22,33 +20,46 @@ EVENTS = {
     "scrub rounds": "scrub_rounds_total",
     "splits": "partition_splits_total",
 }
-
-
-def set_storage(node: Server, key: str, value: int) -> None:
-    """Changes the configuration file, and has a running node reload it."""
-    text = re.sub(rf"(?m)^{key} =.*\n", "", node.config.read_text())
-    if not re.search(r"(?m)^\[storage\]$", text):
-        text += "\n[storage]\n"
-    node.config.write_text(re.sub(r"(?m)^\[storage\]$", f"[storage]\n{key} = {value}", text))
-    if node.child:
-        node.process().send_signal(signal.SIGHUP)
+SPLIT_SECOND = 420
+# These do not overlap, and together they cover all I/O of a running node.
+IO_METRICS = {
+    "WAL writes": "wal_written_bytes_total",
+    "WAL reads": "wal_read_back_bytes_total",
+    "request reads": "foreground_read_bytes_total",
+    "background": "background_io_bytes_total",
+}
 
 
 def count_events(cluster: Cluster) -> dict[str, float]:
-    return {name: sum(sum(node.metric(metric)) for node in cluster.nodes) for name, metric in EVENTS.items()}
+    return {name: cluster.total(metric) for name, metric in EVENTS.items()}
 
 
-def describe_medians(turns: list[Any], kind: str) -> str:
+def count_io(node: Server) -> dict[str, float]:
+    return {name: sum(node.metric(metric)) for name, metric in IO_METRICS.items()} | {"device": node.device_bytes()}
+
+
+def judge_io(node: Server, before: dict[str, float]) -> Row:
+    mib = {name: (count - before[name]) / MIB for name, count in count_io(node).items()}
+    counted = sum(mib[name] for name in IO_METRICS)
+    terms = ", ".join(f"{name} {amount:,.0f}" for name, amount in mib.items())
+    measured = f"{100 * mib['device'] / counted:.0f} % of the sum; MiB: {terms}"
+    requirement = f"{node.host}: device bytes are within 10 % of the metrics"
+    return Row(requirement, measured, abs(mib["device"] - counted) <= 0.1 * counted)
+
+
+def describe_medians(turns: list[Any], judged: list[Any], kind: str) -> str:
+    """Compares the seconds in `judged` with the usual median of all `turns`."""
+
     def median_ms(turn: Any) -> float:
         own = {name: figures for name, figures in turn["operations"].items() if name == kind}
         return latency_ms({"operations": own}, "p50", "intended")
 
     usual = statistics.median(map(median_ms, turns))
-    slow = [turn for turn in turns if median_ms(turn) > 2 * usual]
+    slow = [turn for turn in judged if median_ms(turn) > 2 * usual]
     stalled = sum(turn["machine_stalls"]["count"] > 0 for turn in slow)
     return (
-        f"usually {usual:.2f} ms, at worst {max(map(median_ms, turns)):.1f} ms; "
-        f"{len(slow)} of {len(turns)} exceed it, {stalled} of them with a stall of the machine"
+        f"usually {usual:.2f} ms, at worst {max(map(median_ms, judged)):.1f} ms; "
+        f"{len(slow)} of {len(judged)} exceed it, {stalled} of them with a stall of the machine"
     )
 
 
@@ -60,20 +71,22 @@ def background_work(bed: Testbed) -> Rows:
     cluster.router.settings |= archive
     for node in cluster.nodes:
         # A round over the empty node would postpone the next one by an hour.
-        set_storage(node, "scrub_bytes_per_second", 0)
+        node.set_storage("scrub_bytes_per_second", 0)
     with cluster:
         closed = Load(cluster, "capacity", f"{MIX} --rate max", 30, warm_up=10, start_timeout=FILL_SECONDS_MAX)
         rate = round(closed.results().per_second / 3)
         options = f"{MIX} --no-fill --rate {rate} --html={bed.logs / 'background.html'}"
-        load, before = Load(cluster, "background", options, SECONDS, warm_up=10), count_events(cluster)
+        load = Load(cluster, "background", options, SECONDS, warm_up=10)
+        before = count_events(cluster)
+        io_before = {node: count_io(node) for node in cluster.nodes}
         load.sleep_until(60)
         for node in cluster.nodes:
-            set_storage(node, "scrub_bytes_per_second", 16 * MIB)
+            node.set_storage("scrub_bytes_per_second", 16 * MIB)
         load.sleep_until(180)
         backup = cluster.api("CreateBackup", TableName=TABLE, BackupName="during")["BackupDetails"]["BackupArn"]
-        load.sleep_until(420)
+        load.sleep_until(SPLIT_SECOND)
         for node in cluster.nodes:
-            set_storage(node, "partition_bytes_max", ITEMS * ITEM_BYTES // 4)
+            node.set_storage("partition_bytes_max", ITEMS * ITEM_BYTES // 4)
         results = load.results()
         events = {name: count - before[name] for name, count in count_events(cluster).items()}
         details = cluster.api("DescribeBackup", BackupArn=backup)["BackupDescription"]["BackupDetails"]
@@ -81,6 +94,11 @@ def background_work(bed: Testbed) -> Rows:
         described = ", ".join(f"{name}: {count:.0f}" for name, count in events.items())
         yield Row("every kind of work occurs", described, min(events.values()) > 0)
         yield Row(f"no request fails at {rate:,} per second", results.describe_failures(), results.failures == 0)
+        for node in cluster.nodes:
+            yield judge_io(node, io_before[node])
+        turns = results.window
+        after_splits = [turn for turn in turns if turn["at_seconds"] >= turns[0]["at_seconds"] + SPLIT_SECOND]
         for kind in ("get", "put"):
-            target = f"target: no second's median {kind} exceeds twice the usual one"
-            yield Row(target, describe_medians(results.window, kind), None)
+            target = f"target: no second's median {kind} after the splits exceeds twice the usual one"
+            yield Row(target, describe_medians(turns, after_splits, kind), None)
+            yield Row("the same, in all ten minutes", describe_medians(turns, turns, kind), None)

@@ -71,12 +71,13 @@ def broken_path(bed: Testbed) -> Rows:
 def slow_drive(bed: Testbed) -> Rows:
     cluster = Cluster(bed, {"storage.memtable_bytes_max": 16 * MIB, "storage.page_cache_bytes": 16 * MIB})
     # All nodes get the same kind of drive, so that none is an outlier before the fault.
-    for node in cluster.nodes:
-        bed.mount_drive(node.data)
+    drives = {node: bed.new_drive(node.data.with_suffix(".img")) for node in cluster.nodes}
+    for node, device in drives.items():
+        bed.mount_drive(node.data, device)
     with cluster:
         load = Load(cluster, "load", f"{MIXED} --items 150000", FAULT_SECOND + 25)
         node = cluster.faulty
-        yield from under_fault(cluster, load, lambda: bed.limit_reads(node.process(), node.data, 10), 10)
+        yield from under_fault(cluster, load, lambda: bed.limit_reads(node.process(), drives[node], 10), 10)
 
 
 def packet_loss(bed: Testbed) -> Rows:

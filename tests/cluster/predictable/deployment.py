@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import signal
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -51,6 +52,17 @@ class Server:
         child.wait(TIMEOUT_SECONDS)
         self.child = None
 
+    def set_storage(self, key: str, value: int | None) -> None:
+        """Changes the configuration file, and has a running node reload it. None restores the default."""
+        text = re.sub(rf"(?m)^{key} =.*\n", "", self.config.read_text())
+        if not re.search(r"(?m)^\[storage\]$", text):
+            text += "\n[storage]\n"
+        if value is not None:
+            text = re.sub(r"(?m)^\[storage\]$", f"[storage]\n{key} = {value}", text)
+        self.config.write_text(text)
+        if self.child:
+            self.process().send_signal(signal.SIGHUP)
+
     def get(self, path: str) -> str | None:
         """A page of the admin endpoint, or None if the request fails."""
         try:
@@ -67,6 +79,11 @@ class Server:
             raise StepError(f"{self.host} serves no metrics")
         return [float(value) for value in re.findall(rf"(?m)^evenkeel_{name}(?:{{.*}})? (\S+)$", page)]
 
+    def device_bytes(self) -> int:
+        """What the process has read from and written to drives, as the kernel counts it."""
+        counts = dict(line.split(": ") for line in Path(f"/proc/{self.process().pid}/io").read_text().splitlines())
+        return int(counts["read_bytes"]) + int(counts["write_bytes"])
+
     def peak_rss_mib(self) -> float:
         return int(Path(f"/proc/{self.process().pid}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
 
@@ -75,13 +92,19 @@ class Cluster:
     """Runs inside a `with` block, at whose end the metrics are saved and no server may have crashed."""
 
     def __init__(
-        self, bed: Testbed, settings: dict[str, object] | None = None, region: str = "us-east-1", encrypt: bool = False
+        self,
+        bed: Testbed,
+        settings: dict[str, object] | None = None,
+        region: str = "us-east-1",
+        encrypt: bool = False,
+        shards: int = 1,
     ) -> None:
         self.bed, self.region = bed, region
         directory, router = bed.data / region, f"{region[:2]}-router.test"
         hosts = {number: f"{region[:2]}-node{number}.test" for number in (1, 2, 3)}
         machines = [*(f"{host}=z{number}" for number, host in hosts.items()), f"--router={router}=z{FAULTY_NODE}"]
-        run(BINARY, "init", *machines, "--cores-per-node=1", "--dir", directory, *(["--encrypt"] if encrypt else []))
+        options = [f"--cores-per-node={shards}", *(["--encrypt"] if encrypt else [])]
+        run(BINARY, "init", *machines, "--dir", directory, *options)
         settings = {"node.pin": "false", "node.memory_bytes": MEMORY_MIB * MIB} | (settings or {})
         self.nodes = [Server(bed, "node", directory / host, settings) for host in hosts.values()]
         self.router = Server(bed, "router", directory / router, {"authentication.mode": "off", "http.region": region})
@@ -91,11 +114,14 @@ class Cluster:
         self.url = f"http://{bed.addresses[router]}:8000"
         self.option = f"--cluster={directory / 'operator'}"
 
-    def __enter__(self) -> None:
+    def start_nodes(self) -> None:
         for node in self.nodes:
             node.start()
         for node in self.nodes:
             node.wait_ready()
+
+    def __enter__(self) -> None:
+        self.start_nodes()
         self.router.start()
         self.router.wait_ready()
         wait_until("`status --check` to pass", lambda: self.check() == [])
@@ -112,6 +138,9 @@ class Cluster:
 
     def run(self, *arguments: str | Path) -> str:
         return run(BINARY, *arguments, self.option)
+
+    def total(self, metric: str) -> float:
+        return sum(sum(node.metric(metric)) for node in self.nodes)
 
     def check(self) -> list[str] | None:
         """The reasons why `status --check` fails, as `kind: message`, or None if the cluster is unavailable."""

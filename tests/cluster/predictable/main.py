@@ -14,6 +14,7 @@ from pathlib import Path
 
 from background import background_work
 from cases import Row, Rows, all_cases
+from drives import DRIVE_CASES
 from testbed import StepError, Testbed, isolate
 
 VERDICTS = {True: "met", False: "**missed**", None: "reported"}
@@ -40,7 +41,7 @@ def main() -> int:
     arguments = parser.parse_args()
     if arguments.outage_seconds < 10:
         parser.error("the outage must last at least 10 seconds")
-    cases = all_cases(arguments.outage_seconds)
+    cases = all_cases(arguments.outage_seconds) | DRIVE_CASES
     cases["background"] = ("Ten minutes at a third of capacity", background_work)
     for wanted in arguments.cases:
         if not any(name.startswith(wanted) for name in cases):

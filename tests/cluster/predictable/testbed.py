@@ -3,7 +3,7 @@
 import os
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -11,6 +11,8 @@ from pathlib import Path
 ENVIRONMENT = {name: value for name, value in os.environ.items() if name.startswith(("PATH", "EVENKEEL_", "RUST_"))}
 SUBNET = "198.18.0"  # Reserved for benchmarks by RFC 2544.
 TIMEOUT_SECONDS = 60
+DRIVE_MIB = 32 << 10
+MKFS = ("mkfs.ext4", "-q", "-E", "lazy_journal_init=1")
 
 
 class StepError(Exception):
@@ -127,25 +129,46 @@ class Testbed:
         self.stack.callback(child.kill)
         return child
 
-    def mount_drive(self, directory: Path) -> None:
-        """Mounts a new loop device, which the kernel releases when it is unmounted."""
-        image = directory.with_suffix(".img")
-        run("truncate", "--size", "32G", image)
-        run("mkfs.ext4", "-q", "-E", "lazy_journal_init=1", image)
-        run("mount", "-o", "loop,noinit_itable", image, directory)
+    def attach(self, backing: Path, *options: str) -> Path:
+        """A new loop device, which the kernel releases when its last user closes it."""
+        device = Path(run("losetup", "--find", "--show", *options, backing).strip())
+        try:
+            self.stack.enter_context(device.open("rb"))
+        finally:
+            # On an open device this only marks it, so it is released even if the test is killed.
+            run("losetup", "--detach", device)
+        return device
+
+    def mount(self, directory: Path, *source: str | Path) -> None:
+        run("mount", *source, directory)
         self.stack.callback(run, "umount", "--lazy", directory)
 
-    def limit_reads(self, child: subprocess.Popen[bytes], drive: Path, per_second: int) -> None:
-        """Throttles a process's reads from a drive of `mount_drive` for the rest of the case."""
-        device = f"{os.major(drive.stat().st_dev)}:{os.minor(drive.stat().st_dev)}"
+    def memory_directory(self, name: str) -> Path:
+        directory = self.data / name
+        directory.mkdir()
+        self.mount(directory, "-t", "tmpfs", "tmpfs")
+        return directory
+
+    def new_drive(self, image: Path, mkfs: Sequence[str] = MKFS, mib: int = DRIVE_MIB) -> Path:
+        """A loop device with an empty file system."""
+        run("truncate", "--size", f"{mib}M", image)
+        run(*mkfs, image)
+        return self.attach(image)
+
+    def mount_drive(self, directory: Path, device: Path) -> None:
+        self.mount(directory, "-o", "noinit_itable", device)
+
+    def limit_reads(self, child: subprocess.Popen[bytes], device: Path, per_second: int) -> None:
+        """Throttles the reads that a process causes on a device of `attach`, for the rest of the case."""
+        number = f"{os.major(device.stat().st_rdev)}:{os.minor(device.stat().st_rdev)}"
         root, file, key, unlimited = Path("/sys/fs/cgroup/blkio"), "blkio.throttle.read_iops_device", "", "0"
         if not root.exists():
             root, file, key, unlimited = root.parent, "io.max", "riops=", "max"
-        group = root / self.data.name
+        group = root / f"{self.data.name}-{device.name}"
         group.mkdir()
         self.stack.callback(group.rmdir)
         self.stack.callback(child.wait)
         self.stack.callback(child.kill)
-        (group / file).write_text(f"{device} {key}{per_second}")
-        self.stack.callback((group / file).write_text, f"{device} {key}{unlimited}")
+        (group / file).write_text(f"{number} {key}{per_second}")
+        self.stack.callback((group / file).write_text, f"{number} {key}{unlimited}")
         (group / "cgroup.procs").write_text(str(child.pid))
