@@ -182,6 +182,7 @@ impl DriveBudget {
 
     /// Records a large operation.
     pub(super) fn observe(&self, direction: Direction, bytes: u64, began_ns: u64, ended_ns: u64) {
+        self.meter(direction).start_at(self.measured_ns_per_mib(direction));
         // An operation of a probe may begin a moment before the probe does.
         self.meter(direction).observe(bytes, began_ns + WAIT_NS_MIN, ended_ns + WAIT_NS_MIN);
     }

@@ -70,6 +70,13 @@ impl Meter {
         }
     }
 
+    /// Gives a meter without samples a starting point. From 0 it would rise slowly, and pace nothing meanwhile.
+    pub(super) fn start_at(&self, ns_per_mib: u64) {
+        if self.latency_ns_per_mib.load(Relaxed) == 0 {
+            self.latency_ns_per_mib.store(ns_per_mib, Relaxed);
+        }
+    }
+
     fn probe_ns(&self) -> u64 {
         (self.latency_ns_per_mib.load(Relaxed) * PROBE_BYTES / MIB).min(PROBE_NS_MAX)
     }

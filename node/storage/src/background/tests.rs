@@ -128,6 +128,20 @@ fn the_estimate_follows_a_drive_that_only_reads() {
 }
 
 #[test]
+fn the_first_reads_are_paced_by_the_bandwidth_of_writes() {
+    let node = Node::new(SERIAL, DriveLimits::default());
+    let mut now_ns = 0;
+    for _ in 0..100 {
+        let took_ns = BURST_BYTES as u64 * 1_000_000_000 / SERIAL.bytes_per_second;
+        node.queues[0].drive.borrow().observe(Direction::Write, BURST_BYTES as u64, now_ns, now_ns + took_ns);
+        now_ns += took_ns;
+    }
+    node.pass(SECOND);
+    node.start(4, IoClass::Scrub, BURST_BYTES);
+    assert_within(node.drive_share(SECOND / 4, IoClass::Scrub), 42.0..=60.0);
+}
+
+#[test]
 fn one_stall_hardly_changes_the_budget() {
     let budget = DriveBudget::default();
     let mut now_ns = 0;
