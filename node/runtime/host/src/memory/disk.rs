@@ -480,6 +480,11 @@ impl Disk for MemoryDisk {
         offset: u64,
         bytes: usize,
     ) -> Result<Option<MemoryBuffer>, DiskError> {
+        // A drive sees only the sectors, as in production. Without one, a fault can hit any part of their blocks.
+        if self.state.borrow().drive.is_some() {
+            self.state.borrow_mut().bytes_read += bytes as u64;
+            return self.submit(Work::Read { file, offset, bytes }, None).await.map(Some);
+        }
         let skipped = offset as usize % BLOCK_BYTES;
         let buffer = self.buffer((skipped + bytes).next_multiple_of(BLOCK_BYTES));
         let blocks = self.read(file, offset - skipped as u64, buffer).await?;
