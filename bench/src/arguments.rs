@@ -60,6 +60,11 @@ pub enum BenchCommand {
     /// Starts three one-core nodes and routers as processes, with items of 1 KiB in memory. Idle work is subtracted, and
     /// the client's work is not counted. Takes about a minute.
     Cost(crate::cost::CostArguments),
+    /// Measure write stalls on one node with more data than memory, at its capacity and at 60 and 80 % of it.
+    ///
+    /// Starts a node on one CPU and the load generator on another, with half gets and half puts of 1 KiB. A closed loop
+    /// finds the capacity, and two open loops follow. Takes about five minutes by default.
+    Stalls(Box<crate::run::stalls::StallsArguments>),
     /// Measure GetItem over HTTP, alone and alongside maximum-size scans and batches.
     Front(FrontArguments),
     /// Measure this disk and the limits it sets for puts and gets.

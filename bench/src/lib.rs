@@ -81,6 +81,7 @@ pub fn run(arguments: BenchArguments, version: &str) -> Result<(), BenchError> {
         BenchCommand::Ycsb(arguments) => run::ycsb::run(&arguments, program),
         BenchCommand::Ab(arguments) => run::ab::run(&arguments, program),
         BenchCommand::Knee(arguments) => run::knee::run(&arguments, program),
+        BenchCommand::Stalls(arguments) => run::stalls::run(&arguments, program),
         BenchCommand::Quick(arguments) => quick::run(&arguments),
         BenchCommand::Cost(arguments) => cost::run(&arguments),
         BenchCommand::Front(arguments) => front::run(&arguments),

@@ -8,7 +8,7 @@ mod live;
 use crate::error::BenchError;
 use crate::results::{self, Results, Setup, Summary};
 use clap::Args;
-use evenkeel_load::Interval;
+use evenkeel_load::{Interval, Stage};
 use hdr::HdrLog;
 use lines::Lines;
 use live::Live;
@@ -97,6 +97,12 @@ impl Output {
         })
     }
 
+    /// Appends stages whose rate follows from the results so far.
+    pub fn add_stages(&mut self, stages: &[Stage]) {
+        self.setup.stages.extend_from_slice(stages);
+        self.summary.add_stages(stages);
+    }
+
     /// Whether any result has been recorded.
     pub fn has_started(&self) -> bool {
         self.summary.has_started()
@@ -140,7 +146,7 @@ impl Output {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_load::{Kind, Pace, Stage};
+    use evenkeel_load::{Kind, Pace};
     use std::time::Duration;
 
     const SECOND: Duration = Duration::from_secs(1);

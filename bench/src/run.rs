@@ -5,6 +5,7 @@
 pub mod ab;
 pub mod knee;
 pub mod plan;
+pub mod stalls;
 pub mod ycsb;
 
 use crate::error::BenchError;

@@ -36,6 +36,7 @@ pub fn announce(command: &BenchCommand, program: &String) {
         | BenchCommand::Merge(_)
         | BenchCommand::Ab(_)
         | BenchCommand::Knee(_)
+        | BenchCommand::Stalls(_)
         | BenchCommand::Compare(_)
         | BenchCommand::Step(_) => return,
         BenchCommand::Cost(cost) => (vec![&cost.binary, &cost.against], cost.json == Some(None)),

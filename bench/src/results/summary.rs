@@ -98,6 +98,10 @@ impl Summary {
         self.turns.take(interval);
     }
 
+    pub(crate) fn add_stages(&mut self, stages: &[Stage]) {
+        self.setup.stages.extend_from_slice(stages);
+    }
+
     /// Whether any interval has been recorded.
     pub(crate) fn has_started(&self) -> bool {
         self.began.is_some()

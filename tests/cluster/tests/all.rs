@@ -57,6 +57,7 @@ mod runbooks;
 mod service_manager;
 mod shop;
 mod stale_disk;
+mod stalls;
 mod startup_wait;
 mod stored;
 mod streams;
