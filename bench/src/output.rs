@@ -114,10 +114,15 @@ impl Output {
     /// A file cannot be written any more.
     pub fn take(&mut self, interval: Interval) -> Result<(), BenchError> {
         self.summary.take(&interval);
-        if let Some(log) = &mut self.log
-            && self.setup.is_measured(interval.stage)
-        {
-            log.add(self.summary.began(), &interval)?;
+        if let Some(log) = &mut self.log {
+            for (stage, results) in interval.late_by_stage().chain([(interval.stage, &interval)]) {
+                if self.setup.is_measured(stage) {
+                    let latencies = results.latencies.clone();
+                    let second =
+                        Interval { until: interval.until, latencies, ..Interval::new(stage, interval.from) };
+                    log.add(self.summary.began(), &second)?;
+                }
+            }
         }
         match (&mut self.live, self.summary.so_far(interval.stage)) {
             (Some(live), Some(so_far)) => {
@@ -172,6 +177,13 @@ mod tests {
             let mut interval = Interval::new(stage, SECOND * stage as u32);
             interval.until = interval.from + SECOND;
             interval.end(Kind::Get, SECOND, SECOND, Ok(()));
+            if stage == 1 {
+                // A get of the warm-up ends in the measurement.
+                interval.late.insert(
+                    1,
+                    Interval { latencies: interval.latencies.clone(), ..Interval::new(0, Duration::ZERO) },
+                );
+            }
             output.take(interval).unwrap();
         }
         let results = output.end(true).unwrap();

@@ -117,6 +117,9 @@ fn has_success(results: &Results) -> bool {
 fn no_success(results: &Results) -> BenchError {
     let why = match results.steps.iter().flat_map(|step| &step.faults).next() {
         Some(first) => format!("no operation succeeded, first: {}", describe(first)),
+        None if results.steps.iter().any(|step| step.inherited.is_backlog()) => {
+            "no operation started, because those of the warm-up were still in flight".to_owned()
+        }
         None => "no operation was scheduled; give a higher --rate or a longer --duration".to_owned(),
     };
     BenchError::Check { faults: vec![format!("{}: {why}", results.target)] }

@@ -2,12 +2,12 @@
 //!
 //! There are no per-operation timers: the owner [gives up](InFlightOperations::cancel_until) on operations that time out.
 
-use crate::interval::{Interval, keep_longest};
+use crate::interval::{Inherited, Interval, keep_longest};
 use crate::operation::{Fault, FaultKind, Kind, Operation, Session};
 use crate::recording::Recording;
 use crate::stall_detector::StallDetector;
 use crate::workload::Operations;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -40,6 +40,8 @@ pub struct InFlightOperations<S> {
     stalls: StallDetector,
     /// Results since the last `take`.
     interval: RefCell<Interval>,
+    /// When the current stage began.
+    stage_from: Cell<Duration>,
     recording: Option<Rc<RefCell<Recording>>>,
     /// The number of running closed loops, and whether they should continue.
     loops: Cell<u32>,
@@ -49,6 +51,8 @@ pub struct InFlightOperations<S> {
 /// An in-flight operation.
 struct InFlightOperation {
     kind: Kind,
+    /// The stage in which it was due.
+    stage: usize,
     /// Scheduled and actual start time.
     due: Duration,
     began: Duration,
@@ -77,6 +81,7 @@ impl<S: Session> InFlightOperations<S> {
             next: Cell::new(0),
             stalls: StallDetector::default(),
             interval: RefCell::new(Interval::new(0, Duration::ZERO)),
+            stage_from: Cell::new(Duration::ZERO),
             recording,
             loops: Cell::new(0),
             is_closed: Cell::new(false),
@@ -123,9 +128,10 @@ impl<S: Session> InFlightOperations<S> {
         let (number, kind, began) = (self.next.get(), operation.kind(), self.began.elapsed());
         self.next.set(number + 1);
         self.stalls.on_request(began);
-        let task = spawn_local(Rc::clone(self).execute(number, operation, due)).abort_handle();
-        let flight =
-            InFlightOperation { kind, due: due.unwrap_or(began), began, is_in_loop: due.is_none(), task };
+        let stage = self.interval.borrow().stage;
+        let task = spawn_local(Rc::clone(self).execute(number, stage, operation, due)).abort_handle();
+        let is_in_loop = due.is_none();
+        let flight = InFlightOperation { kind, stage, due: due.unwrap_or(began), began, is_in_loop, task };
         self.in_flight.borrow_mut().insert(number, flight);
         true
     }
@@ -163,9 +169,14 @@ impl<S: Session> InFlightOperations<S> {
 
     /// Returns the current interval and replaces it with `next`.
     pub fn take(&self, next: Interval) -> Interval {
+        let stage = self.interval.borrow().stage;
+        if next.stage != stage {
+            self.stage_from.set(next.from);
+        }
         let (mut interval, now) = (self.interval.replace(next), self.began.elapsed());
         let in_flight = self.in_flight.borrow();
-        let ages = in_flight.values().map(|flight| (flight.kind, now.saturating_sub(flight.due)));
+        let own = in_flight.values().filter(|flight| flight.stage == stage);
+        let ages = own.map(|flight| (flight.kind, now.saturating_sub(flight.due)));
         keep_longest(&mut interval.oldest_in_flight, ages);
         interval
     }
@@ -178,11 +189,23 @@ impl<S: Session> InFlightOperations<S> {
             self.wake_waiter();
             let now = self.began.elapsed();
             let (intended, service) = (now.saturating_sub(flight.due), now.saturating_sub(flight.began));
-            self.interval.borrow_mut().end(flight.kind, intended, service, Err(why.clone()));
+            self.attribute(flight.stage, now).end(flight.kind, intended, service, Err(why.clone()));
             if flight.is_in_loop {
                 self.continue_loop();
             }
         }
+    }
+
+    /// Attributes a completion at `now` to the stage in which the operation was due. Returns where to record it.
+    fn attribute(&self, stage: usize, now: Duration) -> RefMut<'_, Interval> {
+        let mut interval = self.interval.borrow_mut();
+        if stage != interval.stage {
+            let lasted = now.saturating_sub(self.stage_from.get());
+            interval.inherited.add(Inherited { operations: 1, lasted });
+            let until = now.saturating_sub(interval.from);
+            interval.of_stage(stage).until = until;
+        }
+        RefMut::map(interval, |interval| interval.of_stage(stage))
     }
 
     fn take_first(&self, until: Duration) -> Option<InFlightOperation> {
@@ -191,11 +214,11 @@ impl<S: Session> InFlightOperations<S> {
         Some(first.remove())
     }
 
-    async fn execute(self: Rc<Self>, number: u64, operation: Operation, due: Option<Duration>) {
+    async fn execute(self: Rc<Self>, number: u64, stage: usize, operation: Operation, due: Option<Duration>) {
         let began = self.began.elapsed();
         let due_at = due.unwrap_or(began);
         self.record(|recording| recording.begin(began.saturating_sub(due_at)));
-        self.interval.borrow_mut().begin(began.saturating_sub(due_at));
+        self.interval.borrow_mut().of_stage(stage).begin(began.saturating_sub(due_at));
         // Boxed: spawning copies the task several times, and a session's futures can be kilobytes large.
         let result = Box::pin(self.execute_with_retries(&operation, began)).await;
         let ended = self.began.elapsed();
@@ -209,7 +232,7 @@ impl<S: Session> InFlightOperations<S> {
         self.record(|recording| recording.end(operation.kind(), due_at, intended, &result));
         // A failure did not succeed within the timeout. At its own latency, a quick rejection would improve the percentiles.
         let intended = if has_failed { intended.max(self.timeout) } else { intended };
-        self.interval.borrow_mut().end(operation.kind(), intended, service, result);
+        self.attribute(stage, ended).end(operation.kind(), intended, service, result);
         if due.is_none() {
             if has_failed {
                 sleep(BACKOFF).await;
@@ -236,5 +259,46 @@ impl<S: Session> InFlightOperations<S> {
         if !(self.is_closed.get() && self.begin(None)) {
             self.loops.set(self.loops.get() - 1);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory::{Memory, Response, plan};
+    use crate::plan::Pace;
+    use tokio::task::LocalSet;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[tokio::test]
+    async fn an_operation_counts_in_the_stage_in_which_it_was_due() {
+        let target = Memory::new(|number| if number == 0 { Response::Never } else { Response::Soon });
+        let operations = Operations::of_threads(&plan(Pace::Closed, SECOND)).remove(0);
+        // The load is in its sixth second, and its stages began after 0, 1 and 2 s.
+        let began = Instant::now() - 5 * SECOND;
+        let pending = InFlightOperations::new(target, operations, began, SECOND, Duration::ZERO, None);
+        let load = async {
+            for stage in 0..2 {
+                pending.begin(Some(SECOND * stage));
+                let ended = pending.take(Interval::new(stage as usize + 1, SECOND * (stage + 1)));
+                assert_eq!(ended.ended(), 0);
+            }
+            pending.begin(Some(2 * SECOND));
+            pending.until_below(2).await;
+            let first = pending.take(Interval::new(2, 3 * SECOND));
+            let timeout =
+                Fault { kind: FaultKind::Unanswered, code: "timeout".to_owned(), message: String::new() };
+            pending.cancel_until(Duration::MAX, &timeout);
+            [first, pending.take(Interval::new(2, 4 * SECOND))]
+        };
+        let [mut total, second] = LocalSet::new().run_until(load).await;
+        assert!(second.late[&2].until >= 2 * SECOND, "{second:?}");
+        total.add(&second);
+        let counts = |interval: &Interval| (interval.begun, interval.ended(), interval.faults.len());
+        let late: Vec<_> = total.late_by_stage().map(|(stage, late)| (stage, counts(late))).collect();
+        assert_eq!((counts(&total), late), ((1, 1, 0), vec![(1, (1, 1, 0)), (0, (1, 1, 1))]));
+        assert!(total.oldest_in_flight.is_empty(), "the operation that hung is not this stage's");
+        assert!(total.inherited.operations == 2 && total.inherited.lasted >= 3 * SECOND, "{total:?}");
     }
 }

@@ -16,8 +16,12 @@ const DIGITS: u8 = 3;
 /// Maximum distinct error codes. Bounds memory if a target returns a new code with every response.
 const CODES_MAX: usize = 64;
 const OTHER_CODES: &str = "others";
+/// Operations of earlier stages that last longer into a stage are a backlog.
+const INHERITED_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// Results of the operations that completed in a time interval.
+///
+/// An operation belongs to the stage in which it was due. Those of earlier stages count only in `late` and `inherited`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Interval {
     /// Index of the plan's stage.
@@ -26,7 +30,7 @@ pub struct Interval {
     /// Start time, relative to the start of the load.
     pub from: Duration,
     pub until: Duration,
-    /// Operations started. Completions may include operations of earlier intervals.
+    /// Operations started. Completions may include operations of earlier intervals of the stage.
     pub begun: u64,
     /// Operations that were scheduled but never started.
     pub left_out: u64,
@@ -50,6 +54,32 @@ pub struct Interval {
     /// Stalls of the machine that generates the load.
     #[serde(default)]
     pub machine_stalls: MachineStalls,
+    /// The results of earlier stages' operations, by how many stages earlier they were due. Each one's `until` is its last
+    /// completion, relative to `from`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub late: BTreeMap<usize, Interval>,
+    #[serde(default)]
+    pub inherited: Inherited,
+}
+
+/// Operations of earlier stages that completed during a stage, and so competed with its own.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Inherited {
+    pub operations: u64,
+    /// Time from the start of the stage to the last of these completions.
+    pub lasted: Duration,
+}
+
+impl Inherited {
+    /// Whether they outlasted the operations that any healthy stage leaves in flight.
+    pub fn is_backlog(self) -> bool {
+        self.lasted > INHERITED_TIME_MAX
+    }
+
+    pub(crate) fn add(&mut self, other: Inherited) {
+        self.operations += other.operations;
+        self.lasted = self.lasted.max(other.lasted);
+    }
 }
 
 /// Completed and skipped operations of one kind.
@@ -97,7 +127,22 @@ impl Interval {
             faults: BTreeMap::new(),
             oldest_in_flight: BTreeMap::new(),
             machine_stalls: MachineStalls::default(),
+            late: BTreeMap::new(),
+            inherited: Inherited::default(),
         }
+    }
+
+    /// Where an operation counts that was due in `stage`, which is this interval's or an earlier one.
+    pub(crate) fn of_stage(&mut self, stage: usize) -> &mut Interval {
+        match self.stage - stage {
+            0 => self,
+            earlier_by => self.late.entry(earlier_by).or_insert_with(|| Interval::new(stage, Duration::ZERO)),
+        }
+    }
+
+    /// The results in `late`, each with the index of its stage.
+    pub fn late_by_stage(&self) -> impl Iterator<Item = (usize, &Interval)> {
+        self.late.iter().filter_map(|(earlier_by, late)| Some((self.stage.checked_sub(*earlier_by)?, late)))
     }
 
     /// Records a start and its scheduling lag.
@@ -155,6 +200,10 @@ impl Interval {
             other.oldest_in_flight.iter().map(|(kind, age)| (*kind, *age)),
         );
         self.machine_stalls.add(other.machine_stalls);
+        for (earlier_by, late) in &other.late {
+            self.late.entry(*earlier_by).and_modify(|known| known.add(late)).or_insert_with(|| late.clone());
+        }
+        self.inherited.add(other.inherited);
     }
 
     /// Completed operations, including failures.

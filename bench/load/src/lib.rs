@@ -51,7 +51,7 @@ pub mod workload;
 pub use arrivals::ArrivalTimes;
 pub use backlog::Backlog;
 pub use evenkeel_host::random;
-pub use interval::{Faults, Interval, Latencies};
+pub use interval::{Faults, Inherited, Interval, Latencies};
 pub use operation::{Dataset, Fault, FaultKind, Kind, Operation, Session, Sizes, Target, ThreadIndex};
 pub use pacer::Pacer;
 pub use plan::{Arrivals, Keys, Pace, Plan, Stage, Workload};

@@ -11,7 +11,7 @@ pub mod text;
 pub use slices::TimeSlices;
 
 use crate::interval::{LATENCY_NS_MAX, keep_longest};
-use crate::{Faults, Interval, Kind, Latencies, MachineStalls};
+use crate::{Faults, Inherited, Interval, Kind, Latencies, MachineStalls};
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use std::time::Duration;
 /// Curve points per nine of percentile.
 const POINTS_PER_NINE: f64 = 8.0;
 
-/// A measured stage.
+/// A measured stage, with all operations that were due in it.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Step {
@@ -34,6 +34,9 @@ pub struct Step {
     /// Whether a backlog built up because the target was unresponsive. Latencies then reflect the outage.
     #[serde(default)]
     pub was_gone: bool,
+    /// Operations of earlier stages that were in flight during this one. Its figures do not include them.
+    #[serde(default)]
+    pub inherited: Inherited,
     /// Scheduling lag: the generator's own error.
     pub lateness: Percentiles,
     /// Generator CPU time per operation, in microseconds.
@@ -132,6 +135,7 @@ impl Step {
             left_out: total.left_out,
             is_overloaded: total.is_overloaded,
             was_gone: total.was_gone,
+            inherited: total.inherited,
             lateness: Percentiles::of(&total.lateness_ns),
             processor_us,
             others_processor_us: None,
@@ -140,7 +144,7 @@ impl Step {
             curves: total.latencies.iter().map(|(kind, latencies)| (*kind, Curves::of(latencies))).collect(),
             machine_stalls: total.machine_stalls,
             workload: None,
-            raw: Some(total.clone()),
+            raw: Some(Interval { late: BTreeMap::new(), ..total.clone() }),
         }
     }
 

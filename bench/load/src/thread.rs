@@ -6,6 +6,8 @@
 //! For the same reason, the in-flight limit delays operations instead of dropping them. Their queue is the part of the
 //! schedule that is overdue, so it takes no memory.
 //!
+//! A stage does not wait for the operations of the previous one, so that threads and machines stay on one schedule.
+//!
 //! All threads use the same interval boundaries, so their intervals can be merged one to one.
 
 use crate::arrivals::ArrivalTimes;
@@ -243,7 +245,7 @@ impl<S: Session> Thread<'_, S> {
         }
     }
 
-    /// Reports the interval ending at `until`. Later completions belong to stage `next`.
+    /// Reports the interval ending at `until`. Operations that start later belong to stage `next`.
     fn report_interval(&mut self, until: Duration, next: usize) {
         let processor_time = processor_time();
         let mut interval = self.pending.take(Interval::new(next, until));

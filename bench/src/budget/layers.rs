@@ -220,7 +220,7 @@ impl<'a> RemoteLayer<'a> {
     fn take_turn(&mut self, plan: &Plan) -> Result<(), BenchError> {
         let before = processor_time(self.servers);
         (self.load)(plan, &mut |interval| {
-            self.ended += interval.ended();
+            self.ended += interval.ended() + interval.inherited.operations;
             if interval.stage > 0 {
                 self.measured.add(&interval);
             }

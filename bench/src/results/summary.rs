@@ -95,6 +95,13 @@ impl Summary {
         });
         total.seen.add(interval);
         total.taken = total.taken.zip(taken).map(|(sum, more)| sum + more);
+        for (stage, late) in interval.late_by_stage() {
+            if let Some(StageTotals { seen, .. }) = self.totals.get_mut(&stage) {
+                // As at the end of a load, only an overloaded target's drain counts towards its rate.
+                let until = if seen.is_overloaded { interval.from + late.until } else { seen.until };
+                seen.add(&Interval { from: seen.from, until, ..late.clone() });
+            }
+        }
         self.turns.take(interval);
     }
 
@@ -169,7 +176,7 @@ fn offered(pace: Pace) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_load::Kind;
+    use evenkeel_load::{Fault, FaultKind, Inherited, Kind};
 
     const SECOND: Duration = Duration::from_secs(1);
 
@@ -213,6 +220,44 @@ mod tests {
         assert_eq!(turns, [None, None, Some(0), Some(0), Some(1), Some(1)]);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
         assert!((now - 60_000..=now).contains(&results.began_unix_ms), "{}", results.began_unix_ms);
+    }
+
+    /// In the last step's first second, a get of the warm-up times out, and one of the first step after 500 ms.
+    fn with_late_timeouts(is_overloaded: bool) -> Results {
+        let mut summary = after(4);
+        summary.totals.get_mut(&1).unwrap().seen.is_overloaded = is_overloaded;
+        let mut late = Interval { until: SECOND / 2, ..Interval::new(0, Duration::ZERO) };
+        let fault = Fault { kind: FaultKind::Unanswered, code: "timeout".to_owned(), message: String::new() };
+        late.end(Kind::Get, SECOND * 5, SECOND * 5, Err(fault));
+        let mut interval = Interval { until: SECOND * 5, ..Interval::new(2, SECOND * 4) };
+        interval.end(Kind::Get, SECOND, SECOND, Ok(()));
+        interval.late = [(1, late.clone()), (2, late)].into();
+        interval.inherited = Inherited { operations: 2, lasted: SECOND / 2 };
+        summary.take(&interval);
+        summary.end(false)
+    }
+
+    #[test]
+    fn late_timeouts_count_in_their_own_step_and_the_next_reports_the_backlog() {
+        let Results { steps, turns, .. } = with_late_timeouts(false);
+        assert_eq!([steps[0].errors(), steps[1].errors()], [(1, 8), (0, 1)]);
+        let p99_seconds =
+            [0, 1].map(|step| (steps[step].operations[&Kind::Get].intended.p99_us / 1e6) as u64);
+        assert_eq!(p99_seconds, [5, 1]);
+        let failed: Vec<u64> = turns.iter().map(|turn| turn.operations[&Kind::Get].failed).collect();
+        assert_eq!(failed, [0, 1, 0, 1, 0]);
+        assert_eq!(steps[1].problems().as_deref(), Some("INHERITED BACKLOG"));
+        let text = steps[1].to_string();
+        assert!(
+            text.contains("\nINHERITED BACKLOG: 2 operations ") && text.contains(" 0.5 s into"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn the_drain_counts_towards_the_rate_of_an_overloaded_step() {
+        let seconds = [false, true].map(|is_overloaded| with_late_timeouts(is_overloaded).steps[0].seconds);
+        assert_eq!(seconds, [2.0, 2.5]);
     }
 
     #[test]

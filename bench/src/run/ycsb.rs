@@ -1,7 +1,7 @@
 //! `evenkeel bench ycsb`: p50 and p99 against offered load, as in the DynamoDB paper (USENIX ATC 2022).
 //!
-//! Each workload and rate is a load of its own, which drains before the next. A step's slowest operations would
-//! otherwise end in the next warm-up, and not count.
+//! Each workload and rate is a load of its own, which drains before the next. A step's backlog would otherwise delay
+//! the next step.
 
 use super::{RunArguments, Subject};
 use crate::error::BenchError;

@@ -28,7 +28,7 @@ def latency_ms(interval: Any, percentile: str, clock: str) -> float:
 
 
 class Results:
-    """A report of the load generator. An operation counts in the second in which it ends."""
+    """A report of the load generator. An operation counts in the second of its own step in which it ends."""
 
     def __init__(self, report: Any, from_second: int) -> None:
         self.step = report["steps"][0]

@@ -53,8 +53,13 @@ impl Default for TimeSlices {
 }
 
 impl TimeSlices {
-    /// Records the next interval of up to a second.
+    /// Records the next interval of up to a second. Operations that outlast their stage join its last bucket.
     pub fn take(&mut self, interval: &Interval) {
+        for (stage, late) in interval.late_by_stage() {
+            if let Some(last) = self.parts.iter_mut().rfind(|part| part.stage == stage) {
+                last.add_operations(&late.latencies);
+            }
+        }
         let Interval { stage, from, until, latencies, oldest_in_flight, machine_stalls, .. } = interval;
         self.place(OpenSlice {
             stage: *stage,
@@ -100,14 +105,18 @@ impl TimeSlices {
 
 impl OpenSlice {
     fn add(&mut self, next: &OpenSlice) {
-        let mut both = self.latencies();
-        for (kind, latencies) in next.latencies() {
-            both.entry(kind).or_default().add(&latencies);
-        }
         self.until = next.until;
-        self.operations = pack_all(&both, seconds(self.from, self.until));
+        self.add_operations(&next.latencies());
         keep_longest(&mut self.oldest_in_flight_us, next.oldest_in_flight_us.clone());
         self.machine_stalls.add(next.machine_stalls);
+    }
+
+    fn add_operations(&mut self, more: &BTreeMap<Kind, Latencies>) {
+        let mut both = self.latencies();
+        for (kind, latencies) in more {
+            both.entry(*kind).or_default().add(latencies);
+        }
+        self.operations = pack_all(&both, seconds(self.from, self.until));
     }
 
     fn latencies(&self) -> BTreeMap<Kind, Latencies> {

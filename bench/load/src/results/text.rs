@@ -53,6 +53,7 @@ impl Step {
         let problems = [
             self.is_overloaded.then(|| "OVERLOADED".to_owned()),
             self.was_gone.then(|| "NO ANSWERS".to_owned()),
+            self.inherited.is_backlog().then(|| "INHERITED BACKLOG".to_owned()),
             (errors > 0).then(|| format!("{errors} of {all} did not succeed")),
         ];
         problems.into_iter().flatten().reduce(|all, next| format!("{all}, {next}"))
@@ -99,6 +100,14 @@ impl Step {
         if self.was_gone {
             let what = "the target stopped responding for a while, and operations piled up";
             notes.push(format!("NO ANSWERS: {what}. These latencies do not reflect its capacity."));
+        }
+        if self.inherited.is_backlog() {
+            let (count, seconds) = (self.inherited.operations, short(self.inherited.lasted.as_secs_f64()));
+            let what = format!(
+                "{count} operations of an earlier step or the warm-up ran up to {seconds} s into this step"
+            );
+            notes
+                .push(format!("INHERITED BACKLOG: {what}. They do not count here, but may have delayed it."));
         }
         notes
     }

@@ -120,6 +120,22 @@ fn an_interval_without_completions_has_the_age_of_the_oldest_operation() {
 }
 
 #[test]
+fn the_timeouts_of_a_warm_up_stay_out_of_the_measurement() {
+    let mut plan = Plan { timeout: ms(200), in_flight_max: 2, ..plan(Pace::Closed, ms(1)) };
+    plan.stages.insert(0, Stage { is_measured: false, ..plan.stages[0] });
+    let mut stages = [0, 1].map(|stage| Interval::new(stage, Duration::ZERO));
+    let target = Memory::new(|_| Response::Never);
+    run(&target, &plan, &AtomicBool::new(false), |interval| {
+        stages[interval.stage].add(&interval);
+        interval.late_by_stage().for_each(|(stage, late)| stages[stage].add(late));
+    })
+    .unwrap();
+    // Each thread's only loop hangs in the warm-up.
+    assert!(stages[0].ended() >= 2, "{stages:?}");
+    assert!(stages.iter().all(|stage| stage.begun == stage.ended()), "{stages:?}");
+}
+
+#[test]
 fn rejections_cause_backoff() {
     let target = Memory::new(|_| Response::Rejection);
     let total = execute(&target, &Plan { in_flight_max: 2, ..plan(Pace::Closed, ms(200)) });
