@@ -250,6 +250,11 @@ impl Figures {
         self.successes + self.throttled + self.failed + self.skipped
     }
 
+    /// Whether this latency of `intended` is only a lower bound.
+    pub fn is_lower_bound(&self, time_us: f64) -> bool {
+        self.at_least_from_us.is_some_and(|from_us| time_us >= from_us)
+    }
+
     /// Whether `intended` has values. In older files, only successes have a latency.
     pub fn has_latencies(&self) -> bool {
         self.successes > 0 || self.at_least_from_us.is_some()

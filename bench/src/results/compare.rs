@@ -2,7 +2,7 @@
 //!
 //! The samples are the runs' time buckets, one second each except in long runs.
 
-use super::report::us;
+use super::report::{printable, us};
 use super::{Environment, Results};
 use crate::error::BenchError;
 use crate::report::median;
@@ -60,12 +60,14 @@ pub(crate) fn check<'a>(rows: impl Iterator<Item = &'a Row>) -> Result<(), Bench
 pub(crate) fn table(rows: &[&Row], [before, after]: [&str; 2], words: [&str; 4]) -> String {
     let width = rows.iter().map(|row| row.name.len()).max().unwrap_or(0);
     let mut table = format!("{:width$} {before:>10} {after:>10}  change (95 % confidence)\n", "");
-    for Row { name, values, change, verdict, .. } in rows {
-        let [before, after] = values.map(us);
+    for Row { name, values, is_lower_bound, change, verdict, .. } in rows {
+        let [before, after] =
+            [0, 1].map(|side| format!("{}{}", if is_lower_bound[side] { ">" } else { "" }, us(values[side])));
         let verdict = match verdict {
             Verdict::Worse => words[0],
             Verdict::Better => words[1],
             Verdict::Same => words[2],
+            Verdict::Unknown => "unknown, > is a lower bound",
             _ => words[3],
         };
         table += &format!("{name:<width$} {before:>10} {after:>10}  {change:<32} {verdict}\n");
@@ -76,11 +78,15 @@ pub(crate) fn table(rows: &[&Row], [before, after]: [&str; 2], words: [&str; 4])
 /// A comparison of two runs.
 #[derive(Debug)]
 struct Comparison {
+    /// The target of the baseline, and that of the other run.
+    targets: [String; 2],
     /// The medians of the buckets.
     rows: Vec<Row>,
     whole_run: Vec<Row>,
     /// Differences in setup.
     differences: Vec<String>,
+    /// Steps that are not compared, or whose figures are in doubt.
+    notes: Vec<String>,
 }
 
 impl Comparison {
@@ -93,7 +99,7 @@ impl Comparison {
             });
             let totals = [&before.steps[step], &after.steps[step]];
             let named = |mut row: Row| {
-                if steps > 1 {
+                if before.steps.len().max(after.steps.len()) > 1 {
                     row.name += &format!(", {}", totals[0].label());
                 }
                 row
@@ -101,13 +107,21 @@ impl Comparison {
             rows.extend(compare::typical(&samples, false, threshold).into_iter().map(named));
             whole_run.extend(compare::whole_run(totals, &samples, threshold).into_iter().map(named));
         }
-        Comparison { rows, whole_run, differences: differences(before, after) }
+        Comparison {
+            targets: [before, after].map(|run| printable(&run.target)),
+            rows,
+            whole_run,
+            differences: differences(before, after),
+            notes: step_notes(before, after),
+        }
     }
 }
 
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "before: {}\nafter: {}", self.targets[0], self.targets[1])?;
         self.differences.iter().try_for_each(|difference| writeln!(f, "not the same: {difference}"))?;
+        self.notes.iter().try_for_each(|note| writeln!(f, "{note}"))?;
         let rows: Vec<&Row> = self.rows.iter().chain(&self.whole_run).collect();
         f.write_str(&table(
             &rows,
@@ -115,6 +129,23 @@ impl fmt::Display for Comparison {
             ["WORSE", "better", "same", "unclear, measure for longer"],
         ))
     }
+}
+
+/// Names the steps that only one run reached, and those that began with a backlog.
+fn step_notes(before: &Results, after: &Results) -> Vec<String> {
+    let common = before.steps.len().min(after.steps.len());
+    let mut notes = Vec::new();
+    for (side, run) in [("before", before), ("after", after)] {
+        for (index, step) in run.steps.iter().enumerate() {
+            let name = format!("step {} ({})", index + 1, step.label());
+            if index >= common {
+                notes.push(format!("not compared: {name} was reached only {side}"));
+            } else if step.inherited.is_backlog() {
+                notes.push(format!("INHERITED BACKLOG: {name} began with a backlog {side}"));
+            }
+        }
+    }
+    notes
 }
 
 /// Differences in the setup of two runs.
@@ -278,6 +309,30 @@ mod tests {
         ] {
             assert!(shown.contains(text), "{text:?} is not in {shown}");
         }
+    }
+
+    #[test]
+    fn targets_unmatched_steps_backlogs_and_lower_bounds_are_named() {
+        let [mut before, mut after] = ["quic://a", "http://b"].map(|target| {
+            let mut results = Results { target: target.to_owned(), ..run(1, 1.0) };
+            let gets = results.steps[0].operations.get_mut(&Kind::Get).unwrap();
+            (gets.intended.p99_us, gets.at_least_from_us) = (5e6, Some(5e6));
+            results
+        });
+        before.steps.push(Step::new(Some(900.0), &Interval::new(1, Duration::ZERO)));
+        after.steps[0].inherited.lasted = Duration::from_secs(1);
+        let shown = Comparison::new(&before, &after, 0.05).to_string();
+        for text in [
+            "before: quic://a\nafter: http://b\n",
+            "not compared: step 2 (900 per second) was reached only before\n",
+            "INHERITED BACKLOG: step 1 (500 per second) began with a backlog after\n",
+            ">5000000   >5000000 ",
+            " unknown, > is a lower bound\n",
+        ] {
+            assert!(shown.contains(text), "{text:?} is not in {shown}");
+        }
+        let shown = Comparison::new(&after, &before, 0.05).to_string();
+        assert!(shown.contains("step 2 (900 per second) was reached only after\n"), "{shown}");
     }
 
     #[test]

@@ -2,6 +2,9 @@
 //!
 //! The samples are seconds or rounds. Their medians show a small, lasting change despite noise, but ignore a stall or
 //! errors in a few of them. So the figures of the whole run are judged as well.
+//!
+//! A percentile that reaches failed operations is only a lower bound. Where that allows no verdict, the same percentile of
+//! the successes' service time is compared too.
 
 pub use super::ratio::Verdict;
 
@@ -36,9 +39,28 @@ pub struct Row {
     pub name: String,
     /// The baseline's value, and the other's.
     pub values: [f64; 2],
+    /// Whether each value is only a lower bound.
+    pub is_lower_bound: [bool; 2],
     /// The difference, with its confidence interval if it has one.
     pub change: String,
     pub verdict: Verdict,
+}
+
+impl Row {
+    /// Withdraws a verdict that the true value behind a lower bound could overturn.
+    fn allow_for_bounds(self) -> Row {
+        let [before, after] = self.values;
+        let is_direction_known = match self.is_lower_bound {
+            [false, false] => return self,
+            [false, true] => after > before,
+            [true, false] => after < before,
+            [true, true] => false,
+        };
+        if is_direction_known && self.verdict != Verdict::Same {
+            return self;
+        }
+        Row { change: String::new(), verdict: Verdict::Unknown, ..self }
+    }
 }
 
 /// A compared metric.
@@ -47,18 +69,56 @@ struct Measure {
     /// The share of operations beyond a percentile; `None` for the rate.
     tail: Option<f64>,
     of: fn(&Figures) -> f64,
+    /// For a percentile that includes failures, its counterpart among the successes.
+    of_successes: Option<&'static Measure>,
 }
 
 static MEASURES: [Measure; 4] = [
-    Measure { name: "per second", tail: None, of: |figures| figures.per_second },
-    Measure { name: "p50 us", tail: Some(0.5), of: |figures| figures.intended.p50_us },
-    Measure { name: "p99 us", tail: Some(0.01), of: |figures| figures.intended.p99_us },
-    Measure { name: "p99.9 us", tail: Some(0.001), of: |figures| figures.intended.p999_us },
+    Measure { name: "per second", tail: None, of: |figures| figures.per_second, of_successes: None },
+    Measure {
+        name: "p50 us",
+        tail: Some(0.5),
+        of: |figures| figures.intended.p50_us,
+        of_successes: Some(&SERVICE_TIMES[0]),
+    },
+    Measure {
+        name: "p99 us",
+        tail: Some(0.01),
+        of: |figures| figures.intended.p99_us,
+        of_successes: Some(&SERVICE_TIMES[1]),
+    },
+    Measure {
+        name: "p99.9 us",
+        tail: Some(0.001),
+        of: |figures| figures.intended.p999_us,
+        of_successes: Some(&SERVICE_TIMES[2]),
+    },
+];
+
+static SERVICE_TIMES: [Measure; 3] = [
+    Measure {
+        name: "service p50 us",
+        tail: Some(0.5),
+        of: |figures| figures.service.p50_us,
+        of_successes: None,
+    },
+    Measure {
+        name: "service p99 us",
+        tail: Some(0.01),
+        of: |figures| figures.service.p99_us,
+        of_successes: None,
+    },
+    Measure {
+        name: "service p99.9 us",
+        tail: Some(0.001),
+        of: |figures| figures.service.p999_us,
+        of_successes: None,
+    },
 ];
 
 /// Compares the median samples, ignoring changes within `threshold` (0.05 for 5 %). Paired samples cancel drift.
 pub fn typical(samples: &Samples<'_>, is_paired: bool, threshold: f64) -> Vec<Row> {
-    let row = |(kind, measure): (Kind, &Measure)| {
+    let row = |kind: Kind, measure: &Measure| {
         let (ratio, [before, after]) = if is_paired {
             let pairs = samples[0].iter().zip(&samples[1]);
             let pairs = pairs
@@ -73,16 +133,17 @@ pub fn typical(samples: &Samples<'_>, is_paired: bool, threshold: f64) -> Vec<Ro
         Some(Row {
             name: format!("{kind} {}", measure.name),
             values: [median(before).filter(|before| *before > 0.0)?, median(after)?],
+            is_lower_bound: samples.each_ref().map(|side| measure.is_median_lower_bound(side, kind)),
             change: ratio.to_string(),
             verdict: ratio.verdict(measure.tail.is_none(), threshold),
         })
     };
-    metrics(samples).filter_map(row).collect()
+    rows(samples, row)
 }
 
 /// Compares the figures and the errors of all operations, of which `samples` are the parts.
 pub fn whole_run(steps: [&Step; 2], samples: &Samples<'_>, threshold: f64) -> Vec<Row> {
-    let row = |(kind, measure): (Kind, &Measure)| {
+    let row = |kind: Kind, measure: &Measure| {
         let [before, after] = steps.map(|step| measure.value(&step.operations, kind));
         let values = [before.filter(|before| *before > 0.0)?, after?];
         let ratio = values[1] / values[0];
@@ -98,11 +159,12 @@ pub fn whole_run(steps: [&Step; 2], samples: &Samples<'_>, threshold: f64) -> Ve
         Some(Row {
             name: format!("{kind} {}, whole run", measure.name),
             values,
+            is_lower_bound: steps.map(|step| measure.is_lower_bound(&step.operations, kind)),
             change: format!("{:+.1} %", (ratio - 1.0) * 100.0),
             verdict: if is_clear { direction } else { Verdict::Unclear },
         })
     };
-    metrics(samples).filter_map(row).chain(errors(steps, threshold)).collect()
+    rows(samples, row).into_iter().chain(errors(steps, threshold)).collect()
 }
 
 /// Compares the shares of operations that did not succeed, with a two-proportion z-test.
@@ -126,13 +188,25 @@ fn errors(steps: [&Step; 2], threshold: f64) -> Option<Row> {
         Verdict::Better
     };
     let change = format!("{errors_after} of {all_after}, from {errors_before} of {all_before}");
-    Some(Row { name: "errors %".to_owned(), values: [before * 100.0, after * 100.0], change, verdict })
+    let values = [before * 100.0, after * 100.0];
+    Some(Row { name: "errors %".to_owned(), values, is_lower_bound: [false; 2], change, verdict })
 }
 
-/// Every measure of every kind that occurs.
-fn metrics(samples: &Samples<'_>) -> impl Iterator<Item = (Kind, &'static Measure)> + use<> {
+/// A row for every measure of every kind that occurs. One without a verdict is followed by that of the successes.
+fn rows(samples: &Samples<'_>, row: impl Fn(Kind, &Measure) -> Option<Row>) -> Vec<Row> {
     let kinds: BTreeSet<Kind> = samples.iter().flatten().flat_map(|sample| sample.keys().copied()).collect();
-    kinds.into_iter().flat_map(|kind| MEASURES.iter().map(move |measure| (kind, measure)))
+    let mut rows = Vec::new();
+    for kind in kinds {
+        for measure in &MEASURES {
+            let Some(of_all) = row(kind, measure).map(Row::allow_for_bounds) else { continue };
+            let is_unknown = of_all.verdict == Verdict::Unknown;
+            rows.push(of_all);
+            if is_unknown {
+                rows.extend(measure.of_successes.and_then(|measure| row(kind, measure)));
+            }
+        }
+    }
+    rows
 }
 
 fn mean(values: Vec<f64>) -> Option<f64> {
@@ -142,8 +216,28 @@ fn mean(values: Vec<f64>) -> Option<f64> {
 impl Measure {
     /// Without operations there is a rate, but no latency.
     fn value(&self, operations: &BTreeMap<Kind, Figures>, kind: Kind) -> Option<f64> {
-        let figures = operations.get(&kind).filter(|figures| figures.has_latencies());
+        let figures = operations.get(&kind).filter(|figures| {
+            if self.includes_failures() { figures.has_latencies() } else { figures.successes > 0 }
+        });
         figures.map(self.of).or(self.tail.is_none().then_some(0.0))
+    }
+
+    fn includes_failures(&self) -> bool {
+        self.of_successes.is_some()
+    }
+
+    fn is_lower_bound(&self, operations: &BTreeMap<Kind, Figures>, kind: Kind) -> bool {
+        self.includes_failures()
+            && operations.get(&kind).is_some_and(|figures| figures.is_lower_bound((self.of)(figures)))
+    }
+
+    /// Whether the true values behind the samples' lower bounds could raise their median.
+    fn is_median_lower_bound(&self, samples: &[&BTreeMap<Kind, Figures>], kind: Kind) -> bool {
+        let least = samples.iter().filter_map(|sample| self.value(sample, kind));
+        let most = samples.iter().filter_map(|sample| {
+            if self.is_lower_bound(sample, kind) { Some(f64::INFINITY) } else { self.value(sample, kind) }
+        });
+        median(most.collect()) > median(least.collect())
     }
 
     fn values(&self, samples: &Samples<'_>, kind: Kind) -> [Vec<f64>; 2] {
@@ -152,9 +246,11 @@ impl Measure {
 
     fn has_enough(&self, steps: [&Step; 2], kind: Kind) -> bool {
         let count = |of: fn(&Figures) -> u64| steps.map(|step| step.operations.get(&kind).map_or(0, of));
+        let successes = count(|figures| figures.successes);
+        let covered = if self.includes_failures() { count(Figures::scheduled) } else { successes };
         match self.tail {
-            None => count(|figures| figures.successes).iter().any(|count| *count >= RATE_OPERATIONS_MIN),
-            Some(tail) => count(Figures::scheduled)
+            None => successes.iter().any(|count| *count >= RATE_OPERATIONS_MIN),
+            Some(tail) => covered
                 .iter()
                 .all(|count| *count >= OPERATIONS_MIN && *count as f64 * tail >= TAIL_OPERATIONS_MIN),
         }

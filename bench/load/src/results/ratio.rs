@@ -35,6 +35,8 @@ pub enum Verdict {
     Same,
     /// More samples are needed.
     Unclear,
+    /// A value is a lower bound that allows no verdict, however many samples there are.
+    Unknown,
 }
 
 impl Ratio {

@@ -157,6 +157,34 @@ fn more_errors_are_worse_and_a_single_one_is_unclear() {
     assert!(errors_are(&calm, &once, Verdict::Unclear));
 }
 
+/// Two gets in a hundred fail, and five take `tail_ms`.
+fn failing_with_tail(tail_ms: u64) -> Run {
+    run(|due| (due % 250 > 0).then_some(if due % 100 == 55 { tail_ms } else { 1 }))
+}
+
+#[test]
+fn two_lower_bounds_are_not_the_same_and_the_successes_are_compared() {
+    let (before, after) = (failing_with_tail(10), failing_with_tail(100));
+    let bounds = ["get p99 us", "get p99.9 us", "get p99 us, whole run", "get p99.9 us, whole run"];
+    assert_eq!(rows(&before, &after, Verdict::Unknown), bounds);
+    let successes = ["get service p99 us", "get service p99.9 us", "get service p99 us, whole run"];
+    assert_eq!(rows(&before, &after, Verdict::Worse), successes);
+    assert_eq!(rows(&after, &before, Verdict::Better), successes);
+    assert_eq!(rows(&before, &before, Verdict::Unknown), bounds);
+    assert!(rows(&before, &before, Verdict::Worse).is_empty());
+}
+
+#[test]
+fn one_lower_bound_decides_only_if_it_is_above_the_other_value() {
+    let (bound, p99) = (lossy(), "get p99 us, whole run".to_owned());
+    assert!(rows(&bound, &calm(), Verdict::Better).contains(&p99));
+    for latency_ms in [TIMEOUT_MS, 2 * TIMEOUT_MS] {
+        let slow = run(|_| Some(latency_ms));
+        assert!(rows(&bound, &slow, Verdict::Unknown).contains(&p99), "{latency_ms} ms");
+        assert!(rows(&slow, &bound, Verdict::Unknown).contains(&p99), "{latency_ms} ms");
+    }
+}
+
 #[test]
 fn the_charts_show_an_outage_while_it_lasts() {
     let Run { turns, .. } = stalled(3_000..6_000);

@@ -116,10 +116,12 @@ impl Step {
 impl Figures {
     /// Formats a latency of `intended`, with `>` if it is a lower bound.
     pub fn latency(&self, time_us: f64) -> String {
-        match self.at_least_from_us {
-            Some(from_us) if time_us >= from_us => format!(">{}", us(time_us)),
-            _ if self.has_latencies() => us(time_us),
-            _ => "-".to_owned(),
+        if self.is_lower_bound(time_us) {
+            format!(">{}", us(time_us))
+        } else if self.has_latencies() {
+            us(time_us)
+        } else {
+            "-".to_owned()
         }
     }
 }
