@@ -3,7 +3,7 @@
 //! Each priority has a [`Timeline`] on which shards reserve consecutive turns, so their bursts reach the drive one at a time.
 //! A turn also holds the timelines of all lower priorities. Requests never touch this state.
 
-use super::meter::{MIB, Meter};
+use super::meter::{MIB, Meter, PROBE_INTERVAL_NS};
 use super::timeline::{FLOOR_PART, Timeline};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -47,6 +47,16 @@ pub(super) enum Priority {
 pub(super) enum Direction {
     Read,
     Write,
+}
+
+impl Direction {
+    /// How far its meter's clock is ahead. Probes of both directions at once would double the bursts ahead of the WAL.
+    fn meter_offset_ns(self) -> u64 {
+        match self {
+            Direction::Read => PROBE_INTERVAL_NS / 2,
+            Direction::Write => 0,
+        }
+    }
 }
 
 /// An amount of I/O, or an amount per second.
@@ -175,7 +185,10 @@ impl DriveBudget {
             start_ns = ticket.reserved_ns + shorten(start_ns.saturating_sub(ticket.reserved_ns), urgency);
         }
         if self.follows_meters() {
-            start_ns = self.meter(ticket.direction).probe_start_ns(start_ns).unwrap_or(start_ns);
+            let offset_ns = ticket.direction.meter_offset_ns();
+            if let Some(probe_ns) = self.meter(ticket.direction).probe_start_ns(start_ns + offset_ns) {
+                start_ns = probe_ns.saturating_sub(offset_ns);
+            }
         }
         start_ns.saturating_sub(now_ns)
     }
@@ -184,7 +197,8 @@ impl DriveBudget {
     pub(super) fn observe(&self, direction: Direction, bytes: u64, began_ns: u64, ended_ns: u64) {
         self.meter(direction).start_at(self.measured_ns_per_mib(direction));
         // An operation of a probe may begin a moment before the probe does.
-        self.meter(direction).observe(bytes, began_ns + WAIT_NS_MIN, ended_ns + WAIT_NS_MIN);
+        let offset_ns = direction.meter_offset_ns() + WAIT_NS_MIN;
+        self.meter(direction).observe(bytes, began_ns + offset_ns, ended_ns + offset_ns);
     }
 
     fn timeline(&self, priority: Priority) -> &Timeline {

@@ -11,9 +11,11 @@ pub(super) const MIB: u64 = 1 << 20;
 /// One operation raises the latency by at most 1/N and this much, so that a single stall does not throttle all jobs.
 const RISE_PART: u64 = 8;
 const RISE_NS_PER_MIB: u64 = 100_000;
+/// One operation raises the lowest latency by at most 1/N.
+const LEAST_RISE_PART: u64 = 128;
 /// A drive is assumed to move at least 10 MiB per second.
 const NS_PER_MIB_MAX: u64 = 100_000_000;
-const PROBE_INTERVAL_NS: u64 = 200_000_000;
+pub(super) const PROBE_INTERVAL_NS: u64 = 200_000_000;
 /// A probe lasts as long as three consecutive bursts. That adds one burst to the queue of a drive that has no parallelism.
 const PROBE_BYTES: u64 = 3 * MIB / 4;
 const PROBE_NS_MAX: u64 = PROBE_INTERVAL_NS / 4;
@@ -51,6 +53,8 @@ impl Sample {
 pub(super) struct Meter {
     /// How long one large operation takes. It includes the wait behind requests, so the budget shrinks when those need the drive.
     latency_ns_per_mib: AtomicU64,
+    /// The lowest such time lately. It sizes probes, which must not grow because operations wait in the drive's queue.
+    least_ns_per_mib: AtomicU64,
     /// How long overlapping operations take together; 0 if unknown.
     busy_ns_per_mib: AtomicU64,
     /// The latest half of a probe interval in which an operation began.
@@ -78,7 +82,7 @@ impl Meter {
     }
 
     fn probe_ns(&self) -> u64 {
-        (self.latency_ns_per_mib.load(Relaxed) * PROBE_BYTES / MIB).min(PROBE_NS_MAX)
+        (self.least_ns_per_mib.load(Relaxed) * PROBE_BYTES / MIB).min(PROBE_NS_MAX)
     }
 
     /// The start of the probe that includes `time_ns`, if there is one.
@@ -118,6 +122,11 @@ impl Meter {
         let old = self.latency_ns_per_mib.load(Relaxed);
         let new = old.midpoint(sample).min(old + old / RISE_PART + RISE_NS_PER_MIB);
         self.latency_ns_per_mib.store(new.min(NS_PER_MIB_MAX), Relaxed);
+        let least = match self.least_ns_per_mib.load(Relaxed) {
+            0 => sample,
+            old => sample.min(old + old.div_ceil(LEAST_RISE_PART)),
+        };
+        self.least_ns_per_mib.store(least.min(NS_PER_MIB_MAX), Relaxed);
     }
 
     fn follow_busy_time(&self, sample: u64) {
