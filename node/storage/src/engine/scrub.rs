@@ -428,8 +428,9 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
             let live: Vec<LiveSegment> = log.ring.live().collect();
             (live, log.commits.durable(), log.config().segment_bytes)
         };
-        let disk = self.scrubber.state.pages.disk().clone();
-        let mut reader = Reader::new(disk, segment_bytes, BURST_BYTES);
+        let pages = &self.scrubber.state.pages;
+        let mut reader = Reader::new(pages.disk().clone(), segment_bytes, BURST_BYTES)
+            .paced(pages.background(), IoClass::Scrub);
         let mut previous = None;
         for (index, &segment) in live.iter().enumerate() {
             let start = match from {
@@ -444,24 +445,19 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         Some(())
     }
 
-    /// Reads a frame, and charges any device read to the drive's budget.
+    /// Reads a frame, block by block if a large read fails.
     async fn read_frame(
-        &self,
         reader: &mut Reader<D>,
         segment_bytes: u64,
         segment: LiveSegment,
         offset: u64,
     ) -> Result<(FrameHeader, u128), String> {
-        let before = reader.read_bytes();
         let mut read = frame_at(reader, segment_bytes, segment, offset).await;
         if read.is_err() {
             // A large read may have failed because of another frame's block.
             reader.set_window(BLOCK_BYTES);
             read = frame_at(reader, segment_bytes, segment, offset).await;
             reader.set_window(BURST_BYTES);
-        }
-        if let bytes @ 1.. = reader.read_bytes() - before {
-            self.scrubber.state.pages.background().admit(IoClass::Scrub, bytes as usize).await;
         }
         read
     }
@@ -480,7 +476,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         // After a bad frame, the next sequence number is unknown.
         let (mut next, mut previous) = (Some(first), previous);
         while offset < segment_bytes && next.is_none_or(|next| next < end) {
-            let read = self.read_frame(reader, segment_bytes, segment, offset).await;
+            let read = Self::read_frame(reader, segment_bytes, segment, offset).await;
             let follows = |header: &FrameHeader| {
                 next.is_none_or(|next| header.sequence == next)
                     && previous.is_none_or(|previous| header.previous == previous)

@@ -2,8 +2,12 @@
 //!
 //! It knows nothing of frames and only hands out their bytes.
 
-use evenkeel_host::{Disk, DiskError, FileId};
-use std::ops::Deref;
+use crate::background::{BackgroundQueue, IoClass};
+use evenkeel_host::{Disk, DiskError, FileId, Runtime};
+use std::{ops::Deref, pin::Pin, rc::Rc};
+
+/// Waits for the turn of a read of this size.
+type Admission = Box<dyn Fn(usize) -> Pin<Box<dyn Future<Output = ()>>>>;
 
 /// A buffered reader over WAL segments.
 pub(crate) struct Reader<D: Disk> {
@@ -14,6 +18,7 @@ pub(crate) struct Reader<D: Disk> {
     /// The last piece that spanned two windows.
     joined: Option<Window<Vec<u8>>>,
     read_bytes: u64,
+    admission: Option<Admission>,
 }
 
 struct Window<B> {
@@ -37,7 +42,19 @@ impl<D: Disk> Reader<D> {
     /// Reads files of `file_bytes` through `window_bytes` of memory, or as much as one piece needs.
     pub(crate) fn new(disk: D, file_bytes: u64, window_bytes: usize) -> Self {
         let window_bytes = usize::try_from(file_bytes).unwrap_or(usize::MAX).min(window_bytes);
-        Reader { disk, file_bytes, window_bytes, window: None, joined: None, read_bytes: 0 }
+        Reader { disk, file_bytes, window_bytes, window: None, joined: None, read_bytes: 0, admission: None }
+    }
+
+    /// Makes each device read wait for a turn in the drive's budget.
+    pub(crate) fn paced<R: Runtime>(self, queue: &Rc<BackgroundQueue<R>>, class: IoClass) -> Self {
+        let queue = Rc::clone(queue);
+        let admission: Admission = Box::new(move |bytes| {
+            let queue = Rc::clone(&queue);
+            Box::pin(async move {
+                queue.admit(class, bytes).await;
+            })
+        });
+        Reader { admission: Some(admission), ..self }
     }
 
     /// Changes the size of later reads.
@@ -87,6 +104,9 @@ impl<D: Disk> Reader<D> {
             used.filter(|used| used.len() == length).unwrap_or_else(|| self.disk.page_buffer(length));
         // At the end of the file the window begins earlier, so that it keeps its length.
         let start = offset.min(self.file_bytes - length as u64);
+        if let Some(admission) = &self.admission {
+            admission(length).await;
+        }
         let buffer = self.disk.read(file, start, buffer).await?;
         self.read_bytes += length as u64;
         Ok(Window { file, start, buffer })
