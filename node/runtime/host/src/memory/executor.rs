@@ -1,7 +1,7 @@
 //! The executor: one thread that runs tasks in the order in which they become ready, on virtual time.
 
 use super::{MemoryDisk, Random};
-use crate::runtime::{Mutant, Runtime};
+use crate::runtime::{Mutant, Runtime, Urgency, yield_now};
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, VecDeque},
@@ -15,7 +15,7 @@ use std::{
 
 /// Number of polls after which a pending future counts as stuck.
 const POLLS_MAX: usize = 10_000_000;
-/// Work takes no virtual time, so a time slice ends at every Nth check.
+/// Unless work takes virtual time, a time slice ends at every Nth check.
 const CHECKS_PER_SLICE: u64 = 4;
 /// Time of the wall clock when a runtime is created, in nanoseconds since the Unix epoch.
 const WALL_START_NS: u64 = 1_700_000_000_000_000_000;
@@ -40,6 +40,7 @@ struct Executor {
     wall_ahead_ns: Cell<i64>,
     next_id: Cell<u64>,
     slice_checks: Cell<u64>,
+    slice_cost_ns: Cell<u64>,
     random: RefCell<Random>,
     mutants: Cell<&'static [Mutant]>,
 }
@@ -80,6 +81,7 @@ impl TestRuntime {
                 wall_ahead_ns: Cell::new(0),
                 next_id: Cell::new(0),
                 slice_checks: Cell::new(0),
+                slice_cost_ns: Cell::new(0),
                 random: RefCell::new(Random(seed)),
                 mutants: Cell::default(),
             }),
@@ -100,6 +102,12 @@ impl TestRuntime {
     /// Enables exactly these mutants.
     pub fn set_mutants(&self, mutants: &'static [Mutant]) {
         self.executor.mutants.set(mutants);
+    }
+
+    /// Models the CPU time of background work: every check of the time slice advances the clock by `cost`, and ends the
+    /// slice. No other task runs during that time, so all cores on this executor share one CPU. Zero turns the model off.
+    pub fn set_slice_cost(&self, cost: Duration) {
+        self.executor.slice_cost_ns.set(cost.as_nanos() as u64);
     }
 
     /// Whether a task is ready, for example because another executor's task has woken it.
@@ -229,8 +237,22 @@ impl Runtime for TestRuntime {
     }
 
     fn is_slice_over(&self) -> bool {
+        let cost_ns = self.executor.slice_cost_ns.get();
+        if cost_ns > 0 {
+            self.executor.now_ns.update(|now_ns| now_ns + cost_ns);
+            return true;
+        }
         self.executor.slice_checks.update(|checks| checks + 1);
         self.executor.slice_checks.get().is_multiple_of(CHECKS_PER_SLICE)
+    }
+
+    async fn yield_to_requests(&self, _: Urgency) {
+        if self.executor.slice_cost_ns.get() == 0 {
+            yield_now().await;
+        } else {
+            // This timer fires after those that fell due during the slice, and only once no task is ready.
+            self.sleep(Duration::from_nanos(1)).await;
+        }
     }
 
     fn now_ns(&self) -> u64 {
@@ -290,6 +312,21 @@ impl Drop for Sleep {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn background_work_with_a_cost_delays_a_timer_until_the_end_of_a_slice() {
+        let runtime = TestRuntime::new(1);
+        runtime.set_slice_cost(Duration::from_micros(100));
+        let core = runtime.clone();
+        runtime.spawn(async move {
+            for _ in 0..10 {
+                core.yield_if_due().await;
+            }
+        });
+        runtime.pass(&MemoryDisk::automatic(), Duration::from_micros(250));
+        assert_eq!(runtime.now_ns() / 1000, 300);
+        runtime.stop();
+    }
 
     #[test]
     fn tasks_end_with_their_incarnation() {
