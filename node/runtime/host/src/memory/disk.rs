@@ -183,7 +183,7 @@ impl MemoryDisk {
         self.state.borrow().clock
     }
 
-    /// Every append so far.
+    /// Every append so far. Those that a drive has completed have no bytes.
     pub fn history(&self) -> Vec<Append> {
         self.state.borrow().history.clone()
     }

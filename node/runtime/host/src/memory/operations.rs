@@ -161,6 +161,10 @@ impl State {
                 let append = &mut self.history[index];
                 assert!(append.completed.replace(self.clock).is_none(), "an append completes once");
                 let append = append.clone();
+                if self.drive.is_some() {
+                    // Tests on a drive write gigabytes, and none of them replays the history.
+                    self.history[index].bytes = Rc::default();
+                }
                 self.land(append.file, append.offset, &append.bytes, effect, true)
             }
             Work::Write { file, offset, bytes, effect } => self.land(file, offset, &bytes, effect, false),
