@@ -47,4 +47,5 @@ mod transfers;
 mod vectors;
 mod verifier;
 mod world;
+mod write_stalls;
 mod writes;

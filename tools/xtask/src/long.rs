@@ -65,6 +65,8 @@ enum Part {
     Chaos,
     /// Errors, latency and memory with a slow node, a broken path, a noisy neighbour and overload; needs root
     Predictable,
+    /// The slowest write of 64 writers in virtual time, with memtables of 16 MiB to 1 GiB; needs about 20 GiB of memory
+    WriteStalls,
     /// Every item operation at five times capacity, with each process capped at its configured memory; needs root
     Overload,
     /// Three unequal ext4 or XFS disks are filled, and then freed as the errors advise, with kills; needs root
@@ -191,6 +193,11 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
             vec![search, Call::new("bash node/replication/paxos/spec/check.sh")]
         }
         Part::Predictable => on_program(Call::new("bash tests/cluster/predictable/run.sh")),
+        Part::WriteStalls => {
+            let line =
+                "cargo test --profile quick -p evenkeel-node-tests --test all write_stalls:: -- --nocapture";
+            vec![arguments.configure(Call::new(line).with("EVENKEEL_LONG", 1))]
+        }
         Part::Overload => on_program(Call::new("bash tests/cluster/overload/run.sh")),
         Part::FullDisk => on_program(Call::new("bash tests/cluster/full_disk/run.sh")),
         Part::Clients => on_program(Call::new("bash tests/cluster/clients/run.sh")),

@@ -34,6 +34,7 @@ pub type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Changes the configuration of a core.
 pub type Tuning = fn(&mut EngineConfig, &mut CoreConfig);
+type BoxedTuning = Box<dyn Fn(&mut EngineConfig, &mut CoreConfig)>;
 
 impl Network {
     /// The member on a core, if that is up.
@@ -52,7 +53,7 @@ pub type World = Cluster<Replication, Shuffled>;
 pub struct Replication {
     tail_bytes_max: u64,
     verifier: Option<Rc<dyn Verifier>>,
-    tuning: Tuning,
+    tuning: BoxedTuning,
 }
 
 impl Topic for Replication {
@@ -92,13 +93,19 @@ impl World {
         verifier: Option<Rc<dyn Verifier>>,
         tuning: Tuning,
     ) -> World {
-        let topic = Replication { tail_bytes_max, verifier, tuning };
+        let topic = Replication { tail_bytes_max, verifier, tuning: Box::new(tuning) };
         let mut world = World::empty(seed, Shuffled { instant_disks: false }, |_| topic);
         for core in 0..3 {
             world.start(core);
             world.create(core, descriptor(core).into());
         }
         world
+    }
+
+    /// A world in which no core has started yet.
+    pub fn without_cores(seed: u64, tuning: impl Fn(&mut EngineConfig, &mut CoreConfig) + 'static) -> World {
+        let topic = Replication { tail_bytes_max: 1 << 20, verifier: None, tuning: Box::new(tuning) };
+        World::empty(seed, Shuffled { instant_disks: true }, |_| topic)
     }
 
     /// A group with a log tail of 1 MiB that has elected a leader, and the leader's core.
