@@ -211,9 +211,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
     }
 
+    /// Rejects new requests, and wakes those that wait.
+    pub(crate) fn close(&self) {
+        self.lifecycle.close();
+        self.engine.wake_waiters();
+    }
+
     /// Records whether this member leads now.
     pub(crate) fn leadership_changed(&self, leads: bool) {
         self.lifecycle.set_leading(leads);
+        self.engine.wake_waiters();
         if self.status.get().is_some() {
             // The ballot has changed, even if this member was already the leader.
             self.hub.registry.borrow_mut().notify(self.row.id);

@@ -237,6 +237,10 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
         self.step(group, input);
         self.perform(group);
+        if group.leads() {
+            // A vote, a timeout or a change of liveness may alter which followers the writers must wait for.
+            self.engine().wake_waiters();
+        }
     }
 
     /// Proposes an entry if the engine admits it, to be sent at the end of this event loop turn. A rejection has no

@@ -332,7 +332,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         partition.release_peers();
         // From here on it serves nothing, and writes waiting for a latch are rejected. It stays in the map until the
         // drop is durable, so that a drop rejected by the WAL can be retried.
-        partition.lifecycle.close();
+        partition.close();
         let dropped = self.core.engine.drop_partition(id, generation);
         if self.core.engine.generation(id).is_none() {
             partition.retire();
@@ -356,7 +356,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// Rejects new requests and wakes all waiters, so that in-flight requests end.
     pub fn close(&self) {
-        self.core.all().iter().for_each(|partition| partition.lifecycle.close());
+        self.core.all().iter().for_each(|partition| partition.close());
     }
 
     /// The shard's fatal error, if any.
@@ -395,9 +395,16 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         match message {
             CoreMessage::Group(message) => self.deliver(from, message),
             CoreMessage::Log(report) => self.handle_wal_report(from, report),
-            CoreMessage::DiskSpace(report) => self.hub.peers.handle_disk_report(from, report),
+            CoreMessage::DiskSpace(report) => {
+                self.hub.peers.handle_disk_report(from, report);
+                self.engine.wake_waiters();
+            }
             CoreMessage::Support { support, chosen } => {
                 let began = self.hub.peers.supported(from, &support);
+                if !self.hub.peers.full_disks.borrow().is_empty() {
+                    // Heartbeats that come without a disk report end the last one.
+                    self.engine.wake_waiters();
+                }
                 began.into_iter().for_each(|core| self.liveness_changed(core));
                 chosen.into_iter().for_each(|message| self.deliver(from, message));
             }
@@ -415,7 +422,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let mutant_enabled = self.hub.runtime.mutant_enabled(mutants::OLD_COPY_TAKEN_IN);
         self.hub.peers.handle_wal_report(from, report, |known| mutant_enabled || self.has_reached(known));
         if self.hub.peers.witness.borrow().newer_at().is_some() {
-            self.all().iter().for_each(|partition| partition.lifecycle.close());
+            self.all().iter().for_each(|partition| partition.close());
         }
     }
 

@@ -1,11 +1,11 @@
 //! Leaders pace their writers for the followers that their quorum needs.
 
-use super::world::{GENERATION, ID, World, descriptor, item};
+use super::world::{GENERATION, ID, World, descriptor, item, place};
 use crate::harness::SECOND;
 use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::PartitionId;
 use evenkeel_partition::mutants::{FOLLOWER_ROOM_IGNORED, PACED_BY_ANY_FOLLOWER};
-use evenkeel_partition::{Body, WriteDemand};
+use evenkeel_partition::{Body, CoreMessage, GroupMessage, WriteDemand};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -157,6 +157,61 @@ fn a_report_holds_while_it_is_repeated_and_then_expires() {
         (!matches!(message.body, Body::Room { .. })).then_some(Duration::ZERO)
     })));
     assert!(world.until(SECOND, |_| leader.report().end > end.next()));
+}
+
+/// Hands the leader on core 0 this report from both followers.
+fn report_room(world: &World, bytes: Option<u64>) {
+    for core in 1..3 {
+        let message = GroupMessage {
+            partition: ID,
+            generation: GENERATION,
+            from: descriptor(core).member,
+            to: descriptor(0).member,
+            body: Body::Room { bytes },
+        };
+        world.shard(0).receive(place(core), CoreMessage::Group(message));
+    }
+}
+
+/// Starts a writer that waits for room on core 0. Returns the time at which it resumed, once it has.
+fn wait_for_room(world: &World) -> Rc<Cell<Option<u64>>> {
+    let leader = world.partition(0);
+    let runtime = world.runtime.clone();
+    let resumed_ns = Rc::new(Cell::new(None));
+    let result = resumed_ns.clone();
+    world.runtime.spawn(async move {
+        leader.until_room(|| !leader.is_congested(DEMAND)).await;
+        resumed_ns.set(Some(runtime.now_ns()));
+    });
+    result
+}
+
+#[test]
+fn a_writer_resumes_when_the_reports_are_lifted() {
+    let mut world = cluster([0; 3], &[], &[]);
+    world.pass(SECOND);
+    report_room(&world, Some(0));
+    let resumed_ns = wait_for_room(&world);
+    world.pass(37 * MILLISECOND);
+    world.runtime.run_ready();
+    assert_eq!(resumed_ns.get(), None);
+    report_room(&world, None);
+    world.runtime.run_ready();
+    assert_eq!(resumed_ns.get(), Some(world.runtime.now_ns()));
+}
+
+#[test]
+fn a_writer_resumes_when_the_reports_expire() {
+    let mut world = cluster([0; 3], &[], &[]);
+    world.pass(SECOND);
+    report_room(&world, Some(0));
+    let expiry_ns = world.runtime.now_ns() + 600_000_000;
+    // The engine's periodic wake-up must not coincide with the expiry.
+    let runtime = world.runtime.clone();
+    world.run(SECOND, async move { runtime.sleep(37 * MILLISECOND).await }).unwrap();
+    let resumed_ns = wait_for_room(&world);
+    world.pass(SECOND);
+    assert_eq!(resumed_ns.get(), Some(expiry_ns));
 }
 
 #[test]

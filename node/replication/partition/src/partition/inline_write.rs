@@ -44,6 +44,25 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             && !self.is_closed()
     }
 
+    /// Waits until `has_room` is true. It is called at once, and after each event that can end
+    /// [congestion](Self::is_congested) or this replica's leadership. Cancel-safe.
+    pub async fn until_room(&self, mut has_room: impl FnMut() -> bool) {
+        let check = || {
+            if has_room() {
+                return true;
+            }
+            self.replication().wake_at_report_expiry();
+            false
+        };
+        self.engine.until_room(check).await;
+    }
+
+    /// Makes [`Self::until_room`] check again by this time, which must be in the future. The request lasts until the
+    /// next wake-up, so `has_room` must repeat it.
+    pub fn wake_waiters_at(&self, at_ns: u64) {
+        self.engine.wake_waiters_at(at_ns);
+    }
+
     /// Checks, without any effect, that a write can be proposed now. If not, use [`Partition::write`].
     #[inline]
     pub fn try_write<'a>(

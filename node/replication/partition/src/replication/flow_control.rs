@@ -142,6 +142,25 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let (kept_up_at, chosen) =
             (behind.map_or(now, |before| before.kept_up_at), group.replica.chosen().slot);
         followers.push(Follower { id, room_bytes, reported_at: now, chosen, saturated_until, kept_up_at });
+        if !is_full {
+            self.engine().wake_waiters();
+        }
+    }
+
+    /// Wakes the waiting writers when the next report, grace period or saturation ends.
+    pub(crate) fn wake_at_report_expiry(self) {
+        let group = self.group.borrow();
+        let followers = group.room.received.borrow();
+        if followers.iter().all(|one| one.room_bytes.is_none()) {
+            return;
+        }
+        let now = self.hub().now();
+        let ends = followers.iter().flat_map(|one| {
+            [one.reported_at.after(REPORT_TTL_NS), one.kept_up_at.after(GRACE_NS), one.saturated_until]
+        });
+        if let Some(end) = ends.filter(|&end| now < end).min() {
+            self.engine().wake_waiters_at(end.0);
+        }
     }
 
     /// Whether this leader's writers should wait for a follower that lacks room.

@@ -138,7 +138,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Stops the local replica, whose records are gone or now belong to another member.
     pub(super) fn retire(&self, id: PartitionId) {
         if let Some(passed_over) = self.leave(id) {
-            passed_over.lifecycle.close();
+            passed_over.close();
             passed_over.retire();
         }
     }
