@@ -23,8 +23,6 @@ use std::time::Duration;
 
 /// The longest wait, within half of the request's timeout. The write is then admitted or rejected.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(2);
-/// The interval at which a partition's first write checks for room.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A write may spend half of its timeout before it is admitted, and a quarter in the link's queue.
 #[inline]
@@ -53,6 +51,24 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
             || !partition.is_congested(demand) && self.meters.has_room(partition, units)
     }
 
+    /// Waits for [`Self::has_room`].
+    async fn until_room(&self, partition: &Partition<D, R>, demand: WriteDemand, units: Units) {
+        let has_room = || {
+            if partition.term().is_none() {
+                return true;
+            }
+            if partition.is_congested(demand) {
+                return false;
+            }
+            if self.meters.has_room(partition, units) {
+                return true;
+            }
+            partition.wake_waiters_at(self.meters.watch.next_sample_ns());
+            false
+        };
+        partition.until_room(has_room).await;
+    }
+
     /// Waits for a write's turn and for room, at most for `max_wait`.
     pub(crate) async fn pace(
         &self,
@@ -73,13 +89,9 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
             let waited_ns = self.context.runtime.now_ns().saturating_sub(began_ns);
             max_wait = max_wait.saturating_sub(Duration::from_nanos(waited_ns));
         }
-        let until_room = async |demand| {
-            while !self.has_room(partition, demand, units) {
-                self.context.runtime.sleep(POLL_INTERVAL).await;
-            }
-        };
         if pacing.take_allowance(row.table, memory_bytes, began_ns) {
-            let room = waits.during(Wait::Pacing, until_room(WriteDemand::Light(bytes)));
+            let room =
+                waits.during(Wait::Pacing, self.until_room(partition, WriteDemand::Light(bytes), units));
             self.context.runtime.within(max_wait, room).await;
         } else {
             pacing.delayed.update(|count| count + u64::from(!waits_for_links));
@@ -92,7 +104,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
             });
             let in_turn = async {
                 let _turn = queue.lock().await;
-                until_room(WriteDemand::Heavy(bytes)).await;
+                self.until_room(partition, WriteDemand::Heavy(bytes), units).await;
             };
             self.context.runtime.within(max_wait, waits.during(Wait::Pacing, in_turn)).await;
         }

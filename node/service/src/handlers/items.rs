@@ -9,7 +9,7 @@ use crate::budget::Permit;
 use crate::context::ShardContext;
 use crate::item_request::{KeyRequest, SizesWanted, WriteRequest, leader_timeout, program_bytes};
 use crate::mutants::{THROTTLED_WRITE_APPLIED, WRITE_NOT_CHARGED};
-use crate::pacing::{POLL_INTERVAL, WAIT_MAX};
+use crate::pacing::WAIT_MAX;
 use crate::response::{Rejection, Response, bad_program, reply_to_read};
 use crate::session::{Channel, Session};
 use evenkeel_admission::AccessKind;
@@ -24,6 +24,8 @@ use evenkeel_wire::message::{Get, GetResponse};
 use evenkeel_wire::{Frame, FrameHeader, Kind, decode};
 use std::rc::Rc;
 use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Serves reads, writes and transactions.
 pub(crate) struct Items<D: Disk, R: Runtime> {

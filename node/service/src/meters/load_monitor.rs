@@ -17,6 +17,8 @@ const TICK_INTERVAL: Duration = Duration::from_millis(20);
 /// Ticks per round. The timer keeps running while a round has at least as many requests.
 const ROUND_TICKS: u32 = 50;
 const ROUND_US: u64 = TICK_INTERVAL.as_micros() as u64 * ROUND_TICKS as u64;
+/// How late a tick is expected to be at most.
+const TICK_MARGIN_NS: u64 = 1_000_000;
 
 /// A core's cached clock and headroom estimate.
 pub struct LoadMonitor<R> {
@@ -71,6 +73,12 @@ impl<R: Runtime> LoadMonitor<R> {
     /// The combined headroom of this core and its node.
     pub fn room(&self) -> Headroom {
         self.room.get()
+    }
+
+    /// A future time just after the next tick. Under load, only ticks refill the buckets and change the headroom.
+    pub fn next_sample_ns(&self) -> u64 {
+        let due_ns = self.now_us.get() * 1000 + TICK_INTERVAL.as_nanos() as u64;
+        due_ns.max(self.runtime.now_ns()) + TICK_MARGIN_NS
     }
 
     fn refresh_or_start(self: &Rc<Self>) {

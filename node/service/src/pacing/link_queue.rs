@@ -3,7 +3,6 @@
 //! A write that has waited for credit, or is a retry, has less time left than the others. At the back of the queue it
 //! would fail, although the link could serve them all in time.
 
-use super::POLL_INTERVAL;
 use evenkeel_control::DropGuard;
 use evenkeel_host::Runtime;
 use evenkeel_wire::FrameHeader;
@@ -19,6 +18,7 @@ use tokio::sync::Notify;
 const ORDERED_TIMEOUTS_US: Range<u64> = 2_000_000..5_000_000;
 /// A link sees a write only at the end of the event loop turn, so admission pauses after this many bytes.
 const BURST_BYTES: u64 = 16 * 1024;
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 pub(super) struct LinkQueue {
