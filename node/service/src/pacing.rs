@@ -115,6 +115,14 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         Ok(())
     }
 
+    /// Waits for the next event that can give room, at most for `max_wait`. A rejected write does this before it is
+    /// paced again, because [`Self::pace`] may admit it at once, and the retry would then spin.
+    pub(crate) async fn until_wakeup(&self, partition: &Partition<D, R>, max_wait: Duration) {
+        let mut has_waited = false;
+        let wakeup = partition.until_room(|| std::mem::replace(&mut has_waited, true));
+        self.context.runtime.within(max_wait, wakeup).await;
+    }
+
     /// A table's partitions draw on one share of a link, so their writes wait in one queue.
     async fn wait_for_links(
         &self,

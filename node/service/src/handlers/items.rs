@@ -25,8 +25,6 @@ use evenkeel_wire::{Frame, FrameHeader, Kind, decode};
 use std::rc::Rc;
 use std::time::Duration;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
-
 /// Serves reads, writes and transactions.
 pub(crate) struct Items<D: Disk, R: Runtime> {
     pub(super) context: Rc<ShardContext<D, R>>,
@@ -164,7 +162,8 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                         && !wait_left().is_zero()
                         && self.is_paced(session, owner, &request) =>
                 {
-                    Box::pin(self.context.runtime.sleep(POLL_INTERVAL)).await;
+                    let max_wait = error.retry_after().unwrap_or_default().min(wait_left());
+                    Box::pin(self.admission.until_wakeup(owner, max_wait)).await;
                     Box::pin(self.admission.pace(owner, target.header, request.units_min(), wait_left()))
                         .await?;
                 }
