@@ -26,8 +26,13 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A write may spend half of its timeout before it is admitted, and a quarter in the link's queue.
 #[inline]
+fn tolerated_backlog(header: &FrameHeader) -> Duration {
+    leader_timeout(header) / 2
+}
+
+#[inline]
 fn lacks_bandwidth<D: Disk, R: Runtime>(partition: &Partition<D, R>, header: &FrameHeader) -> bool {
-    partition.lacks_bandwidth(leader_timeout(header) / 2)
+    partition.lacks_bandwidth(tolerated_backlog(header))
 }
 
 impl<D: Disk, R: Runtime> Admission<D, R> {
@@ -133,15 +138,12 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         self.pacing.delayed.update(|count| count + 1);
         let queue =
             self.pacing.tables.borrow_mut().entry(partition.row().table).or_default().link_queue.clone();
-        queue
-            .wait(&self.context.runtime, header, max_wait, || lacks_bandwidth(partition, header))
-            .await
-            .ok_or_else(|| {
-                Rejection::new(
-                    Cause::LinksSaturated,
-                    "the network links to the other replicas are saturated; retry shortly",
-                )
-            })
+        queue.wait(&self.context.runtime, partition, header, max_wait).await.ok_or_else(|| {
+            Rejection::new(
+                Cause::LinksSaturated,
+                "the network links to the other replicas are saturated; retry shortly",
+            )
+        })
     }
 }
 

@@ -3,8 +3,10 @@
 //! A write that has waited for credit, or is a retry, has less time left than the others. At the back of the queue it
 //! would fail, although the link could serve them all in time.
 
+use super::{lacks_bandwidth, tolerated_backlog};
 use evenkeel_control::DropGuard;
-use evenkeel_host::Runtime;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_partition::Partition;
 use evenkeel_wire::FrameHeader;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,11 +20,11 @@ use tokio::sync::Notify;
 const ORDERED_TIMEOUTS_US: Range<u64> = 2_000_000..5_000_000;
 /// A link sees a write only at the end of the event loop turn, so admission pauses after this many bytes.
 const BURST_BYTES: u64 = 16 * 1024;
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
+const BURST_PAUSE: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 pub(super) struct LinkQueue {
-    /// By deadline and number. Only the first one polls.
+    /// By deadline and number. Only the first one waits for the links.
     waiting: RefCell<BTreeMap<(u64, u64), Rc<Notify>>>,
     count: Cell<u64>,
     /// Admitted since the last pause.
@@ -31,12 +33,12 @@ pub(super) struct LinkQueue {
 
 impl LinkQueue {
     /// Waits for a write's turn, and while it lacks bandwidth. `None` if that takes longer than `max_wait`.
-    pub async fn wait(
+    pub async fn wait<D: Disk, R: Runtime>(
         &self,
-        runtime: &impl Runtime,
+        runtime: &R,
+        partition: &Partition<D, R>,
         header: &FrameHeader,
         max_wait: Duration,
-        lacks_bandwidth: impl Fn() -> bool,
     ) -> Option<()> {
         let timeout_us =
             Some(header.timeout_us).filter(|timeout_us| ORDERED_TIMEOUTS_US.contains(timeout_us));
@@ -58,9 +60,11 @@ impl LinkQueue {
             loop {
                 if first() != Some(key) {
                     turn.notified().await;
-                } else if self.burst_bytes.get() >= BURST_BYTES || lacks_bandwidth() {
-                    runtime.sleep(POLL_INTERVAL).await;
+                } else if self.burst_bytes.get() >= BURST_BYTES {
+                    runtime.sleep(BURST_PAUSE).await;
                     self.burst_bytes.set(0);
+                } else if lacks_bandwidth(partition, header) {
+                    partition.until_bandwidth(tolerated_backlog(header)).await;
                 } else {
                     return self.burst_bytes.update(|bytes| bytes + u64::from(header.body_bytes));
                 }

@@ -21,6 +21,9 @@ use std::time::Duration;
 
 /// The longest backlog that a table's writers may build up on a link. It absorbs bursts, and delays no other table.
 const LINK_BACKLOG_MAX: Duration = Duration::from_millis(500);
+/// Bounds on the wait for a backlog to drain. The link's rate is an estimate, and a table's share of it changes.
+const DRAIN_WAIT_MIN: Duration = Duration::from_millis(1);
+const DRAIN_WAIT_MAX: Duration = Duration::from_millis(10);
 /// A report expires, because the one that lifts it may be lost.
 const REPORT_TTL_NS: u64 = 600_000_000;
 /// An unchanged report is repeated after this long.
@@ -78,6 +81,29 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             && group.leads()
             && !self.is_closed()
             && (!members.quorum(keeps_up) || self.hub.runtime.mutant_enabled(mutants::PACED_BY_ANY_FOLLOWER))
+    }
+
+    /// Waits while this leader [lacks bandwidth](Self::lacks_bandwidth). Cancel-safe.
+    pub async fn until_bandwidth(&self, tolerated: Duration) {
+        let has_bandwidth = || {
+            if !self.lacks_bandwidth(tolerated) {
+                return true;
+            }
+            let wait = self.drain_time(tolerated.min(LINK_BACKLOG_MAX)).clamp(DRAIN_WAIT_MIN, DRAIN_WAIT_MAX);
+            self.engine.wake_waiters_at(self.hub.runtime.now_ns() + wait.as_nanos() as u64);
+            false
+        };
+        self.engine.until_room(has_bandwidth).await;
+    }
+
+    /// About how long until the first of the backlogs above `limit` has fallen to it.
+    fn drain_time(&self, limit: Duration) -> Duration {
+        let group = self.group.borrow();
+        let members = group.replica.configuration();
+        let places = members.ids().iter().filter_map(|&id| group.places.place(id));
+        let backlogs = places.map(|place| self.hub.config.outbox.backlog(place, self.row().table));
+        let shortest = backlogs.filter(|&backlog| backlog > limit).min();
+        shortest.unwrap_or_default().saturating_sub(limit)
     }
 }
 
