@@ -55,8 +55,6 @@ pub(crate) struct Hub<R> {
     pub peers: Peers<R>,
     pub timers: Rc<Timers>,
     pub parked: ParkedBytes,
-    /// Held by the follower that polls for memtable room.
-    pub room_poll: semaphore::Semaphore<1>,
     pub scrub: ScrubResults,
     pub transfers: Transfers,
     /// Groups with a chosen slot that followers may not know yet. Idle groups cost nothing.
@@ -92,7 +90,6 @@ impl<R: Runtime> Hub<R> {
             peers: Peers::new(runtime.clone(), config.clone(), shared, (incarnation, unclean), witness),
             timers,
             parked: ParkedBytes::default(),
-            room_poll: Default::default(),
             transfers: Transfers::default(),
             scrub: ScrubResults::default(),
             pacer: TransferPacer::default(),

@@ -32,8 +32,9 @@ const REPEAT_NS: u64 = REPORT_TTL_NS / 3;
 const SATURATED_NS: u64 = 5_000_000_000;
 /// The longest wait for a follower that the quorum can do without.
 const GRACE_NS: u64 = 1_000_000_000;
-/// A follower without room checks for it as often as its shard's own writers do.
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// A report of no room is lifted no sooner than this. That bounds the rate of reports while room comes and goes, and
+/// keeps the two apart on a network with jitter: in the wrong order, they would stop the leader until the first expires.
+const HOLD_NS: u64 = 200_000;
 
 /// A member's reports of memtable room.
 #[derive(Default)]
@@ -42,6 +43,13 @@ pub(super) struct RoomReports {
     sent: Option<Report>,
     /// A task waits to report that there is room again.
     is_watched: bool,
+}
+
+impl RoomReports {
+    /// The earliest time at which to report that there is room.
+    fn held_until(&self) -> Time {
+        self.sent.filter(|sent| sent.bytes == 0).map_or(Time(0), |sent| sent.at.after(HOLD_NS))
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -123,6 +131,10 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             return;
         }
         let at = self.hub().now();
+        if room != Some(0) && at < group.room.held_until() {
+            // The task that the last report has started will lift it.
+            return;
+        }
         let is_known =
             |sent: Report| (sent.peer, Some(sent.bytes)) == (peer, room) && at < sent.at.after(REPEAT_NS);
         if !group.room.sent.is_some_and(is_known) {
@@ -137,19 +149,28 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
 
     /// Reports again once there is room, or at the deadline.
     fn report_when_free(self, deadline: Time) {
-        let (weak, hub) = (self.partition.weak(), self.hub().clone());
+        let weak = self.partition.weak();
+        let engine = self.engine().clone();
         self.partition.spawn(async move {
-            // A core's groups wait for the same memory, so only the first one polls.
-            let _turn = hub.room_poll.acquire().await;
             let live = || weak.upgrade().filter(|this| !this.lifecycle.is_over() && !this.is_split());
-            while hub.now() < deadline && live().is_some_and(|this| this.replication().room() == Some(0)) {
-                hub.runtime.sleep(POLL_INTERVAL).await;
-            }
+            engine
+                .until_room(|| live().is_none_or(|this| this.replication().poll_report_due(deadline)))
+                .await;
             if let Some(this) = live() {
                 this.group.borrow_mut().room.is_watched = false;
                 this.replication().report_room();
             }
         });
+    }
+
+    /// Whether the report after one of no room is due. If not, requests a wake-up for when it will be.
+    fn poll_report_due(self, deadline: Time) -> bool {
+        let due = if self.room() == Some(0) { deadline } else { self.group.borrow().room.held_until() };
+        if self.hub().now() >= due {
+            return true;
+        }
+        self.engine().wake_waiters_at(due.0);
+        false
     }
 
     pub(super) fn record_room(self, id: MemberId, room_bytes: Option<u64>) {

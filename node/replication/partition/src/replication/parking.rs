@@ -133,15 +133,19 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             // The leader has started again from an earlier slot.
             self.count_dropped(parked.borrow().front());
             self.hub().parked.discard(&parked);
+            // Parked bytes count against the room that followers report.
+            self.engine().wake_waiters();
         }
         if let Some(refused) = self.append_what_fits(append) {
             let (this, hub, parked) = (self.partition.weak(), self.hub().clone(), ParkedMessages::default());
             hub.parked.stalls.update(|count| count + 1);
             self.park(&parked, refused);
             self.group.borrow_mut().parked = Rc::downgrade(&parked);
+            let engine = self.engine().clone();
             self.partition.spawn(async move {
                 retry(this, &hub.runtime, &parked).await;
                 hub.parked.discard(&parked);
+                engine.wake_waiters();
             });
         }
     }
