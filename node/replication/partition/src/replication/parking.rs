@@ -8,7 +8,7 @@ use super::Replication;
 use crate::partition::Partition;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_paxos::{MemberId, Message};
-use evenkeel_storage::{Entry, Refused};
+use evenkeel_storage::{Engine, Entry, Refused};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
@@ -16,10 +16,11 @@ use std::time::Duration;
 
 /// Maximum bytes parked by all replicas of a core.
 const PARKED_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Interval between attempts to append parked entries.
-const RETRY_INTERVAL: Duration = Duration::from_millis(5);
-/// Attempts without success before parked messages are dropped. By then the leader sends them again.
-const RETRIES_MAX: u32 = 120;
+/// The shortest interval between attempts to append a message whose first entry does not fit. Such an attempt can still
+/// advance the commit index, but it verifies all checksums and may write to the WAL.
+const ATTEMPT_INTERVAL_NS: u64 = 5_000_000;
+/// Parked messages are dropped after this long without success. By then the leader sends them again.
+const TIMEOUT: Duration = Duration::from_millis(600);
 
 /// A message with entries.
 pub(crate) struct Append {
@@ -143,40 +144,92 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             self.group.borrow_mut().parked = Rc::downgrade(&parked);
             let engine = self.engine().clone();
             self.partition.spawn(async move {
-                retry(this, &hub.runtime, &parked).await;
+                retry(this, &engine, &hub.runtime, &parked).await;
                 hub.parked.discard(&parked);
                 engine.wake_waiters();
             });
         }
     }
-}
 
-/// Appends parked messages as the engine admits them, until none is left or the attempts are used up.
-async fn retry<D: Disk, R: Runtime>(
-    partition: Weak<Partition<D, R>>,
-    runtime: &R,
-    parked: &ParkedMessages,
-) -> Option<()> {
-    let mut attempts = 0;
-    while attempts < RETRIES_MAX {
-        runtime.sleep(RETRY_INTERVAL).await;
-        attempts += 1;
-        let this = partition.upgrade()?;
+    /// Whether to try the first parked message now. If not, requests a wake-up, so that no event is missed.
+    fn poll_attempt_due(self, first: &Append, attempted_ns: u64) -> bool {
+        let due_ns = attempted_ns + ATTEMPT_INTERVAL_NS;
+        let is_due = self.hub().runtime.now_ns() >= due_ns
+            || self.engine().admits_replicated(self.id(), first.entries.first()).is_ok();
+        if !is_due {
+            self.engine().wake_waiters_at(due_ns);
+        }
+        is_due
+    }
+
+    /// Appends parked messages until the engine refuses one, unless the last attempt was too recent.
+    fn append_parked(self, parked: &ParkedMessages, attempted_ns: &mut u64) -> Attempt {
+        if parked.borrow().front().is_some_and(|first| !self.poll_attempt_due(first, *attempted_ns)) {
+            return Attempt::Refused;
+        }
+        *attempted_ns = self.hub().runtime.now_ns();
+        let mut attempt = Attempt::Refused;
         loop {
-            if this.lifecycle.is_over() || this.is_split() || this.group.borrow().is_paused() {
-                return None;
+            if self.partition.lifecycle.is_over()
+                || self.partition.is_split()
+                || self.group.borrow().is_paused()
+            {
+                return Attempt::Finished;
             }
-            let append = parked.borrow_mut().pop_front()?;
+            let Some(append) = parked.borrow_mut().pop_front() else { return Attempt::Finished };
             let bytes = append.bytes();
-            if let Some(refused) = this.replication().append_what_fits(append) {
-                this.hub.parked.release(bytes - refused.bytes());
-                parked.borrow_mut().push_front(refused);
-                break;
+            let rest = self.append_what_fits(append);
+            let released_bytes = bytes - rest.as_ref().map_or(0, Append::bytes);
+            self.hub().parked.release(released_bytes);
+            // Without progress, a wake-up would only start this attempt again.
+            if released_bytes > 0 {
+                self.engine().wake_waiters();
             }
-            this.hub.parked.release(bytes);
-            attempts = 0;
+            if let Some(rest) = rest {
+                parked.borrow_mut().push_front(rest);
+                return attempt;
+            }
+            attempt = Attempt::Advanced;
         }
     }
-    partition.upgrade()?.replication().count_dropped(parked.borrow().front());
-    None
+}
+
+/// The result of an attempt to append parked messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attempt {
+    /// The first message is still parked, at least in part.
+    Refused,
+    /// Some messages were appended, and others remain.
+    Advanced,
+    /// None remains, or the replica takes no more.
+    Finished,
+}
+
+/// Appends parked messages as the engine admits them, until none is left or one has waited for [`TIMEOUT`].
+async fn retry<D: Disk, R: Runtime>(
+    partition: Weak<Partition<D, R>>,
+    engine: &Engine<D, R>,
+    runtime: &R,
+    parked: &ParkedMessages,
+) {
+    let mut attempted_ns = runtime.now_ns();
+    loop {
+        let mut attempt = Attempt::Refused;
+        let has_advanced = || {
+            attempt = match partition.upgrade() {
+                Some(this) => this.replication().append_parked(parked, &mut attempted_ns),
+                None => Attempt::Finished,
+            };
+            attempt != Attempt::Refused
+        };
+        runtime.within(TIMEOUT, engine.until_room(has_advanced)).await;
+        match attempt {
+            Attempt::Refused => break,
+            Attempt::Advanced => {}
+            Attempt::Finished => return,
+        }
+    }
+    if let Some(this) = partition.upgrade() {
+        this.replication().count_dropped(parked.borrow().front());
+    }
 }

@@ -296,6 +296,8 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         }
         let installed = prepared.install(position(copied.base), copied.end.timestamp).ok()?;
         self.partition.group.borrow_mut().pause();
+        // Parked messages are obsolete now, and their task drops them.
+        self.engine().wake_waiters();
         self.partition.watches.invalidate();
         // Reads see it from now on.
         self.partition.lifecycle.set_applied(copied.base.slot);
@@ -522,6 +524,8 @@ async fn transfer<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, runtim
         engine.trees().until_free(bytes).await;
         let loaded = load(partition, &engine, id, bytes).await;
         hub.transfers.replacements.is_rebuilding.set(false);
+        // Other replicas may append the entries that they have held back.
+        engine.wake_waiters();
         loaded
     } else {
         load(partition, &engine, id, engine.trees().snapshot_allowance(id).await).await
