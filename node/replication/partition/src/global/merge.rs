@@ -235,12 +235,15 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             rows.iter().map(|row| row.key.len() + row.item.map_or(0, <[u8]>::len)).sum::<usize>() as u64;
         let (runtime, began_ns) = (&self.hub().runtime, self.hub().runtime.now_ns());
         for _ in 0..BUSY_WAITS_MAX {
-            while self.partition.is_congested(crate::WriteDemand::Heavy(bytes))
-                && self.partition.term() == Some(merge.term)
-                && Duration::from_nanos(runtime.now_ns().saturating_sub(began_ns)) < CONGESTION_TIMEOUT
-            {
-                runtime.sleep(BUSY_PAUSE).await;
-            }
+            let term = merge.term;
+            let has_room = || {
+                !self.partition.is_congested(crate::WriteDemand::Heavy(bytes))
+                    || self.partition.term() != Some(term)
+            };
+            let waited = Duration::from_nanos(runtime.now_ns().saturating_sub(began_ns));
+            runtime
+                .within(CONGESTION_TIMEOUT.saturating_sub(waited), self.partition.until_room(has_room))
+                .await;
             match self.merge_group(rows, merge).await {
                 Err(MergeError::Write(
                     WriteError::Refused(
