@@ -96,7 +96,8 @@ impl Lifecycle {
         &self.waiters.write_queue
     }
 
-    /// Waits for a condition that changes only with the applied slot, the leader or the lifecycle.
+    /// Waits for a condition that changes only with the applied slot, the leader or the lifecycle, or before a call of
+    /// [`Self::wake_watchers`].
     pub async fn until(&self, holds: impl Fn() -> bool) {
         poll_fn(|context| {
             if holds() {
@@ -106,6 +107,11 @@ impl Lifecycle {
             Poll::Pending
         })
         .await;
+    }
+
+    /// Makes the tasks in [`Self::until`] check their conditions again.
+    pub fn wake_watchers(&self) {
+        self.waiters.wake_watchers();
     }
 
     pub fn await_change(&self, waker: &Waker) {

@@ -26,7 +26,7 @@ const READ_BYTES_MAX: usize = 16 << 20;
 /// Concurrent reads of candidates. The last round may read some in vain.
 const READS_MAX: usize = 8;
 /// How long a search waits for the codes of recent writes.
-const CATCH_UP_MS_MAX: usize = 20;
+const CATCH_UP_WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// A search for the rows of a key range that are nearest to a vector.
 #[derive(Clone, Copy)]
@@ -72,11 +72,11 @@ impl<D: Disk, R: Runtime> Vectors<'_, D, R> {
         let _permit = hub.waits.during(Wait::Queue, hub.vectors.searches.acquire()).await;
         let upper = least(query.upper, partition.row.upper.as_deref());
         let mut uses_codes = !codes.has_few(query.lower, upper);
-        for _ in (0..CATCH_UP_MS_MAX).take_while(|_| uses_codes && codes.applied.get() < applied) {
-            hub.runtime.sleep(Duration::from_millis(1)).await;
+        let has_caught_up = || codes.applied.get() >= applied;
+        if uses_codes && !has_caught_up() {
+            hub.runtime.within(CATCH_UP_WAIT_MAX, partition.lifecycle.until(has_caught_up)).await;
         }
-        uses_codes &=
-            partition.watches.has_keys() && (!query.is_consistent || codes.applied.get() >= applied);
+        uses_codes &= partition.watches.has_keys() && (!query.is_consistent || has_caught_up());
         let mut scan = Scan {
             partition,
             codes,

@@ -161,6 +161,8 @@ impl<D: Disk, R: Runtime> Worker<'_, D, R> {
             }
             pending.borrow_mut().pop_front();
             applied.set(slot);
+            // Searches wait for the codes of recent writes.
+            self.partition.lifecycle.wake_watchers();
         }
         Ok(())
     }

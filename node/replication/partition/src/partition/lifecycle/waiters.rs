@@ -48,6 +48,10 @@ impl Waiters {
 
     fn changed(&self) {
         self.write_queue.borrow().iter().for_each(QueueHandle::notify);
+        self.wake_watchers();
+    }
+
+    pub(super) fn wake_watchers(&self) {
         self.watchers.borrow_mut().drain(..).for_each(Waker::wake);
     }
 
