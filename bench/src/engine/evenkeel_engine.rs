@@ -42,8 +42,7 @@ const PAGE_FILE_STEP_BYTES: u64 = 16 << 20;
 const PAGE_FILE_BYTES_MAX: u64 = 4 << 40;
 /// How long recovery would retain entry metadata; there is none here.
 const METADATA_NS: u64 = 30_000_000_000;
-/// How often a delayed or rejected write checks for room, and the longest delay. Both are a leader's.
-const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The longest delay of a write, as on a leader.
 const PACING_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Backoff after a failed checkpoint, as in a shard.
 const CHECKPOINT_BACKOFF: Duration = Duration::from_millis(100);
@@ -239,8 +238,10 @@ impl EvenkeelEngine {
     async fn pace(&self, id: PartitionId, bytes: u64) {
         let began = Instant::now();
         let _turn = self.queues[id.0 as usize].lock().await;
-        while self.engine.is_congested(id, WriteDemand::Heavy(bytes)) && began.elapsed() < PACING_WAIT_MAX {
-            self.core.sleep(ROOM_POLL_INTERVAL).await;
+        let has_room = || !self.engine.is_congested(id, WriteDemand::Heavy(bytes));
+        if !has_room() {
+            let max_wait = PACING_WAIT_MAX.saturating_sub(began.elapsed());
+            self.core.runtime().within(max_wait, self.engine.until_room(has_room)).await;
         }
     }
 
@@ -274,9 +275,7 @@ impl EvenkeelEngine {
                 Err(_) => {
                     *refused += 1;
                     let _turn = self.queues[id.0 as usize].lock().await;
-                    while self.engine.admits(id, [&entry]).is_err() {
-                        self.core.sleep(ROOM_POLL_INTERVAL).await;
-                    }
+                    self.engine.until_room(|| self.engine.admits(id, [&entry]).is_ok()).await;
                 }
             }
         }
