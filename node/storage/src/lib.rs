@@ -27,7 +27,9 @@ mod purpose;
 pub mod space;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod throttle;
 pub mod tree;
+mod waiters;
 pub mod wal;
 
 use evenkeel_model::log::bytes;

@@ -77,3 +77,5 @@ pub const FOLD_INTERRUPTED: Mutant = Mutant("an unfinished fold drops its runs")
 pub const BUDGET_IGNORED: Mutant = Mutant("background I/O ignores the drive's budget");
 /// All replicas zero-fill a segment as soon as it is wanted.
 pub const FILLED_AT_ONCE: Mutant = Mutant("a segment is filled before that is due");
+/// Writers run at full speed until the memtables are full.
+pub const FLUSH_RATE_IGNORED: Mutant = Mutant("writes are not slowed to the flush rate");

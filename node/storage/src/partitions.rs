@@ -1,6 +1,7 @@
 //! A shard's partitions: their totals, WAL replay (`replay`), and parents awaiting a physical split (`unsplit`). This
 //! module is unaware of frames, files and tasks.
 
+mod backlog;
 mod replay;
 mod reserves;
 mod run_counts;
@@ -8,6 +9,7 @@ mod split_parents;
 mod totals;
 mod tree_owners;
 
+pub(crate) use backlog::Progress;
 pub(crate) use replay::read_entry;
 pub(crate) use reserves::Overdraft;
 use reserves::Reservations;
@@ -31,7 +33,6 @@ use crate::{
 };
 use evenkeel_model::PartitionId;
 use std::{
-    cell::Cell,
     collections::{BTreeMap, BTreeSet},
     ops::Bound,
     rc::Rc,
@@ -51,6 +52,8 @@ pub(crate) struct Partitions {
     reservations: Reservations,
     /// The space-freeing flush in progress, if any.
     flushing: Option<Rc<Progress>>,
+    /// The largest memtable's part of all memtables, when flushes were last chosen by size.
+    largest_part: f64,
     notes_ns: u64,
     /// Parents awaiting a physical split, by incarnation.
     unsplit: BTreeMap<u64, SplitParent>,
@@ -68,37 +71,6 @@ pub(crate) struct Partitions {
     pub(crate) gone: Vec<DroppedPartition>,
     pub(crate) entries_replayed: u64,
     pub(crate) quarantine: Quarantine,
-}
-
-/// Progress of a flush.
-#[derive(Debug, Default)]
-pub(crate) struct Progress {
-    /// Total memtable bytes when the flush started.
-    from_bytes: Cell<u64>,
-    /// Items flushed so far, and in total.
-    flushed: Cell<u64>,
-    items: u64,
-}
-
-impl Progress {
-    /// A flush of `items` items.
-    pub(crate) fn of(items: u64) -> Rc<Progress> {
-        Rc::new(Progress { items, ..Progress::default() })
-    }
-
-    /// Counts one flushed item.
-    pub(crate) fn pass(&self) {
-        self.flushed.set(self.flushed.get() + 1);
-    }
-
-    /// The current memtable limit, which rises to `most`. A quarter of the headroom at the start of the flush is
-    /// available immediately, the rest as it progresses.
-    fn room(&self, budget: u64, most: u64) -> u64 {
-        let from = self.from_bytes.get().min(most);
-        let (items, flushed) = (self.items.max(1), self.flushed.get().min(self.items));
-        let now = from + (most - from) * (items + 3 * flushed) / (4 * items);
-        now.max(urgent(budget)).min(most)
-    }
 }
 
 /// A dropped partition that may still be in the manifest. The WAL must keep its drop record until a checkpoint without
@@ -135,6 +107,7 @@ impl Partitions {
             budget,
             reservations: Reservations::default(),
             flushing: None,
+            largest_part: 0.0,
             notes_ns,
             unsplit: BTreeMap::new(),
             orphans: FxHashMap::default(),
@@ -221,20 +194,8 @@ impl Partitions {
         if self.totals.remembered_bytes <= most { most } else { most / self.map.len().max(1) as u64 }
     }
 
-    /// Records the start of a space-freeing flush.
-    pub(crate) fn begin_progress(&mut self, progress: &Rc<Progress>) {
-        progress.from_bytes.set(self.totals.bytes);
-        self.flushing = Some(Rc::clone(progress));
-    }
-
-    /// Records the end of that flush.
-    pub(crate) fn end_progress(&mut self, progress: &Rc<Progress>) {
-        self.flushing.take_if(|flushing| Rc::ptr_eq(flushing, progress));
-    }
-
     /// Checks that `operations` fit the memtable budget. Tombstones do not count. The last part of the budget is
-    /// reserved for partitions within their share. During a flush, the others get the remaining headroom gradually;
-    /// otherwise they would use it up and stall until the flush ends.
+    /// reserved for partitions within their share.
     ///
     /// A log replica is never rejected. Flushing cannot help it: it discards entries only once its group has another
     /// storage replica, which requires the entries that the leader admitted to be chosen.
@@ -264,48 +225,6 @@ impl Partitions {
             return Err(Refused::MemtableFull { used: self.totals.bytes, max });
         }
         Ok(())
-    }
-
-    /// The part of the memtable budget that any partition may fill now.
-    fn unreserved_bytes(&self) -> u64 {
-        let max = self.bytes_max();
-        let unreserved = max - self.kept(max);
-        self.flushing.as_ref().map_or(unreserved, |flushing| flushing.room(max, unreserved))
-    }
-
-    /// Whether a write of about `bytes` should wait for a flush that is due or running.
-    #[inline]
-    pub(crate) fn awaits_flush(&self, id: PartitionId, bytes: u64, is_heavy: bool) -> bool {
-        let (used, budget) = self.flushable_bytes();
-        if used <= crate::pace::due(budget) {
-            return false;
-        }
-        // Allows for keys, and for a copy in the change log.
-        let (bytes, max) = (2 * bytes, self.bytes_max());
-        let margin = if is_heavy { max / crate::limits::PACED_PART } else { 0 };
-        self.totals.bytes + bytes + margin > self.unreserved_bytes() && !self.fits_share(id, bytes)
-    }
-
-    /// The bytes that heavy writers may add to a partition before they must wait. `None` if no flush is due, or if the
-    /// partition may still use the reserve.
-    #[inline]
-    pub(crate) fn room_until_flush(&self, id: PartitionId) -> Option<u64> {
-        let (used, budget) = self.flushable_bytes();
-        // A leader learns of a limit only after more entries are on their way, so half of the share is left for those.
-        let is_exempt = || self.fits_share(id, self.share(self.bytes_max()) / 2);
-        (used > crate::pace::due(budget) && !is_exempt()).then(|| {
-            let margin = self.bytes_max() / crate::limits::PACED_PART;
-            self.unreserved_bytes().saturating_sub(self.totals.bytes + margin)
-        })
-    }
-
-    fn fits_share(&self, id: PartitionId, bytes: u64) -> bool {
-        let max = self.bytes_max();
-        self.get(id).is_none_or(|partition| {
-            self.kept(max) > 0
-                && partition.content.bytes() + bytes <= self.share(max)
-                && self.totals.bytes + bytes <= max
-        })
     }
 
     /// Checks a partition's WAL share when only the reserve is left.
@@ -561,39 +480,5 @@ impl Partitions {
         let mut list: Vec<_> = self.map.iter_mut().map(|(&id, partition)| partition.recovered(id)).collect();
         list.sort_by_key(|partition| partition.id);
         Ok(list)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_memtable_limit_rises_with_flush_progress_up_to_the_budget() {
-        let progress = Progress::of(100);
-        progress.from_bytes.set(800);
-        let mut rooms = Vec::new();
-        for _ in 0..=100 {
-            rooms.push(progress.room(1000, 900));
-            progress.pass();
-        }
-        assert_eq!((rooms[0], rooms[50], rooms[100]), (825, 862, 900));
-        assert!(rooms.is_sorted());
-        assert_eq!(progress.room(1000, 900), 900, "what is passed again makes no more room");
-        assert_eq!(progress.room(1000, 700), 700, "less is left than there was");
-        let empty = Progress::of(0);
-        assert_eq!(empty.room(1000, 900), 750, "below it, flushes are not urgent and no write is rejected");
-    }
-
-    #[test]
-    fn only_an_unfinished_flush_applies_backpressure() {
-        let mut partitions = Partitions::new(1000, 0);
-        let (one, other) = (Progress::of(10), Progress::of(10));
-        partitions.begin_progress(&one);
-        partitions.begin_progress(&other);
-        partitions.end_progress(&one);
-        assert!(partitions.flushing.is_some());
-        partitions.end_progress(&other);
-        assert!(partitions.flushing.is_none());
     }
 }

@@ -56,10 +56,17 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let (frame, segment) = write_entry(&mut log, &header, checksum, entry)
             .map_err(|refused| self.inner.state.refuse(refused))?;
         let slot = entry.slot;
+        let bytes_before = partitions.bytes();
         partitions.counted(id, |partition| {
             pin(&mut log, partition, segment, slot);
             partition.append(entry, checksum, RecordLocation { segment, frame });
         });
+        if let Some(backlog) = partitions.backlog(id) {
+            let (state, growth) = (&self.inner.state, partitions.bytes().saturating_sub(bytes_before));
+            if !state.runtime.mutant_enabled(mutants::FLUSH_RATE_IGNORED) {
+                state.throttle.borrow_mut().charge(state.runtime.now_ns(), growth, backlog);
+            }
+        }
         let mutant_enabled = self.inner.state.runtime.mutant_enabled(mutants::ACKNOWLEDGED_UNFLUSHED);
         Ok(log.commits.wait(if mutant_enabled { 0 } else { frame }))
     }
@@ -192,6 +199,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.inner.state.partitions.borrow_mut().counted(id, |partition| partition.apply(slot, visit));
         self.inner.committer.commit_if_segment_is_new();
         self.inner.schedule.wake_flusher();
+        self.inner.state.waiters.wake();
     }
 
     /// Sets how many bytes of applied entries a partition caches for follower catch-up. When memtables need the memory,

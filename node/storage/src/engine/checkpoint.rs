@@ -16,6 +16,7 @@ pub(super) mod commit;
 pub(crate) mod error;
 mod flush_space;
 pub(super) mod key_rotation;
+pub(super) mod progress;
 pub(super) mod schedule;
 
 use super::Isolation;
@@ -25,13 +26,11 @@ use super::scrub::Scrubber;
 use super::state::{EngineState, write_state};
 use crate::background::IoClass;
 use crate::partition::frozen::{ConsistencyPoint, Frozen};
-use crate::partitions::Partitions;
 use crate::{
     attribution::{Attribution, attributed},
     limits::FLUSH_RETRY_NS,
     memtable,
     partition::Partition,
-    partitions::Progress,
     space::{Batch, FinishedBatch, ManifestRow, Pin, RootReference},
     tree::{self},
 };
@@ -40,6 +39,7 @@ use error::CheckpointError;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 use flush_space::FlushPlanner;
+use progress::FlushProgress;
 use schedule::{Schedule, Trim};
 use std::{cell::RefCell, future::Future, rc::Rc};
 
@@ -119,6 +119,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     pub(super) async fn after_flush(&self, flushed: &Result<(), CheckpointError>) {
         self.state.count_failure(flushed);
         self.schedule.is_out_of_space.set(flushed.as_ref().is_err_and(CheckpointError::is_space_shortage));
+        self.state.waiters.wake();
         if flushed.is_ok() && self.committer.releases_much() {
             // On failure, the caller's own commit reports the error.
             let _ = self.committer.commit_checkpoint().await;
@@ -167,6 +168,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     ) -> Result<(), CheckpointError> {
         let state = Rc::clone(&self.state);
         let pace = self.state.pace(move || state.pressure());
+        let memtable = &flushing.frozen.memtable;
+        let progress = FlushProgress::begin(&self.state, memtable.len(), memtable.bytes());
         pace.yield_if_due().await;
         let is_spilled =
             self.spill_if_quarantined(&mut batch, flushing.of, &mut flushing.frozen, &pace).await?;
@@ -182,10 +185,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             flushing.tree
         } else {
             let flush = tree::Flush { purged, ..self.tree_flush(flushing.of.id, &mut batch, &pace, budget) };
-            let memtable = &flushing.frozen.memtable;
-            let room = ReclaimGuard::begin(&self.state.partitions, memtable.len());
-            let passed = || room.progress.pass();
-            flush.run(flushing.tree, memtable, &passed).await?
+            flush.run(flushing.tree, &flushing.frozen.memtable, &|| progress.pass()).await?
         };
         self.schedule.rewrite_bytes.update(|bytes| bytes.max(batch.rewrite_bytes));
         let replaced = flushing.replaced.as_ref();
@@ -203,6 +203,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         // The new tree must be on disk before it replaces the memtable for readers.
         let finished = batch.finish().await?;
         let flushed = self.end_flush(flushing, finished)?;
+        drop(progress);
         pace.free(flushed.free()).await;
         Ok(())
     }
@@ -250,27 +251,6 @@ impl<D: Disk, R: Runtime> ActiveFlush<D, R> {
     fn is_replacing(&self) -> bool {
         let old = self.replaced.as_ref().and_then(|replaced| replaced.root);
         old.is_some() && old != self.tree
-    }
-}
-
-/// Guard held during a flush that frees space.
-pub(super) struct ReclaimGuard<'a> {
-    partitions: &'a RefCell<Partitions>,
-    pub(super) progress: Rc<Progress>,
-}
-
-impl<'a> ReclaimGuard<'a> {
-    /// Starts a flush of about `items` items.
-    pub(super) fn begin(partitions: &'a RefCell<Partitions>, items: u64) -> Self {
-        let progress = Progress::of(items);
-        partitions.borrow_mut().begin_progress(&progress);
-        ReclaimGuard { partitions, progress }
-    }
-}
-
-impl Drop for ReclaimGuard<'_> {
-    fn drop(&mut self) {
-        self.partitions.borrow_mut().end_progress(&self.progress);
     }
 }
 

@@ -37,10 +37,16 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             partitions.check_log_share(id, bytes, log.config().wal_bytes_max).is_err()
                 || matches!(log.admit(Class::Entry, bytes as usize), Err(Refused::LogFull { .. }))
         };
+        // Allows for keys, and for a copy in the change log.
+        let growth = 2 * bytes;
+        let awaits_flush = || {
+            partitions.is_rationed(id, growth)
+                && (is_heavy && self.is_throttled() || growth >= partitions.room(is_heavy))
+        };
         let is_congested = is_queue_long(1)
             || (is_heavy && is_queue_long(2) || self.has_many_pending()) && has_backlog()
             || pins_memory()
-            || partitions.awaits_flush(id, bytes, is_heavy)
+            || awaits_flush()
             || log.ring.is_nearly_full() && lacks_segments();
         if !is_congested || self.is_waiting_futile() {
             return false;
@@ -63,10 +69,36 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     #[inline]
     pub fn room_for_leader(&self, id: PartitionId, queued_bytes: u64) -> Option<u64> {
         let partitions = self.inner.state.partitions.borrow();
-        let (room, max) =
-            (partitions.room_until_flush(id)?.saturating_sub(queued_bytes), partitions.bytes_max());
+        if !partitions.is_rationed_for_leader(id) {
+            return None;
+        }
+        let room = if self.is_throttled() { 0 } else { partitions.room(true).saturating_sub(queued_bytes) };
+        let max = partitions.bytes_max();
         (room < max / REPORTED_ROOM_PART && !self.is_waiting_futile())
             .then(|| room.next_multiple_of((max / ROOM_STEP_PART).next_power_of_two()))
+    }
+
+    /// Resolves once `has_room` holds. It is checked now, and whenever the memtables or the WAL may have more room.
+    pub async fn until_room(&self, has_room: impl FnMut() -> bool) {
+        self.inner.state.waiters.until(has_room).await;
+    }
+
+    /// Lets the callers of [`until_room`](Self::until_room) check again, after an event outside the engine.
+    #[inline]
+    pub fn wake_waiters(&self) {
+        self.inner.state.waiters.wake();
+    }
+
+    /// Lets them check again by this time. Any earlier check cancels the request, so `has_room` must repeat it.
+    pub fn wake_waiters_at(&self, at_ns: u64) {
+        self.inner.state.waiters.wake_at(at_ns);
+    }
+
+    /// Whether the throttle's gate is closed. If so, waiters are woken when it opens.
+    fn is_throttled(&self) -> bool {
+        let state = &self.inner.state;
+        let closed_until_ns = state.throttle.borrow().closed_until_ns(state.runtime.now_ns());
+        closed_until_ns.inspect(|&at_ns| self.wake_waiters_at(at_ns)).is_some()
     }
 
     fn is_waiting_futile(&self) -> bool {

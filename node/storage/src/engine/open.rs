@@ -14,6 +14,7 @@ use crate::mutants;
 use crate::partition::Partition;
 use crate::partitions::Partitions;
 use crate::space::{Manifest, ManifestRow, OpenedPages, Pages, SpaceError};
+use crate::waiters::Waiters;
 use crate::wal::frame::BOOKMARKS_FROM;
 use crate::wal::log::Log;
 use crate::wal::recovery::{End, Identity, RecoveredWal, recover, recover_from};
@@ -101,7 +102,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let started = log.commits.wait(found.last + 1);
         let log = Rc::new(RefCell::new(log));
         log.borrow_mut().records.set_budget(partitions.bytes_max());
-        runtime.spawn(writer::run(disk, runtime.clone(), Rc::clone(pages.background()), Rc::clone(&log)));
+        let waiters = Waiters::new(runtime.clone());
+        let queue = Rc::clone(pages.background());
+        runtime.spawn(writer::run(disk, runtime.clone(), queue, Rc::clone(&log), Rc::clone(&waiters)));
         let partitions = RefCell::new(partitions);
         let state = EngineState {
             runtime,
@@ -109,6 +112,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             partitions,
             pages,
             limits,
+            throttle: RefCell::default(),
+            flush_reported_ns: Cell::default(),
+            waiters,
             refusals: RefCell::default(),
             flush_counts: Cell::default(),
             was_full: Cell::default(),

@@ -7,7 +7,9 @@ use crate::partition::Partition;
 use crate::partition::frozen::Isolation;
 use crate::partitions::Partitions;
 use crate::space::{Batch, PageKind, Pages, RootReference, SpaceError, StateReference};
+use crate::throttle::Throttle;
 use crate::tree::Limits;
+use crate::waiters::Waiters;
 use crate::wal::log::Log;
 use crate::{memtable, pace, space, tree};
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
@@ -64,6 +66,10 @@ pub(crate) struct EngineState<D: Disk, R: Runtime> {
     pub partitions: RefCell<Partitions>,
     pub pages: Pages<D, R>,
     pub limits: Limits,
+    pub throttle: RefCell<Throttle>,
+    /// When a flush last reported its progress; `None` while the flush task may be idle.
+    pub flush_reported_ns: Cell<Option<u64>>,
+    pub waiters: Rc<Waiters<R>>,
     pub refusals: RefCell<Refusals>,
     pub flush_counts: Cell<FlushCounts>,
     /// The page file lacked its headroom when that was last checked.
@@ -123,12 +129,13 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
         });
     }
 
-    /// Flush urgency, set by the memtables or the WAL, whichever is fuller.
+    /// Flush urgency, set by the memtables or the WAL, whichever is fuller. It is at least 1 while writers are delayed.
     pub fn pressure(&self) -> f64 {
-        let (partitions, log) = (self.partitions.borrow(), self.log.borrow());
+        let log = self.log.borrow();
         let of_log = pace::pressure(log.ring.live_count() as u64, log.ring.files_max() as u64);
-        let (bytes, budget) = partitions.flushable_bytes();
-        of_log.max(pace::pressure(bytes, budget))
+        let partitions = self.partitions.borrow();
+        let is_delaying = self.throttle.borrow().is_delaying() && partitions.is_flush_due();
+        of_log.max(partitions.pressure()).max(f64::from(u8::from(is_delaying)))
     }
 
     /// Releases all reachable pages of a tree.

@@ -11,8 +11,9 @@
 //! A child may itself be split meanwhile. Its children then share its new tree.
 
 use super::checkpoint::error::CheckpointError;
+use super::checkpoint::progress::FlushProgress;
 use super::checkpoint::schedule::Trim;
-use super::checkpoint::{FlushGuard, ReclaimGuard, TreeWriter};
+use super::checkpoint::{FlushGuard, TreeWriter};
 use super::damage::ContentVersion;
 use super::freeze::freeze;
 use super::state::write_state;
@@ -163,7 +164,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         for piece in pieces.unowned {
             self.state.release_tree(&mut batch, &piece).await;
         }
-        let room = ReclaimGuard::begin(&self.state.partitions, splitting.items);
+        let bytes = splitting.parts.iter().map(|part| part.frozen.memtable_bytes).sum();
+        let progress = FlushProgress::begin(&self.state, splitting.items, bytes);
         for (part, piece) in splitting.parts.iter_mut().zip(pieces.of_parts) {
             if attributed(part.of.id, self.spill_if_quarantined(&mut batch, part.of, &mut part.frozen, &pace))
                 .await?
@@ -173,12 +175,11 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             }
             let (of, Frozen { memtable, checkpoint, state, .. }) = (part.of, &mut part.frozen);
             let flush = self.tree_flush(of.id, &mut batch, &pace, budget);
-            let passed = || room.progress.pass();
+            let passed = || progress.pass();
             let flushed = attributed(of.id, flush.run(piece, memtable, &passed)).await;
             checkpoint.root = flushed.inspect_err(|error| self.damage.on_error(of, error))?;
             checkpoint.state = write_state(&mut batch, state).await?;
         }
-        drop(room);
         if let Some(replaced) = &splitting.replaced {
             // All data may have been replaced since that row was written.
             if let Some(old) = replaced.root.filter(|old| Some(*old) != splitting.tree) {
@@ -190,6 +191,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         }
         let finished = batch.finish().await?;
         let flushed = self.end_split(splitting, finished)?;
+        drop(progress);
         pace.free(flushed.into_iter().flat_map(memtable::Pinned::free)).await;
         Ok(())
     }

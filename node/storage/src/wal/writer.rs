@@ -6,7 +6,7 @@
 
 use super::fill::{self, SegmentFill};
 use super::log::{Log, Write};
-use crate::{background::BackgroundQueue, error::WalFailed, mutants};
+use crate::{background::BackgroundQueue, error::WalFailed, mutants, waiters::Waiters};
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime};
 use std::{
     cell::RefCell,
@@ -26,6 +26,7 @@ pub(crate) async fn run<D: Disk, R: Runtime>(
     runtime: R,
     queue: Rc<BackgroundQueue<R>>,
     log: Rc<RefCell<Log<D>>>,
+    waiters: Rc<Waiters<R>>,
 ) {
     let (even, odd) = (pin!(None), pin!(None));
     let mut lanes = [even, odd];
@@ -43,6 +44,8 @@ pub(crate) async fn run<D: Disk, R: Runtime>(
         loop {
             drive(&mut lanes, &log, &mut woken, || runtime.now_ns(), submit, ignore_error, context);
             prepare_segment(&disk, &runtime, &queue, &log);
+            // The queue may be shorter, or a segment ready.
+            waiters.wake();
             if log.borrow().ended() {
                 return Poll::Ready(());
             }

@@ -10,7 +10,7 @@ use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{AttributeValue, PartitionId, encode_item};
 use evenkeel_partition::{CoreConfig, WriteDemand};
-use evenkeel_storage::mutants::WRITES_NOT_THROTTLED;
+use evenkeel_storage::mutants::FLUSH_RATE_IGNORED;
 use evenkeel_storage::{EngineConfig, Limits, PageSettings, RunLimits, WalConfig};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -267,5 +267,5 @@ fn no_write_takes_more_than_20_times_the_mean() {
 
 #[test]
 fn writes_stall_without_the_throttle() {
-    assert!(worst_ratio(GATE_CASES[0], 0, &[WRITES_NOT_THROTTLED]) > RATIO_MAX);
+    assert!(worst_ratio(GATE_CASES[0], 0, &[FLUSH_RATE_IGNORED]) > RATIO_MAX);
 }

@@ -121,6 +121,7 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
                 committer.state.pages.background().run_as(IoClass::Checkpoint, committer.commit_now()).await;
             committer.state.count_failure(&checkpointed);
             *committer.committing.borrow_mut() = None;
+            committer.state.waiters.wake();
             checkpointed
         });
         *self.committing.borrow_mut() = Some(committing.clone());

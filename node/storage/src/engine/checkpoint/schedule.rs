@@ -192,6 +192,9 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
         let for_space = if self.is_space_flush_wanted.take() { SPACE_FLUSH_PARTITIONS } else { 0 };
         let by_size =
             if memtables || for_space > 0 { self.ranked(now_ns, size).await } else { BTreeSet::new() };
+        if let Some(&(bytes, _)) = by_size.last() {
+            self.state.partitions.borrow_mut().set_largest_memtable(bytes);
+        }
         let largest = by_size.into_iter().rev().enumerate().map_while(|(rank, (bytes, id))| {
             let is_needed = memtables && excess > 0 || rank < for_space;
             excess = excess.saturating_sub(bytes);

@@ -124,21 +124,23 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         while rest.peek().is_some() {
             let located = self.locate(&stack, &mut rest).await?;
             let bytes = located.iter().map(Located::bytes).sum::<u64>();
-            // Writers get the memtables' headroom as a flush progresses, so the compactions must count.
+            // Writers are paced by a flush's progress. A change counts once when it is read and once when it is written,
+            // and the compactions count too.
             let moved_bytes = stack.jobs(self.layout, bytes).iter().map(|job| job.budget).sum::<u64>();
+            let work = 2 * bytes + moved_bytes;
             let (left, credit) = (Cell::new(located.len()), Cell::new(0));
             let advance = || {
                 credit.set(credit.get() + bytes);
-                if credit.get() >= bytes + moved_bytes && left.get() > 0 {
-                    credit.set(credit.get() - bytes - moved_bytes);
+                if credit.get() >= work && left.get() > 0 {
+                    credit.set(credit.get() - work);
                     left.set(left.get() - 1);
                     passed();
                 }
             };
             let (dense, sparse) = self.divide(&located, changes_base, &advance).await;
             let (entries, added) = self.run_entries(&stack, &sparse, &advance).await?;
-            stack.base = self.merge_into(stack.base, false, dense, &|| ()).await?;
-            run = self.merge_into(run, true, entries, &|| ()).await?;
+            stack.base = self.merge_into(stack.base, false, dense, &advance).await?;
+            run = self.merge_into(run, true, entries, &advance).await?;
             weight += added;
             self.advance_jobs(&mut stack, added, &advance).await?;
             (0..left.get()).for_each(|_| passed());
