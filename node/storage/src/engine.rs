@@ -391,6 +391,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     pub fn stop_checkpoints(&self) {
         self.inner.damage.wake_repairer();
         self.inner.schedule.close();
+        // Tasks that wait for room hold the engine until they notice that their partition has gone.
+        self.wake_waiters();
     }
 
     /// Saves the position before the engine closes. If that fails, the scrub repeats a few seconds of work.
