@@ -160,6 +160,11 @@ impl<S: Session> InFlightOperations<S> {
         self.record(Recording::record_drop);
     }
 
+    /// Records work of earlier stages that took time from the current one.
+    pub fn inherit(&self, inherited: Inherited) {
+        self.interval.borrow_mut().inherited.add(inherited);
+    }
+
     /// Updates the recording, if this load is an experiment's.
     pub fn record(&self, update: impl FnOnce(&mut Recording)) {
         if let Some(recording) = &self.recording {

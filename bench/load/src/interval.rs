@@ -62,7 +62,7 @@ pub struct Interval {
     pub inherited: Inherited,
 }
 
-/// Operations of earlier stages that completed during a stage, and so competed with its own.
+/// Operations of earlier stages that completed or were skipped during a stage, and so competed with its own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Inherited {
     pub operations: u64,

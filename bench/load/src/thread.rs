@@ -13,7 +13,7 @@
 use crate::arrivals::ArrivalTimes;
 use crate::backlog::Backlog;
 use crate::in_flight::InFlightOperations;
-use crate::interval::Interval;
+use crate::interval::{Inherited, Interval};
 use crate::operation::{Fault, FaultKind, Session, ThreadIndex};
 use crate::pacer::Pacer;
 use crate::plan::{Pace, Plan, Workload};
@@ -24,6 +24,7 @@ use rustix::time::{ClockId, clock_gettime};
 use std::cell::RefCell;
 use std::io;
 use std::iter::once;
+use std::mem;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
@@ -69,6 +70,8 @@ struct Thread<'a, S> {
     stage: usize,
     end: Duration,
     backlog: Backlog,
+    /// Operations that were skipped after their stage had ended, which delays the next stage.
+    overrun: Inherited,
     processor_time: Duration,
 }
 
@@ -107,6 +110,7 @@ pub async fn execute<S: Session>(
         stage: 0,
         end: Duration::ZERO,
         backlog: Backlog::new(Duration::ZERO, 0, Duration::ZERO),
+        overrun: Inherited::default(),
         processor_time: processor_time(),
     };
     thread.execute().await?;
@@ -122,6 +126,7 @@ impl<S: Session> Thread<'_, S> {
         for (place, stage) in plan.stages.iter().enumerate() {
             if place > 0 {
                 self.report_interval(self.end, place);
+                self.pending.inherit(mem::take(&mut self.overrun));
             }
             let from = self.end;
             (self.stage, self.end) = (place, from + stage.lasts);
@@ -181,6 +186,9 @@ impl<S: Session> Thread<'_, S> {
             if self.is_full() || self.now > end + LATE_MAX {
                 self.backlog.overflow(due);
                 self.pending.skip(waited);
+                if let Some(lasted) = self.now.checked_sub(end) {
+                    self.overrun.add(Inherited { operations: 1, lasted });
+                }
             } else if !self.pending.begin(Some(due)) {
                 return Ok(false);
             }

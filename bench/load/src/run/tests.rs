@@ -136,6 +136,23 @@ fn the_timeouts_of_a_warm_up_stay_out_of_the_measurement() {
 }
 
 #[test]
+fn a_stage_inherits_what_a_late_generator_skips_during_it() {
+    let mut plan = memory::plan(Pace::fixed(20.0), ms(500));
+    plan.stages.push(Stage { lasts: ms(1), ..plan.stages[0] });
+    // The first operation holds the generator's thread until its stage is over.
+    let target = Memory::new(|number| {
+        if number == 0 {
+            std::thread::sleep(ms(700));
+        }
+        Response::Soon
+    });
+    let mut stages = [0, 1].map(|stage| Interval::new(stage, Duration::ZERO));
+    run(&target, &plan, &AtomicBool::new(false), |interval| stages[interval.stage].add(&interval)).unwrap();
+    assert!(stages[0].left_out > 0 && stages[1].inherited.operations >= stages[0].left_out, "{stages:?}");
+    assert!(stages[1].inherited.is_backlog() && !stages[0].inherited.is_backlog(), "{stages:?}");
+}
+
+#[test]
 fn rejections_cause_backoff() {
     let target = Memory::new(|_| Response::Rejection);
     let total = execute(&target, &Plan { in_flight_max: 2, ..plan(Pace::Closed, ms(200)) });
