@@ -9,6 +9,7 @@ use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -38,6 +39,8 @@ pub fn command(program: &Path, role: &str, config: &Path) -> Result<Command, Ben
     let mut command = Command::new(program);
     command.args([role, "--attached", "--config"]).arg(config);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log);
+    // Ctrl-C must not stop the servers while the load still drains.
+    command.process_group(0);
     // Configuration overrides are meant for a single server.
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("EVENKEEL__"))
     {

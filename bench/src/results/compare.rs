@@ -3,12 +3,12 @@
 //! The samples are the runs' time buckets, one second each except in long runs.
 
 use super::report::{printable, us};
-use super::{Environment, Results};
+use super::{Environment, Results, Step};
 use crate::error::BenchError;
 use crate::report::median;
 use clap::Args;
 use evenkeel_load::results::compare::{self, Row, Samples, Verdict};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::path::PathBuf;
 
@@ -91,16 +91,20 @@ struct Comparison {
 
 impl Comparison {
     fn new(before: &Results, after: &Results, threshold: f64) -> Comparison {
-        let steps = before.steps.len().min(after.steps.len());
+        let pairs = pair_steps(before, after);
         let (mut rows, mut whole_run) = (Vec::new(), Vec::new());
-        for step in 0..steps {
-            let samples: Samples<'_> = [before, after].map(|run| {
+        for pair in &pairs {
+            let sides = [(before, pair[0]), (after, pair[1])];
+            let samples: Samples<'_> = sides.map(|(run, step)| {
                 run.turns.iter().filter(|turn| turn.step == Some(step)).map(|turn| &turn.operations).collect()
             });
-            let totals = [&before.steps[step], &after.steps[step]];
+            let totals = sides.map(|(run, step)| &run.steps[step]);
+            let labels = totals.map(Step::label);
             let named = |mut row: Row| {
-                if before.steps.len().max(after.steps.len()) > 1 {
-                    row.name += &format!(", {}", totals[0].label());
+                if labels[0] != labels[1] {
+                    row.name += &format!(", {} against {}", labels[0], labels[1]);
+                } else if before.steps.len().max(after.steps.len()) > 1 {
+                    row.name += &format!(", {}", labels[0]);
                 }
                 row
             };
@@ -112,7 +116,7 @@ impl Comparison {
             rows,
             whole_run,
             differences: differences(before, after),
-            notes: step_notes(before, after),
+            notes: step_notes([before, after], &pairs),
         }
     }
 }
@@ -131,17 +135,30 @@ impl fmt::Display for Comparison {
     }
 }
 
-/// Names the steps that only one run reached, and those that began with a backlog.
-fn step_notes(before: &Results, after: &Results) -> Vec<String> {
-    let common = before.steps.len().min(after.steps.len());
+/// Pairs the indexes of steps with the same workload and rate. If there are none, it pairs the steps in order.
+fn pair_steps(before: &Results, after: &Results) -> Vec<[usize; 2]> {
+    let mut unpaired: BTreeMap<String, VecDeque<usize>> = BTreeMap::new();
+    for (index, step) in after.steps.iter().enumerate() {
+        unpaired.entry(step.label()).or_default().push_back(index);
+    }
+    let pair = |(index, step): (usize, &Step)| Some([index, unpaired.get_mut(&step.label())?.pop_front()?]);
+    let pairs: Vec<_> = before.steps.iter().enumerate().filter_map(pair).collect();
+    if pairs.is_empty() {
+        return (0..before.steps.len().min(after.steps.len())).map(|index| [index; 2]).collect();
+    }
+    pairs
+}
+
+/// Names the steps that only one run has, and those that began with a backlog.
+fn step_notes(runs: [&Results; 2], pairs: &[[usize; 2]]) -> Vec<String> {
     let mut notes = Vec::new();
-    for (side, run) in [("before", before), ("after", after)] {
-        for (index, step) in run.steps.iter().enumerate() {
+    for (side, run_name) in ["first", "second"].into_iter().enumerate() {
+        for (index, step) in runs[side].steps.iter().enumerate() {
             let name = format!("step {} ({})", index + 1, step.label());
-            if index >= common {
-                notes.push(format!("not compared: {name} was reached only {side}"));
+            if !pairs.iter().any(|pair| pair[side] == index) {
+                notes.push(format!("not compared: only the {run_name} run has {name}"));
             } else if step.inherited.is_backlog() {
-                notes.push(format!("INHERITED BACKLOG: {name} began with a backlog {side}"));
+                notes.push(format!("INHERITED BACKLOG: {name} of the {run_name} run began with a backlog"));
             }
         }
     }
@@ -197,7 +214,7 @@ fn facts(environment: &Environment) -> [(&'static str, String); 8] {
 mod tests {
     use super::*;
     use crate::random::Random;
-    use crate::results::{Percentiles, Setup, Step, Summary, TimeSlice};
+    use crate::results::{Percentiles, Setup, Summary, TimeSlice};
     use evenkeel_load::{Interval, Kind};
     use serde_json::json;
     use std::time::Duration;
@@ -312,6 +329,18 @@ mod tests {
     }
 
     #[test]
+    fn steps_are_paired_by_their_rates() {
+        let with_rates = |rates: &[f64]| {
+            let step = |&rate| Step::new(Some(rate), &Interval::new(0, Duration::ZERO));
+            Results { steps: rates.iter().map(step).collect(), ..run(1, 1.0) }
+        };
+        let pairs = |before: &[f64], after: &[f64]| pair_steps(&with_rates(before), &with_rates(after));
+        assert_eq!(pairs(&[5.0, 10.0], &[10.0, 5.0]), [[0, 1], [1, 0]]);
+        assert_eq!(pairs(&[5.0, 10.0, 5.0], &[5.0, 20.0, 5.0, 10.0]), [[0, 0], [1, 3], [2, 2]]);
+        assert_eq!(pairs(&[5.0, 10.0], &[7.0]), [[0, 0]]);
+    }
+
+    #[test]
     fn targets_unmatched_steps_backlogs_and_lower_bounds_are_named() {
         let [mut before, mut after] = ["quic://a", "http://b"].map(|target| {
             let mut results = Results { target: target.to_owned(), ..run(1, 1.0) };
@@ -324,15 +353,15 @@ mod tests {
         let shown = Comparison::new(&before, &after, 0.05).to_string();
         for text in [
             "before: quic://a\nafter: http://b\n",
-            "not compared: step 2 (900 per second) was reached only before\n",
-            "INHERITED BACKLOG: step 1 (500 per second) began with a backlog after\n",
+            "not compared: only the first run has step 2 (900 per second)\n",
+            "INHERITED BACKLOG: step 1 (500 per second) of the second run began with a backlog\n",
             ">5000000   >5000000 ",
             " unknown, > is a lower bound\n",
         ] {
             assert!(shown.contains(text), "{text:?} is not in {shown}");
         }
         let shown = Comparison::new(&after, &before, 0.05).to_string();
-        assert!(shown.contains("step 2 (900 per second) was reached only after\n"), "{shown}");
+        assert!(shown.contains("only the second run has step 2 (900 per second)\n"), "{shown}");
     }
 
     #[test]

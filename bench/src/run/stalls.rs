@@ -146,7 +146,7 @@ impl StallsArguments {
             ("warm-up", duration::argument(self.warm_up)),
         ];
         Setup {
-            target: self.binary.as_ref().map_or("this binary".to_owned(), |path| path.display().to_string()),
+            target: self.binary.as_ref().map_or(program.to_owned(), |path| path.display().to_string()),
             about: about(&subject.address, &subject.access),
             settings: settings.into_iter().map(|(flag, value)| (flag.to_owned(), value)).collect(),
             stages: closed.stages.clone(),
@@ -284,8 +284,10 @@ fn goal(label: &str, step: &Step) -> Option<Goal> {
     } else {
         ("put p99.9 / put p50", puts.p999_us / puts.p50_us, TAIL_TO_MEDIAN_MAX)
     };
-    let mut goal = Goal::at_most(format!("{label}: no failures, and {ratio} at most"), measured, max);
-    goal.met &= step.problems().is_none();
+    let problems = step.problems();
+    let note = problems.as_ref().map_or(String::new(), |problems| format!(" ({problems})"));
+    let mut goal = Goal::at_most(format!("{label}{note}: {ratio}, at most"), measured, max);
+    goal.met &= problems.is_none();
     Some(goal)
 }
 
