@@ -16,5 +16,14 @@ pub fn drive_queues(store: &Store, configured_depth: u32) -> Vec<Arc<DriveQueue>
         let new = || Arc::new(DriveQueue::new(depth, device.split_bytes));
         queues.push(Arc::clone(drives.entry(device.names).or_insert_with(new)));
     }
+    let shallowest =
+        store.shards.iter().filter_map(|shard| DeviceQueue::of(shard.device)).map(|queue| queue.depth).min();
+    if let Some(device_depth) = shallowest.filter(|&depth| depth < configured_depth) {
+        tracing::warn!(
+            configured_depth,
+            device_depth,
+            "storage.drive_queue_depth exceeds a device's queue, so a burst of reads can block a core; lower or remove it"
+        );
+    }
     queues
 }
