@@ -4,7 +4,8 @@
 //! A turn also holds the timelines of all lower priorities. Requests never touch this state.
 
 use super::meter::{MIB, Meter, PROBE_INTERVAL_NS};
-use super::timeline::{FLOOR_PART, Timeline};
+use super::rates::BusyShards;
+use super::timeline::Timeline;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -12,6 +13,10 @@ const SECOND_NS: u64 = 1_000_000_000;
 const DRIVE_PART: u64 = 2;
 /// Copies leave 1/N of the spare time unused, so that the drive's queue stays short.
 const COPY_MARGIN_PART: u64 = 5;
+/// Copies keep 1/N of their rate beside required work, and all lower work 1/N of a stated limit beside requests.
+const FLOOR_PART: u64 = 16;
+/// Optional work keeps less, because writers pay for it when flushes need the whole drive.
+const OPTIONAL_FLOOR_PART: u64 = 64;
 /// Without a stated limit on operations, a small one costs as much as this many bytes. On a default gp3 volume it is 43 KiB.
 pub(super) const OPERATION_BYTES: u64 = 32 << 10;
 /// Small operations share a turn of this size. A job that reads page by page would otherwise get a page per turn.
@@ -77,7 +82,7 @@ pub(super) struct Ticket {
 }
 
 /// The background I/O budget that the shards of one drive share. By default it follows the measured bandwidth.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct DriveBudget {
     limits: DriveLimits,
     /// By [`Priority`].
@@ -88,15 +93,31 @@ pub struct DriveBudget {
     foreground_operations_per_second: AtomicU64,
     foreground_bytes_per_second: AtomicU64,
     scratch_bytes: AtomicU64,
-    pub(super) busy_shards: super::rates::BusyShards,
+    pub(super) busy_shards: BusyShards,
     /// The part of `scratch_bytes` that shards have added to their counts.
     claimed_scratch_bytes: AtomicU64,
+}
+
+impl Default for DriveBudget {
+    fn default() -> Self {
+        DriveBudget::new(DriveLimits::default())
+    }
 }
 
 impl DriveBudget {
     /// The budget of a drive with these limits.
     pub fn new(limits: DriveLimits) -> Self {
-        DriveBudget { limits, ..DriveBudget::default() }
+        DriveBudget {
+            limits,
+            // Nothing holds the timeline of required work.
+            timelines: [1, FLOOR_PART, OPTIONAL_FLOOR_PART].map(Timeline::new),
+            meters: Default::default(),
+            foreground_operations_per_second: AtomicU64::default(),
+            foreground_bytes_per_second: AtomicU64::default(),
+            scratch_bytes: AtomicU64::default(),
+            busy_shards: BusyShards::default(),
+            claimed_scratch_bytes: AtomicU64::default(),
+        }
     }
 
     /// The bytes that the archive has read from and written to its own files since startup.
@@ -248,8 +269,8 @@ impl DriveBudget {
     /// The time for `bytes` under the cap. The floors of lower priorities come out of the cap while they are in use.
     fn capped_ns(&self, now_ns: u64, priority: Priority, bytes: u64) -> u64 {
         let lower = &self.timelines[priority as usize + 1..];
-        let floors = lower.iter().filter(|timeline| timeline.is_busy(now_ns)).count() as u64;
-        duration_ns(bytes, self.limits.background_bytes_per_second) * FLOOR_PART / (FLOOR_PART - floors)
+        let floors: f64 = lower.iter().map(|timeline| timeline.floor_in_use(now_ns)).sum();
+        (duration_ns(bytes, self.limits.background_bytes_per_second) as f64 / (1.0 - floors)) as u64
     }
 }
 

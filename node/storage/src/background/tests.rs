@@ -178,7 +178,7 @@ fn a_cap_holds_for_all_classes_together_and_each_priority_keeps_its_floor() {
     let node = Node::new(DriveProfile::GP3, capped(CAP));
     node.pressure.set(1.0);
     // Each class finds the turns of the lower ones already reserved.
-    for (started, expected) in [(2, [0.0, 0.0, 100.0]), (1, [0.0, 93.75, 6.25]), (0, [87.5, 6.25, 6.25])] {
+    for (started, expected) in [(2, [0.0, 0.0, 100.0]), (1, [0.0, 98.4, 1.6]), (0, [92.2, 6.25, 1.6])] {
         node.start(8, classes[started], BURST_BYTES);
         node.pass(SECOND);
         let shares = node.shares(8 * SECOND, classes, CAP);

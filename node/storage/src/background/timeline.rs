@@ -4,13 +4,13 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// While it is held, a clock runs at 1/N of its speed, so that work of a low priority still finishes.
-pub(super) const FLOOR_PART: u64 = 16;
 /// A hold ends this soon after an overload. It covers the turns that 64 shards reserve ahead at the lowest configured rate.
 const HOLD_NS_MAX: u64 = 4_000_000_000;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Timeline {
+    /// While it is held, the clock runs at 1/N of its speed, so that work of a low priority still finishes.
+    floor_part: u64,
     /// When the last reserved turn ends, on this timeline's clock.
     free_at_ns: AtomicU64,
     /// When higher priorities release the drive, in real time.
@@ -20,10 +20,15 @@ pub(super) struct Timeline {
 }
 
 impl Timeline {
+    pub(super) fn new(floor_part: u64) -> Timeline {
+        let zero = AtomicU64::default;
+        Timeline { floor_part, free_at_ns: zero(), held_until_ns: zero(), unheld_ns: zero() }
+    }
+
     fn clock_ns(&self, now_ns: u64) -> u64 {
         let since_hold_ns = now_ns.saturating_sub(self.held_until_ns.load(Relaxed));
         let unheld_ns = self.unheld_ns.load(Relaxed) + since_hold_ns;
-        unheld_ns + now_ns.saturating_sub(unheld_ns) / FLOOR_PART
+        unheld_ns + now_ns.saturating_sub(unheld_ns) / self.floor_part
     }
 
     /// Reserves the next turn, and returns its start on this timeline's clock.
@@ -45,11 +50,12 @@ impl Timeline {
     pub(super) fn wait_ns(&self, now_ns: u64, start_ns: u64) -> u64 {
         let left_ns = start_ns.saturating_sub(self.clock_ns(now_ns));
         let held_ns = self.held_until_ns.load(Relaxed).saturating_sub(now_ns);
-        left_ns.saturating_mul(FLOOR_PART).min(left_ns + held_ns - held_ns / FLOOR_PART)
+        left_ns.saturating_mul(self.floor_part).min(left_ns + held_ns - held_ns / self.floor_part)
     }
 
-    /// Whether a reserved turn has not ended yet.
-    pub(super) fn is_busy(&self, now_ns: u64) -> bool {
-        self.free_at_ns.load(Relaxed) > self.clock_ns(now_ns)
+    /// The share of the time that its floor takes from higher priorities; 0 if all its turns have ended.
+    pub(super) fn floor_in_use(&self, now_ns: u64) -> f64 {
+        let is_busy = self.free_at_ns.load(Relaxed) > self.clock_ns(now_ns);
+        if is_busy { 1.0 / self.floor_part as f64 } else { 0.0 }
     }
 }
