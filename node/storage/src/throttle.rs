@@ -20,8 +20,11 @@ const BURST_PART: u64 = 64;
 const OPEN_BYTES_MAX: u64 = 64 * 1024;
 /// A shorter delay is carried over instead of closing the gate.
 const CLOSED_NS_MIN: u64 = 1_000_000;
-/// The gate opens at least this often, so that leaders who ignore it cannot starve the shard's own writers.
+/// The gate opens at least this often, however much was written at once.
 const CLOSED_NS_MAX: u64 = 500_000_000;
+/// Writes that arrive this soon after the gate has closed were on their way, and are charged. Later ones ignore the gate,
+/// as a leader does whose quorum can do without this follower. Their debt would stall it once it needs the follower again.
+const IN_FLIGHT_NS: u64 = 2_000_000;
 /// The flush rate is an average over about 1/N of the budget.
 const WINDOW_PART: u64 = 8;
 
@@ -44,6 +47,7 @@ pub(crate) struct Throttle {
     flushed_ns: f64,
     /// When the writes so far would have ended at the allowed rate.
     paid_until_ns: u64,
+    closed_ns: u64,
     opens_ns: u64,
     /// Bytes since the gate opened.
     passed_bytes: u64,
@@ -67,6 +71,9 @@ impl Throttle {
 
     /// Charges `bytes` that the memtables have grown by, and closes the gate if writers are ahead of the rate.
     pub(crate) fn charge(&mut self, now_ns: u64, bytes: u64, backlog: Backlog) {
+        if (self.closed_ns + IN_FLIGHT_NS..self.opens_ns).contains(&now_ns) {
+            return;
+        }
         let ns_per_byte = self.ns_per_byte(backlog);
         let burst_bytes = backlog.budget / BURST_PART;
         let from_ns =
@@ -80,6 +87,7 @@ impl Throttle {
         if self.passed_bytes >= burst_bytes.min(OPEN_BYTES_MAX)
             && self.paid_until_ns >= now_ns + CLOSED_NS_MIN
         {
+            self.closed_ns = now_ns;
             self.opens_ns = self.paid_until_ns;
             self.passed_bytes = 0;
             self.is_delaying = true;
@@ -162,7 +170,19 @@ mod tests {
     }
 
     #[test]
-    fn the_gate_opens_in_time_although_a_leader_ignores_it() {
+    fn a_leader_that_ignores_the_gate_builds_up_no_debt() {
+        let mut throttle = measured();
+        // Twice the allowed rate, for two seconds.
+        let times_ns = (0..2_000_000_000).step_by((WRITE_BYTES * FLUSH_NS_PER_BYTE / 2) as usize);
+        for now_ns in times_ns {
+            throttle.charge(now_ns, WRITE_BYTES, STEADY);
+            let wait_ns = throttle.closed_until_ns(now_ns).map_or(0, |opens_ns| opens_ns - now_ns);
+            assert!(wait_ns <= 2 * OPEN_BYTES_MAX * FLUSH_NS_PER_BYTE, "{wait_ns} ns at {now_ns}");
+        }
+    }
+
+    #[test]
+    fn the_gate_opens_in_time_after_a_huge_batch() {
         let mut throttle = measured();
         (0..1000).for_each(|_| throttle.charge(0, 1 << 20, STEADY));
         let opens_ns = throttle.closed_until_ns(0).unwrap();

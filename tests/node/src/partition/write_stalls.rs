@@ -27,7 +27,7 @@ const VALUE_COUNT: usize = 2048;
 const BURST_WRITES: u64 = 2000;
 /// The CPU time of a flush per leaf, or per key that goes into a run. It is high because the trees are only twice the
 /// size of the memtables, where real ones are ten times that or more.
-const SLICE_COST: Duration = Duration::from_micros(100);
+const SLICE_COST: Duration = Duration::from_micros(140);
 const GATE_CASES: [Case; 2] = [
     Case { memtable_mib: 16, partitions: 3, replicas: 1, has_runs: true },
     Case { memtable_mib: 16, partitions: 3, replicas: 3, has_runs: false },
