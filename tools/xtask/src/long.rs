@@ -65,7 +65,7 @@ enum Part {
     Chaos,
     /// Errors, latency and memory with a slow node, a broken path, a noisy neighbour and overload; needs root
     Predictable,
-    /// The slowest write of 64 writers in virtual time, with memtables of 16 MiB to 1 GiB; needs about 20 GiB of memory
+    /// The slowest write of 64 writers in virtual time, with memtables of 16 MiB to 1 GiB; needs about 26 GiB of memory
     WriteStalls,
     /// Every item operation at five times capacity, with each process capped at its configured memory; needs root
     Overload,
