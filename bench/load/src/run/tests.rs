@@ -142,7 +142,7 @@ fn a_stage_inherits_what_a_late_generator_skips_during_it() {
     // The first operation holds the generator's thread until its stage is over.
     let target = Memory::new(|number| {
         if number == 0 {
-            std::thread::sleep(ms(700));
+            sleep(ms(700));
         }
         Response::Soon
     });
