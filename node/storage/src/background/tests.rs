@@ -167,7 +167,7 @@ fn urgent_flushes_take_the_whole_drive_and_leave_a_floor() {
         node.pass(SECOND);
         let [flush, scrub] = node.shares(SECOND, [IoClass::Flush, IoClass::Scrub], 125 << 20);
         assert_within(flush, 93.0..=101.0);
-        assert_within(scrub, 0.5..=5.0);
+        assert_within(scrub, 0.125..=1.25);
     }
 }
 
@@ -216,7 +216,7 @@ fn copies_take_most_of_what_flushes_leave() {
     let [flush, snapshot, scrub] = node.shares(SECOND, classes, 125 << 20);
     assert_within(flush, 49.0..=51.0);
     assert_within(snapshot, 38.0..=45.0);
-    assert_within(scrub, 2.0..=4.0);
+    assert_within(scrub, 0.5..=1.0);
 }
 
 #[test]
