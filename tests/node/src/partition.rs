@@ -25,6 +25,7 @@ mod idempotency;
 mod inline;
 mod item_formats;
 mod key_watch;
+mod leader_changes;
 mod leadership;
 mod leases;
 mod lists;

@@ -7,6 +7,7 @@ pub(crate) mod conditions;
 pub(crate) mod elections;
 pub(crate) mod failure_detector;
 pub(crate) mod full_disks;
+pub(crate) mod leader_changes;
 mod peers;
 pub(crate) mod registry;
 pub(crate) mod semaphore;
@@ -19,6 +20,7 @@ pub(crate) mod witness;
 pub(crate) mod work_queue;
 
 use crate::health::Health;
+use crate::hub::leader_changes::LeaderChanges;
 use crate::hub::registry::{GroupRegistry, common};
 use crate::hub::witness::Witness;
 use crate::hub::work_queue::WorkQueue;
@@ -69,6 +71,7 @@ pub(crate) struct Hub<R> {
     pub proposed_ns: Cell<u64>,
     /// Latencies of writes, from proposal until chosen.
     pub commit_latency: Histogram,
+    pub leader_changes: RefCell<LeaderChanges>,
     /// The rate limit of snapshot transfers.
     pub pacer: TransferPacer,
     /// The queue of WAL reads for lagging members.
@@ -109,6 +112,7 @@ impl<R: Runtime> Hub<R> {
             requests: Cell::new(0),
             proposed_ns: Cell::new(0),
             commit_latency: Histogram::default(),
+            leader_changes: RefCell::default(),
         }
     }
 

@@ -59,6 +59,7 @@ pub use global::state::{GlobalState, Link, PeerProgress};
 pub use global::{GlobalReplica, VersionedRow};
 pub use health::{FollowerProgress, Health, Job, JobFailure, ReplicaHealth, Retry};
 pub use hub::CoreConfig;
+pub use hub::leader_changes::{ElectionTally, LeaderChanges};
 pub use hub::registry::LeadershipWatch;
 pub use hub::steps::is_cheap_to_convert;
 pub use hub::waits::{Wait, Waits};

@@ -322,6 +322,10 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             }
             Action::Committed { chosen } => self.advance(group, chosen.slot),
             Action::Leadership { leads, .. } => self.led(group, *leads),
+            Action::Elected { cause, former } => {
+                let former = former.and_then(|member| group.places.place(member)).map(|place| place.node);
+                self.hub().leader_changes.borrow_mut().record(*cause, self.id(), former);
+            }
             Action::Load { to, after, upto } => group.loads.push_back((*to, *after, *upto)),
             Action::NeedSnapshot { from, base } => {
                 self.partition.receiver().fetch_snapshot(group, *from, *base)

@@ -223,6 +223,11 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.hub.peers.pause_count()
     }
 
+    /// The elections that replicas here have won.
+    pub fn leader_changes(&self) -> crate::LeaderChanges {
+        *self.core.hub.leader_changes.borrow()
+    }
+
     /// How many snapshots replicas here have received and installed.
     pub fn snapshots_installed(&self) -> u64 {
         self.transfer_counts().installed

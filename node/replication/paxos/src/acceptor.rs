@@ -138,6 +138,10 @@ impl Replica {
         let epoch = if given.live(step.now) { given.epoch } else { 0 };
         // The binding precedes the vote, because the leader counts it towards its lease on arrival.
         self.bound = Binding { ballot, epoch };
+        // Until support has begun, the members of a new group may depose a healthy leader.
+        if epoch != 0 {
+            self.succession.on_bound(ballot);
+        }
         self.outside = false;
         self.wait_for_leader(step);
         let message = Message::Accepted { ballot, upto, epoch };

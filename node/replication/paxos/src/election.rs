@@ -208,6 +208,8 @@ impl Replica {
         ballot: Ballot,
         to: Option<MemberId>,
     ) {
+        let is_reachable = step.env.received(MemberId(ballot.replica)).live(step.now);
+        self.succession.on_relinquish(ballot, to, is_reachable);
         let any = trap!(step.env, AnyRelinquishUnbinds);
         if self.bound.ballot != ballot && !any || self.following().is_none() {
             return;

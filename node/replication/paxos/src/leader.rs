@@ -13,6 +13,7 @@ use crate::message::Message;
 use crate::output::{Action, Output, Record, Token};
 use crate::replica::{ProposeError, Replica, ReplicaRole, Role, Step};
 use crate::settings::{Environment, Settings, Time, trap};
+use crate::succession::ElectionCause;
 use evenkeel_model::{Ballot, Slot};
 use std::collections::VecDeque;
 
@@ -244,6 +245,7 @@ impl Replica {
             isolated_at: None,
         }));
         step.out.push(Action::Leadership { ballot, leads: true });
+        step.out.push(self.succession.on_elected(ballot));
         // Under their old ballots, adopted entries could reach a quorum and still lose the next election to entries of
         // a ballot in between.
         self.log.reaccept(end.slot, ballot);
@@ -468,6 +470,7 @@ impl Replica {
         // This is for availability: clients are redirected instead of waiting. Safety needs only the lease.
         if self.steps_down(step) {
             let observed = self.promised;
+            self.succession.on_ended(observed, ElectionCause::Failure);
             self.back_off(step, observed);
             return;
         }
@@ -564,6 +567,7 @@ impl Replica {
         leading.peers.iter_mut().for_each(|peer| peer.last_from = Slot(0));
         (0..peers).for_each(|at| self.replicate(step, at));
         self.release_all(step, to);
+        self.succession.on_ended(ballot, ElectionCause::of_resignation(to));
         if !trap!(step.env, LeaseOutlivesTransfer) {
             // In the same step as the release, because released members may elect a successor at once.
             self.role = Role::Following(FollowerState::default());

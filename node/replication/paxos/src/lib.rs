@@ -26,6 +26,7 @@ mod replica;
 mod retention;
 mod seal;
 mod settings;
+mod succession;
 mod support;
 
 pub use configuration::{Configuration, MEMBERS_MAX, Member, MemberId, MemberKind};
@@ -38,4 +39,5 @@ pub use replica::{Input, ProposeError, Replica, ReplicaRole};
 #[cfg(feature = "traps")]
 pub use settings::Mutation;
 pub use settings::{Environment, Grant, ROUND_MAX, Settings, Time};
+pub use succession::ElectionCause;
 pub use support::{Answer, Support, SupportSettings, SupportTable};

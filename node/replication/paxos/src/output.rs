@@ -6,6 +6,7 @@
 use crate::configuration::{Configuration, MemberId};
 use crate::entry::{Anchor, Vote};
 use crate::message::Message;
+use crate::succession::ElectionCause;
 use evenkeel_model::{Ballot, Slot};
 use std::ops::Range;
 
@@ -65,6 +66,12 @@ pub enum Action {
         ballot: Ballot,
         /// Whether the replica leads. The lease must still be checked per request.
         leads: bool,
+    },
+    /// The replica has won an election; count it.
+    Elected {
+        cause: ElectionCause,
+        /// The previous leader, if known. It may be this replica.
+        former: Option<MemberId>,
     },
     /// Read the entries following `after` and return them as [`Input::Loaded`](crate::Input::Loaded), or report
     /// [`Input::Trimmed`](crate::Input::Trimmed) if the log starts later.

@@ -14,6 +14,7 @@ use crate::message::Message;
 use crate::output::{Action, Output, Record, Span, Token};
 use crate::recovery::DurableState;
 use crate::settings::{Environment, Time, trap};
+use crate::succession::Succession;
 use evenkeel_model::{Ballot, Generation, Slot};
 
 /// One member of a group.
@@ -36,6 +37,7 @@ pub struct Replica {
     /// A quorum of promises showed that this replica is not a member, and no leader has contacted it since.
     pub(crate) outside: bool,
     pub(crate) role: Role,
+    pub(crate) succession: Succession,
 }
 
 /// A leader's ballot that this member has acknowledged, and the epoch of support for it.
@@ -186,6 +188,7 @@ impl Replica {
             removed: false,
             outside: false,
             role: Role::Following(FollowerState::default()),
+            succession: Succession::new(durable.promised),
         }
     }
 

@@ -2,9 +2,9 @@
 
 use evenkeel_model::{Ballot, Generation, Slot};
 use evenkeel_paxos::{
-    Action, Anchor, Configuration, DurableState, EntryKind, Environment, Grant, Input, Member, MemberId,
-    MemberKind, Message, Mutation, Output, ProposeError, ROUND_MAX, Record, Replica, ReplicaRole, Settings,
-    Time, Vote,
+    Action, Anchor, Configuration, DurableState, ElectionCause, EntryKind, Environment, Grant, Input, Member,
+    MemberId, MemberKind, Message, Mutation, Output, ProposeError, ROUND_MAX, Record, Replica, ReplicaRole,
+    Settings, Time, Vote,
 };
 use std::cell::Cell;
 
@@ -64,6 +64,8 @@ struct Group {
     replicas: Vec<Replica>,
     env: TestEnvironment,
     now: Time,
+    /// The cause and former leader of each election won.
+    elections: Vec<(ElectionCause, Option<MemberId>)>,
 }
 
 impl Group {
@@ -88,7 +90,7 @@ impl Group {
             }
         };
         let replicas = (1..=3).map(|id| replica(storage(id))).collect();
-        Group { replicas, env: TestEnvironment::new(None), now: Time(1) }
+        Group { replicas, env: TestEnvironment::new(None), now: Time(1), elections: Vec::new() }
     }
 
     fn input(&mut self, at: usize, input: Input<'_>) -> usize {
@@ -109,6 +111,7 @@ impl Group {
                     let input = Input::Message { from, message: *message, entries: &entries };
                     sent += 1 + self.input(to.0 as usize - 1, input);
                 }
+                Action::Elected { cause, former } => self.elections.push((*cause, *former)),
                 _ => {}
             }
         }
@@ -286,6 +289,56 @@ fn a_leader_without_a_quorums_support_steps_down() {
     group.now = group.now.after(Settings::default().quorum_wait_ns);
     group.input(0, Input::Tick);
     assert_ne!(group.replicas[0].standing(), ReplicaRole::Leader);
+}
+
+#[test]
+fn a_leader_that_is_elected_again_reports_why_its_term_ended() {
+    let mut group = Group::with_leader();
+    group.env.live.set(false);
+    group.input(0, Input::Liveness);
+    group.now = group.now.after(Settings::default().quorum_wait_ns);
+    group.input(0, Input::Tick);
+    group.env.live.set(true);
+    group.input(0, Input::Campaign);
+    let nack =
+        Message::Nack { ballot: group.replicas[0].promised(), promised: Ballot { round: 9, replica: 2 } };
+    group.input(0, Input::Message { from: MemberId(2), message: nack, entries: &[] });
+    group.input(0, Input::Campaign);
+    let own = Some(MemberId(1));
+    let expected =
+        [(ElectionCause::Created, None), (ElectionCause::Failure, own), (ElectionCause::StepDown, own)];
+    assert_eq!(group.elections, expected);
+}
+
+#[test]
+fn late_messages_of_the_former_leader_do_not_change_the_cause_of_a_transfer() {
+    let mut group = Group::with_leader();
+    let (ballot, after) = (group.replicas[0].promised(), group.replicas[0].end());
+    // The successor misses the notice.
+    group.replicas[0].step(
+        group.now,
+        Input::Transfer { to: Some(MemberId(3)) },
+        &group.env,
+        &mut Output::default(),
+    );
+    for late in [
+        Message::Relinquish { ballot, to: Some(MemberId(3)) },
+        Message::Accept { ballot, generation: Generation(1), after, chosen: after.slot },
+        Message::Relinquish { ballot, to: None },
+    ] {
+        message(&mut group.replicas[1], 1, &group.env, 1, late);
+    }
+    group.input(1, Input::Campaign);
+    assert_eq!(group.elections[1..], [(ElectionCause::Transfer, Some(MemberId(1)))]);
+}
+
+#[test]
+fn a_new_group_whose_first_leader_never_had_support_reports_no_failure() {
+    let mut group = Group::new();
+    group.env.live.set(false);
+    group.input(0, Input::Campaign);
+    group.input(1, Input::Campaign);
+    assert_eq!(group.elections, [(ElectionCause::Created, None); 2]);
 }
 
 /// A group led by its first member, whose third is a log replica.

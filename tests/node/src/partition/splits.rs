@@ -1,6 +1,7 @@
 //! A split completes whichever members crash or are unreachable.
 
 use crate::harness::{SECOND, holds_unless};
+use crate::partition::leader_changes::causes;
 use crate::partition::world::*;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, PlannedSplit};
@@ -8,6 +9,7 @@ use evenkeel_model::{Generation, PartitionId, Slot, encode_item};
 use evenkeel_partition::{
     Change, CreateError, NotReady, Outcome, RangeRequest, RequestToken, WriteError, WriteOptions, mutants,
 };
+use evenkeel_paxos::ElectionCause;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -132,6 +134,16 @@ fn a_partition_that_is_split_goes_on_in_its_children() {
         }
         let expected = KEYS.map(|key| (key, if key % 2 == 1 { "second" } else { "first" }.to_owned()));
         assert_eq!(settle(&mut world), expected.collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn the_elections_of_the_children_count_as_creations() {
+    for seed in seeds(4) {
+        let (mut world, leader) = World::with_leader(seed);
+        split(&mut world, leader);
+        write_each(&mut world, "first", 0);
+        assert_eq!(causes(&world), [ElectionCause::Created; 3], "seed={seed}");
     }
 }
 

@@ -489,7 +489,7 @@ impl World {
 
     fn execute_one(&mut self, at: usize, action: &Action, out: &Output) -> Result<(), Violation> {
         match action {
-            Action::Persist { .. } | Action::Leadership { leads: false, .. } => {}
+            Action::Persist { .. } | Action::Leadership { leads: false, .. } | Action::Elected { .. } => {}
             Action::Send { to, message, entries, after } => {
                 let entries = out.span(entries).to_vec();
                 let held = DeferredMessage { after: *after, to: *to, message: *message, entries };
