@@ -20,6 +20,7 @@ pub mod config;
 mod core_types;
 mod dns;
 mod drive_queues;
+mod election_log;
 mod encryption;
 mod enrollment;
 mod gateway;

@@ -100,6 +100,10 @@ pub const THROTTLED: Metric = Metric::counter(
     "Item requests throttled, by reason: key_range (partition limit), table (provisioned throughput), \
      on_demand (on-demand maximum) or no_room (CPU saturated).",
 );
+pub const LEADER_CHANGES: Metric = Metric::counter(
+    "evenkeel_leader_changes_total",
+    "Elections won by replicas here, by cause: created, restart, transfer, step_down or failure.",
+);
 /// Native clients' reads, by table.
 pub const NATIVE_READS: Metric = Metric::counter(
     "evenkeel_native_read_capacity_units_total",
@@ -645,7 +649,7 @@ pub fn metrics() -> Vec<Metric> {
     all.extend([CLUSTER_PARTITIONS, MISSING_REPLICAS, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC]);
     all.push(CATALOGUE_ROWS_DECODED);
     all.extend(crate::global_metrics::definitions());
-    all.extend([QUARANTINED, JOBS_FAILING, CLOCK_OFFSET]);
+    all.extend([QUARANTINED, JOBS_FAILING, CLOCK_OFFSET, LEADER_CHANGES]);
     all.extend(latency::METRICS);
     all.extend(crate::background_io::METRICS);
     all.extend(COUNTERS.iter().chain(GAUGES).map(|(metric, _)| *metric));

@@ -10,8 +10,8 @@ use crate::links::Links;
 use crate::map_metrics::MapReporter;
 use crate::metric_table::{
     CATALOGUE_ROWS_DECODED, CLOCK_OFFSET, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC, CLUSTER_PARTITIONS, COUNTERS,
-    GAUGES, JOBS_FAILING, MISSING_REPLICAS, NATIVE_READS, NATIVE_WRITES, QUARANTINED, REFUSALS, REQUESTS,
-    Sources, THROTTLED,
+    GAUGES, JOBS_FAILING, LEADER_CHANGES, MISSING_REPLICAS, NATIVE_READS, NATIVE_WRITES, QUARANTINED,
+    REFUSALS, REQUESTS, Sources, THROTTLED,
 };
 use crate::stalls::report_stalls;
 use evenkeel_control::Overview;
@@ -20,6 +20,7 @@ use evenkeel_host::Runtime;
 use evenkeel_model::{NodeStatus, PartitionId, ShardId, TableId};
 use evenkeel_node_service::meters::{OTHER_TABLES, Throttled};
 use evenkeel_partition::{Difference, Job};
+use evenkeel_paxos::ElectionCause;
 use evenkeel_quic::EndpointStatistics;
 use evenkeel_wire::Kind;
 use metrics::{Counter, Gauge, Label};
@@ -39,6 +40,7 @@ pub struct Reporter {
     requests: [Counter; Kind::COUNTED.len()],
     refused: [Counter; Kind::COUNTED.len()],
     throttled: [Counter; Throttled::ALL.len()],
+    leader_changes: [Counter; ElectionCause::ALL.len()],
     jobs_failing: [Option<Gauge>; Job::ALL.len()],
     quarantined: HashMap<PartitionId, Gauge>,
     /// Native clients' reads and writes, by table.
@@ -93,6 +95,8 @@ impl Reporter {
                 .map(|kind| REFUSALS.register_counter(with(&own, "kind", format!("{kind:?}")))),
             throttled: Throttled::ALL
                 .map(|reason| THROTTLED.register_counter(with(&own, "reason", reason.name()))),
+            leader_changes: ElectionCause::ALL
+                .map(|cause| LEADER_CHANGES.register_counter(with(&own, "cause", cause.name()))),
             jobs_failing: Job::ALL.map(|job| {
                 (!job.is_condition()).then(|| JOBS_FAILING.register_gauge(with(&own, "kind", job.name())))
             }),
@@ -165,6 +169,10 @@ impl Reporter {
         }
         for (handle, reason) in self.throttled.iter().zip(Throttled::ALL) {
             handle.absolute(service.admission.meters.refused(reason));
+        }
+        let leader_changes = shard.leader_changes();
+        for (handle, cause) in self.leader_changes.iter().zip(ElectionCause::ALL) {
+            handle.absolute(leader_changes[cause].count);
         }
         self.report_native_usage(service).await;
         pause(&service.context.runtime).await;

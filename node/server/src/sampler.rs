@@ -1,9 +1,12 @@
 //! Takes a node's monitoring samples for the console. Each shard measures itself, and the first one stores the sum.
+//! The first one also logs the elections of all.
 
 use crate::core_types::CoreService;
+use crate::election_log::ElectionLog;
 use evenkeel_host::Runtime;
 use evenkeel_model::ShardId;
 use evenkeel_node_service::meters::RequestTally;
+use evenkeel_partition::LeaderChanges;
 use evenkeel_process::samples::{Detail, INTERVAL, NodeUsage, Rates, Sample, Source, Summary};
 use evenkeel_process::{ProcessUsage, thread_cpu_time};
 use std::collections::BTreeMap;
@@ -20,10 +23,12 @@ pub type Measurements = Arc<Mutex<BTreeMap<ShardId, Arc<Measurement>>>>;
 
 /// One shard's figures.
 pub struct Measurement {
+    shard: ShardId,
     at: Instant,
     usage: NodeUsage,
     native: Rates,
     tables: Vec<(u64, Rates)>,
+    leader_changes: LeaderChanges,
 }
 
 /// One shard's sampler.
@@ -33,6 +38,7 @@ pub struct Sampler {
     sequence: u64,
     sampled_at: Instant,
     cpu_time: Duration,
+    elections: ElectionLog,
 }
 
 impl Sampler {
@@ -44,6 +50,7 @@ impl Sampler {
             sequence: 0,
             sampled_at: Instant::now(),
             cpu_time: thread_cpu_time().unwrap_or_default(),
+            elections: ElectionLog::default(),
         }
     }
 
@@ -62,6 +69,10 @@ impl Sampler {
         }
         let shards: Vec<_> = measurements.values().cloned().collect();
         drop(measurements);
+        for measurement in &shards {
+            self.elections.observe(measurement.shard, &measurement.leader_changes);
+        }
+        self.elections.write(place.node, self.sampled_at);
         let (summary, detail) = self.sum(&shards);
         let source = Source::Node(place.node.0, service.context.node.incarnation);
         self.sequence += 1;
@@ -104,7 +115,14 @@ impl Sampler {
             both.add(rates(direct), 1.0);
             tables.push((table.0, both));
         }
-        Measurement { at: self.sampled_at, usage, native, tables: busiest(tables) }
+        Measurement {
+            shard: service.context.identity.place.shard,
+            at: self.sampled_at,
+            usage,
+            native,
+            tables: busiest(tables),
+            leader_changes: service.context.shard.leader_changes(),
+        }
     }
 
     fn sum(&self, shards: &[Arc<Measurement>]) -> (Summary, Detail) {

@@ -14,7 +14,7 @@ pub const TASK_STALLS: Metric = Metric::counter(
 pub const THRESHOLD_DEFAULT: Duration = Duration::from_millis(10);
 /// The `task` label of stalls during which the thread was descheduled, stopped or blocked.
 const OFF_CPU: &str = "off_cpu";
-/// Minimum time between a core's warnings.
+/// Minimum time between the lines of one [`LogLimiter`].
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Reports the calling core's stalls from now on. A threshold of zero disables that.
@@ -41,15 +41,16 @@ pub fn report_stalls(core: &Core, threshold: Duration, labels: &[Label]) {
     });
 }
 
+/// Admits one log line per [`LOG_INTERVAL`].
 #[derive(Default)]
-struct LogLimiter {
+pub struct LogLimiter {
     logged: Option<Instant>,
     suppressed: u64,
 }
 
 impl LogLimiter {
     /// If a line may be logged now, returns how many were suppressed before it.
-    fn admit(&mut self, now: Instant) -> Option<u64> {
+    pub fn admit(&mut self, now: Instant) -> Option<u64> {
         if self.logged.is_some_and(|logged| now - logged < LOG_INTERVAL) {
             self.suppressed += 1;
             return None;

@@ -2,8 +2,8 @@
 
 use evenkeel_client_core::Client;
 use evenkeel_cluster_tests::http::{attempt, followed};
-use evenkeel_cluster_tests::processes::signal;
-use evenkeel_cluster_tests::{Dev, Router, Wait, binary, data_directory, native};
+use evenkeel_cluster_tests::processes::{KeptDown, partitions, signal, until_synced};
+use evenkeel_cluster_tests::{Dev, Router, Wait, binary, data_directory, native, until};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -30,6 +30,12 @@ async fn metric_help_matches_the_docs() {
     assert!(shown.lines().any(|line| line == "evenkeel_ready 1"), "{shown}");
     for legacy in ["flips_total", "process_cpu_milliseconds_total", "router_request_microseconds_bucket"] {
         assert!(typed.contains(&(&format!("evenkeel_{legacy}"), "counter")), "{legacy} is on by default");
+    }
+    for cause in ["created", "restart", "transfer", "step_down", "failure"] {
+        let label = format!("cause=\"{cause}\"");
+        let is_series =
+            |line: &str| line.starts_with("evenkeel_leader_changes_total{") && line.contains(&label);
+        assert!(shown.lines().any(is_series), "{cause} is exported from the start");
     }
     let status = dev.admin("/status").await.json();
     assert_eq!((&status["process"], &status["ready"]), (&json!("router"), &json!(true)), "{status}");
@@ -73,6 +79,19 @@ async fn requests_fill_the_histograms_without_legacy_metrics() {
         assert!(!text.contains(legacy), "{legacy}");
     }
     dev.stop();
+}
+
+#[tokio::test]
+async fn a_failover_is_logged_with_the_node_that_failed() {
+    let directory = data_directory();
+    let dev = Dev::start_with(directory.path(), &["--processes"]);
+    dev.http().await.create_table("voyages", &[("ship", "S")]).await;
+    until_synced(&dev).await;
+    let leader = partitions(&dev).await[0]["leader"]["node"].as_u64().expect("it has a leader");
+    let _down = KeptDown::new(directory.path(), &[&format!("node-{leader}")]);
+    let parts = ["WARN", "elections won", "cause=\"failure\"", &format!("former_leader_node={leader}")];
+    until!(logged = dev.logged(), logged.lines().any(|line| parts.iter().all(|part| line.contains(part))));
+    assert!(!dev.logged().contains("cause=\"created\""), "a new table is no warning");
 }
 
 #[tokio::test]

@@ -344,6 +344,12 @@ const NODES: &[Panel] = &[
         &[("sum by (node) (evenkeel_leaders)", "node {{node}}")],
     ),
     panel(
+        "Leader changes",
+        "Elections won, by cause. After a failure, the new leader's log names the former leader's node.",
+        "short",
+        &[("sum by (cause) (increase(evenkeel_leader_changes_total[$__rate_interval]))", "{{cause}}")],
+    ),
+    panel(
         "Rejected writes",
         "Clients get a retryable error. Flushes free memtable and WAL space.",
         "reqps",
