@@ -338,6 +338,7 @@ fn node_config(
     let copies = catalogue_size(entries);
     NodeConfig {
         commit: None,
+        exceeded_shards: None,
         log: LogFormat::Text,
         node: NodeSection {
             id,

@@ -48,6 +48,9 @@ pub struct NodeConfig {
     /// The commit of the running binary, if known. Set by the host process, not by the file.
     #[serde(skip)]
     pub commit: Option<&'static str>,
+    /// The file's shard count, if the node's data has more. Set when the file is loaded.
+    #[serde(skip)]
+    pub exceeded_shards: Option<u16>,
     #[serde(default)]
     pub log: LogFormat,
     pub node: NodeSection,
@@ -254,7 +257,7 @@ impl NodeConfig {
         config.admin.iter_mut().for_each(|admin| admin.locate(base));
         config.add_own_entry()?;
         config.check()?;
-        config.fit(&given, config.resources())?;
+        config.fit(&given, config.resources()?)?;
         // The shard count determines the ports.
         config.check_nodes().map_err(|_| {
             let NodeEntry { id, shards, port, .. } = config.own();
@@ -423,6 +426,12 @@ impl NodeConfig {
     pub fn own(&self) -> &NodeEntry {
         let own = self.cluster.nodes.iter().find(|node| node.id == self.node.id);
         own.expect("a checked configuration lists the node itself")
+    }
+
+    /// Tells the operator that the node has more shards than its file says, if so.
+    pub fn shards_notice(&self) -> Option<String> {
+        let configured = self.exceeded_shards?;
+        Some(format!("keeps the {} shards of its data, although shards = {configured}", self.own().shards))
     }
 
     /// This node's listen address. A machine's own name often resolves to a loopback address, so a node configured by
@@ -596,6 +605,18 @@ mod tests {
             GOOD.replace("shards = 2", "").replace("\"data\"", &format!("'{}'", data.path().display()));
         let error = load(&text).unwrap_err();
         assert!(error.contains("node 1 gets 3 shards on this machine"), "{error}");
+    }
+
+    #[test]
+    fn a_node_keeps_the_shards_of_its_data_and_doctor_reports_that() {
+        let data = tempfile::tempdir().unwrap();
+        let text = GOOD.replace("\"data\"", &format!("'{}'", data.path().display()));
+        let (store, _) = crate::store::Store::open(&load(&text).unwrap()).unwrap();
+        let lowered = load(&text.replace("shards = 2", "shards = 1")).unwrap();
+        assert_eq!(crate::store::Store::open(&lowered).unwrap().0.shards, store.shards);
+        let [finding] = &crate::check_drives(&lowered)[..] else { panic!("expected one finding") };
+        assert_eq!(finding.measured, "keeps the 2 shards of its data, although shards = 1");
+        assert!(finding.fault.is_none());
     }
 
     #[test]

@@ -73,7 +73,7 @@ const NODE: &[Key] = &[
     Key::optional("name", ValueKind::Text, "\"db1\"", "Unique name. An empty node without `id` replaces the node that had its name."),
     Key::optional("zone", ValueKind::Text, "\"a\"", "Availability zone of a node that is not in `cluster.nodes`."),
     Key::optional("advertise", ValueKind::Text, "\"db1:7101\"", "HOST or HOST:PORT of such a node. Defaults to `name` and port 7101."),
-    Key::optional("shards", ValueKind::Number, "8", "Shard count of such a node; see `cluster.nodes.shards`."),
+    Key::optional("shards", ValueKind::Number, "8", "Minimum shard count of such a node; see `cluster.nodes.shards`."),
     Key::required("data", ValueKind::Paths, "Data directory, or a list with one directory per drive. Relative to this file."),
     Key::optional(
         "listen",
@@ -178,8 +178,8 @@ pub const NODES: &[Key] = &[
         "shards",
         ValueKind::Number,
         "8",
-        "Number of shards, one thread each. Defaults to one per physical core at the first start, and then \
-         stays the same. It can be raised, but not lowered. Only the node's own entry needs it.",
+        "Minimum number of shards, one thread each: a node whose data has more keeps them. Defaults to one per \
+         physical core at the first start, and then stays the same. Only the node's own entry needs it.",
     ),
 ];
 

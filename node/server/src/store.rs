@@ -63,6 +63,7 @@ pub struct ShardStore {
 impl Store {
     /// Opens a node's drives, and adapts their layout to the configuration. Also returns the keyring of an encrypted node.
     pub fn open(config: &NodeConfig) -> Result<(Store, Option<Keyring>), StoreError> {
+        config.shards_notice().iter().for_each(|notice| tracing::info!("the node {notice}"));
         open(&Desired::of(config))
     }
 }
@@ -112,7 +113,10 @@ pub fn check_drives(config: &NodeConfig) -> Vec<Finding> {
     let finding = |measured, fault| Finding { subject: "drives", measured, fault };
     let wanted = Desired::of(config);
     match Plan::new(&wanted).and_then(|plan| plan.keyring(&wanted).map(|_| plan)) {
-        Ok(plan) => plan.notices.into_iter().map(|notice| finding(notice, None)).collect(),
+        Ok(plan) => {
+            let notices = config.shards_notice().into_iter().chain(plan.notices);
+            notices.map(|notice| finding(notice, None)).collect()
+        }
         Err(error) => {
             let consequence = "The node does not start";
             let fault = Fault { is_fatal: true, consequence, remedy: error.to_string() };

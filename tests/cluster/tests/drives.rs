@@ -63,6 +63,13 @@ async fn a_node_grows_and_survives_the_loss_of_its_first_drive() {
     let [first, second] = members(&cluster).await;
     assert!(!second.is_empty(), "the new shard gets replicas");
 
+    // The setting is a minimum, so from here on the node has more shards than its file says.
+    change_file(&file, |config| config["cluster"]["nodes"][NODE]["shards"] = 1.into());
+    let path = file.display().to_string();
+    for command in [["config", "check", &path], ["doctor", "--config", &path]] {
+        let printed = String::from_utf8(binary::run(&command).await.stdout).expect("text");
+        assert!(printed.contains("keeps the 2 shards of its data, although shards = 1"), "{printed}");
+    }
     cluster.kill(NODE).await;
     fs::rename(file.with_file_name("data"), file.with_file_name("failed")).expect("it is ours");
     is_rejected("If the drive is not mounted, mount it").await;

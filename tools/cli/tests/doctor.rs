@@ -110,6 +110,27 @@ fn a_router_prints_doctor_findings_when_it_cannot_start() {
 }
 
 #[test]
+fn the_cpu_variable_limits_only_the_default_shards_of_a_new_node() {
+    let directory = tempfile::tempdir().unwrap();
+    let shards = |entry: &str, cpus: u32| {
+        std::fs::write(directory.path().join("node.toml"), NODE.replace("shards = 1", entry)).unwrap();
+        let before = format!("export EVENKEEL_CPUS={cpus}");
+        let output = evenkeel(directory.path(), &before, &["config", "show", "node.toml", "-o", "json"]);
+        let shown: Vec<Value> =
+            serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+        shown.iter().find(|entry| entry["key"] == "cluster.nodes[0].shards").unwrap()["value"]
+            .as_u64()
+            .unwrap()
+    };
+    assert_eq!([shards("", 1), shards("shards = 3", 1)], [1, 3]);
+    let cpus = std::thread::available_parallelism().unwrap().get() as u64;
+    assert!((cpus.min(2)..=cpus).contains(&shards("", 4096)));
+    std::fs::create_dir_all(directory.path().join("data/shard-0001")).unwrap();
+    std::fs::write(directory.path().join("data/store.toml"), "store = '7'").unwrap();
+    assert_eq!([shards("", 1), shards("", 4096)], [2, 2]);
+}
+
+#[test]
 fn node_checks_follow_its_configuration() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("node.toml"), NODE).unwrap();

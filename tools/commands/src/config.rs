@@ -109,8 +109,9 @@ fn check(file: &Path, overrides: &Overrides) -> Result<String, CommandError> {
             evenkeel_node::check_identity(&config).context(file.display())?;
             let forming =
                 if config.cluster.form { "; bootstraps the cluster (first start only)" } else { "" };
+            let shards = config.shards_notice().map(|notice| format!("; {notice}")).unwrap_or_default();
             let node = config.node.name.unwrap_or_else(|| config.node.id.to_string());
-            Ok(format!("node {node} of cluster {}{forming}", config.cluster.id))
+            Ok(format!("node {node} of cluster {}{forming}{shards}", config.cluster.id))
         }
         Kind::Metadata => {
             let config = MetadataConfig::load_with(file, overrides)?;

@@ -12,8 +12,13 @@ use evenkeel_process::at;
 use evenkeel_process::config::{fault, number_or_auto};
 use evenkeel_quic::limits::{CLIENT_CONNECTIONS_MIN, CONNECTION_BYTES};
 use serde::Deserializer;
+use std::ffi::OsStr;
 use std::net::IpAddr;
+use std::num::NonZeroUsize;
 
+/// Limits a new node's shards where no quota does, as in a pod with only a CPU request. It is not a key of the file,
+/// because 0.3.0 would reject that.
+const CPUS_VARIABLE: &str = "EVENKEEL_CPUS";
 /// Stands for `memory_bytes = "auto"` until the configuration is fitted. No TOML integer is this large.
 const MEMORY_AUTO: u64 = u64::MAX;
 /// Assumed if the machine's memory cannot be read.
@@ -142,6 +147,13 @@ pub(crate) fn client_connections_for(memory_bytes: u64) -> u32 {
     u32::try_from(connections).unwrap_or(u32::MAX).max(CLIENT_CONNECTIONS_MIN)
 }
 
+/// The limit in [`CPUS_VARIABLE`].
+fn cpus_max(value: Option<&OsStr>) -> Result<usize, ConfigError> {
+    let Some(value) = value else { return Ok(usize::MAX) };
+    let cpus = value.to_str().and_then(|text| text.parse().ok()).map(NonZeroUsize::get);
+    cpus.ok_or_else(|| fault(CPUS_VARIABLE, "must be an integer above 0"))
+}
+
 fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
@@ -168,18 +180,19 @@ impl NodeConfig {
         Buffers::of(self.node.memory_bytes.unwrap_or(u64::MAX) / u64::from(self.own().shards))
     }
 
-    pub(super) fn resources(&self) -> Resources {
+    pub(super) fn resources(&self) -> Result<Resources, ConfigError> {
         let (machine, (index, count)) = (Topology::read(), self.colocation());
-        Resources {
-            // A small virtual machine's two CPUs are siblings, and still get two shards.
-            cores: machine.share(index, count).core_count().max(machine.cpu_count().min(2)),
+        // A small virtual machine's two CPUs are siblings, and still get two shards.
+        let cores = machine.share(index, count).core_count().max(machine.cpu_count().min(2));
+        Ok(Resources {
+            cores: cores.min(cpus_max(std::env::var_os(CPUS_VARIABLE).as_deref())?),
             memory_bytes: memory_share_bytes(count as u64).unwrap_or(MEMORY_BYTES_UNKNOWN),
             machine_bytes: memory_share_bytes(1).unwrap_or(u64::MAX),
             stored_shards: crate::store::stored_shards(&self.node),
-        }
+        })
     }
 
-    /// Fills in the sizes that the file `given` omits.
+    /// Fills in the sizes that the file `given` omits, and raises the shard count to that of the node's data.
     pub(super) fn fit(&mut self, given: &toml::Table, resources: Resources) -> Result<(), ConfigError> {
         let explicit_bytes = self.node.memory_bytes.filter(|bytes| *bytes != MEMORY_AUTO);
         let memory_bytes = explicit_bytes.unwrap_or(resources.memory_bytes);
@@ -189,6 +202,11 @@ impl NodeConfig {
         if !has_shards && self.node.shards.is_none() {
             let fitting = (memory_bytes / DEFAULT_SHARD_BYTES_MIN).min(resources.cores as u64).clamp(1, 1024);
             self.cluster.nodes[own].shards = resources.stored_shards.unwrap_or(fitting as u16);
+        }
+        // A rollback restores the previous setting, but cannot remove shards.
+        if let Some(stored) = resources.stored_shards.filter(|stored| *stored > self.own().shards) {
+            self.exceeded_shards = Some(self.own().shards);
+            self.cluster.nodes[own].shards = stored;
         }
         let shards = u64::from(self.own().shards);
         let shard_bytes = memory_bytes / shards;
@@ -253,6 +271,20 @@ mod tests {
         assert_eq!([machine(64, 256), machine(64, 1), machine(1, 0)].map(|new| shards("", new)), [64, 4, 1]);
         let formatted = Resources { stored_shards: Some(8), ..machine(64, 256) };
         assert_eq!((shards("", formatted), shards("shards = 12", formatted)), (8, 12));
+    }
+
+    #[test]
+    fn a_configured_shard_count_is_a_minimum_and_budgets_follow_the_real_one() {
+        let formatted = Resources { stored_shards: Some(8), ..machine(64, 16) };
+        let [lower, same] = ["shards = 2", "shards = 8"].map(|entry| fitted(AUTO, entry, formatted).unwrap());
+        assert_eq!((lower.own().shards, lower.exceeded_shards, same.exceeded_shards), (8, Some(2), None));
+        assert_eq!(lower.needs().memory_bytes, same.needs().memory_bytes);
+    }
+
+    #[test]
+    fn the_cpu_limit_must_be_a_positive_integer() {
+        let read = |text: &str| cpus_max(Some(text.as_ref())).ok();
+        assert_eq!(["3", "0", "1.5", "500m", ""].map(read), [Some(3), None, None, None, None]);
     }
 
     #[test]

@@ -61,9 +61,9 @@ pub enum StoreError {
     MissingShard { data: PathBuf, shard: usize },
     #[error("{directory} does not belong on this drive; move it back, or out of the data directory")]
     Stray { directory: PathBuf },
+    /// Loading a configuration adopts the stored count, so the drives have changed since.
     #[error(
-        "the node holds {found} shards, but the configuration says {configured}; set shards = {found} or more. To shrink \
-         a node, replace it: add a smaller one, then drain and remove this one"
+        "the node holds {found} shards, but had {configured} when its configuration was read; start it again"
     )]
     Shrunk { found: usize, configured: usize },
     #[error("shard {shard} has been recreated too often; replace the node")]

@@ -153,7 +153,7 @@ fn nodes_grow_but_do_not_shrink() {
     assert_eq!(machine.start("a", 3), "a0 a0 a1+");
     assert_eq!(machine.start("ab", 6), "a0 a0 a1 b1+ b1+ b1+");
     assert_eq!(machine.start("abc", 6), "a0 a0 c1 b1 b1 c1");
-    machine.rejects("abc", 5, "set shards = 6 or more. To shrink a node, replace it");
+    machine.rejects("abc", 5, "the node holds 6 shards, but had 5");
     assert_eq!(Machine::new("a", 1).start("ba", 1), "a0");
 }
 
