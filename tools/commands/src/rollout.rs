@@ -8,6 +8,7 @@ mod executor;
 mod finish;
 mod health_check;
 mod kubernetes;
+mod shards;
 mod shell;
 mod steps;
 
@@ -20,6 +21,7 @@ use driver::Driver;
 use evenkeel_canary::{CanaryConfig, CanaryHandle};
 use evenkeel_client_core::{Client, ClientConfig, ClientFile};
 use executor::Executor;
+use shards::FixedCounts;
 use shell::Shell;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,14 +36,15 @@ const CANARY_PER_SECOND: u32 = 10;
 #[derive(Args, Clone, Debug)]
 pub struct RolloutArguments {
     /// Debian package of the new version.
-    #[arg(value_name = "NEW.deb", required_unless_present_any = ["finish", "kubernetes"], requires = "former")]
+    #[arg(value_name = "NEW.deb", requires = "former")]
+    #[arg(required_unless_present_any = ["finish", "kubernetes", "check_shards"])]
     next: Option<PathBuf>,
     /// Debian package of the current version, reinstalled if the new one causes client-visible errors.
     #[arg(
         long = "rollback-to",
         alias = "back-to",
         value_name = "OLD.deb",
-        required_unless_present_any = ["finish", "kubernetes"]
+        required_unless_present_any = ["finish", "kubernetes", "check_shards"]
     )]
     former: Option<PathBuf>,
     #[command(flatten)]
@@ -58,6 +61,12 @@ pub struct RolloutArguments {
     /// With --kubernetes: first remove drained nodes that were scaled away, and delete their volume claims.
     #[arg(long, requires = "kubernetes")]
     prune: bool,
+    /// Only check that `node.shards = N` adds no shard to a node that could still roll back to 0.3.0.
+    ///
+    /// The Helm chart runs this before each upgrade.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(conflicts_with_all = ["next", "former", "from", "dry_run", "finish", "kubernetes"])]
+    check_shards: Option<u16>,
     /// Number of machines in a zone to upgrade in parallel.
     #[arg(long = "parallel", alias = "at-once")]
     #[arg(value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
@@ -101,6 +110,9 @@ impl Packages {
 
 pub fn run(arguments: &RolloutArguments) -> Result<(), CommandError> {
     waiting_runtime().context(SETUP)?.block_on(async {
+        if let Some(count) = arguments.check_shards {
+            return shards::run(&arguments.machines.cluster, count).await;
+        }
         if let (Some(selector), Some(token_file)) = (&arguments.kubernetes, &arguments.admin_token_file) {
             return kubernetes::run(arguments, selector, token_file).await;
         }
@@ -127,7 +139,9 @@ async fn upgrade(arguments: &RolloutArguments, packages: Packages) -> Result<(),
         return Ok(print(&commands::of_all(&fleet, steps, &packages)?)?);
     }
     let endpoints = arguments.machines.endpoints(&fleet);
-    execute(arguments, Shell { fleet, packages }, steps, client, endpoints).await
+    let shell = Shell { fleet, packages };
+    shell.check_shards(&FixedCounts::read(&client).await?).await.map_err(refused)?;
+    execute(arguments, shell, steps, client, endpoints).await
 }
 
 /// Runs the steps while a canary probes `endpoints`.

@@ -20,6 +20,8 @@ pub enum Action {
     Status,
     /// Prints the metrics of the machine's router.
     RouterMetrics,
+    /// Prints the configuration with which the machine's node would restart.
+    NodeConfig,
     /// Kills all services.
     Kill,
     /// Stops them gracefully.
@@ -70,6 +72,7 @@ impl Action {
         Action::Ready,
         Action::Status,
         Action::RouterMetrics,
+        Action::NodeConfig,
         Action::Kill,
         Action::Stop,
         Action::Start,
@@ -111,6 +114,9 @@ impl Action {
                     "curl --silent --fail --insecure https://127.0.0.1:9102/metrics \
                      || curl --silent --show-error --fail http://127.0.0.1:9102/metrics",
                 )
+            }
+            Action::NodeConfig => {
+                ("node_config", "evenkeel config show /etc/evenkeel/node.toml --output json")
             }
             Action::Kill => ("kill", "systemctl kill --signal=KILL {units}"),
             Action::Stop => ("stop", "systemctl stop {units}"),

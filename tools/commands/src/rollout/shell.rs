@@ -1,9 +1,11 @@
 //! The driver for fixed servers: installs packages with the commands of `machines.toml`.
 
 use super::driver::{Driver, until};
+use super::shards::{self, FixedCounts};
 use super::steps::Package;
 use super::{Packages, commands};
 use crate::error::CommandError;
+use crate::output::announce;
 use evenkeel_machines::{Action, Fleet, FleetError, Machine};
 use std::net::IpAddr;
 use std::path::Path;
@@ -79,6 +81,28 @@ impl Driver for Shell {
 }
 
 impl Shell {
+    /// Checks that no restart changes a fixed shard count.
+    pub async fn check_shards(&self, fixed: &FixedCounts) -> Result<(), String> {
+        if fixed.is_empty() {
+            return Ok(());
+        }
+        for machine in self.machines().iter().filter(|machine| machine.node.is_some()) {
+            let shown =
+                self.on_all(std::slice::from_ref(machine), Action::NodeConfig, None, QUERY_TIMEOUT).await;
+            match shown.ok().and_then(|shown| shards::configured(&shown.first()?.1)) {
+                Some((node, count)) => {
+                    fixed.check_file(node, count).map_err(|reason| format!("{}: {reason}", machine.host))?;
+                }
+                // A site with its own commands has none for this yet, and must still be able to upgrade.
+                None => announce(format_args!(
+                    "{}: the shard count is not checked, because the command `node_config` of the machine list failed",
+                    machine.host
+                )),
+            }
+        }
+        Ok(())
+    }
+
     /// Runs a command on all machines concurrently and returns their output.
     async fn on_all(
         &self,
