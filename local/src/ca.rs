@@ -31,6 +31,8 @@ pub enum Owner {
     Router,
     /// A dedicated metadata server.
     Metadata,
+    /// A web console. Nodes of 0.3.0 take it for a router.
+    Console,
     /// An application with the permissions of this user.
     User(String),
     /// A client without a user, which works only while enforcement is off.
@@ -49,6 +51,7 @@ impl Owner {
             Owner::Node(_) => "node",
             Owner::Router => "router",
             Owner::Metadata => "metadata",
+            Owner::Console => "console",
             Owner::User(_) | Owner::Client | Owner::Operator => "client",
             Owner::Admin => "admin",
             Owner::Front(_) => "http",
@@ -60,6 +63,7 @@ impl Owner {
             Owner::Node(id) => vec![SERVER_NAME.to_owned(), node_name(*id)],
             Owner::Router => vec![Role::Router.name().to_owned()],
             Owner::Metadata => vec![Role::Metadata.name().to_owned()],
+            Owner::Console => vec![Role::Console.name().to_owned(), Role::Router.name().to_owned()],
             Owner::Client => vec![Role::Client.name().to_owned()],
             Owner::User(user) => vec![Role::Client.name().to_owned(), user_name(user)],
             Owner::Admin | Owner::Operator => vec![Role::Admin.name().to_owned()],
@@ -256,6 +260,7 @@ mod tests {
             (Owner::Node(NodeId(3)), Role::Node, Some(NodeId(3))),
             (Owner::Router, Role::Router, None),
             (Owner::Metadata, Role::Metadata, None),
+            (Owner::Console, Role::Console, None),
             (Owner::Client, Role::Client, None),
             (Owner::Admin, Role::Admin, None),
             (Owner::Operator, Role::Admin, None),

@@ -131,14 +131,14 @@ impl EndpointState {
 
     /// Corrects the declared class of an incoming connection by its certificate. Returns false if that class is full.
     ///
-    /// Canaries have their routers' certificates, so both those and administrators' may use the operators' reserve.
+    /// Canaries have their routers' certificates, so those may use the operators' reserve too.
     pub fn confirm_class(&self, connection: &ConnectionState) -> bool {
         let (roles, declared) = (connection.roles.get(), connection.class.get());
+        let is_operator =
+            [Role::Admin, Role::Router, Role::Console].into_iter().any(|role| roles.contains(role));
         let class = match declared {
             _ if roles.contains(Role::Node) || roles.contains(Role::Metadata) => ConnectionClass::Peer,
-            ConnectionClass::Operator if roles.contains(Role::Admin) || roles.contains(Role::Router) => {
-                ConnectionClass::Operator
-            }
+            ConnectionClass::Operator if is_operator => ConnectionClass::Operator,
             _ => ConnectionClass::Client,
         };
         if class != declared && self.is_full(class) {

@@ -2,8 +2,9 @@
 //!
 //! Both sides present a certificate from the cluster CA. A peer may be both server and client, so its certificate must
 //! allow both key usages or list none. Subject alternative names grant roles: `node.evenkeel`, `metadata.evenkeel`,
-//! `router.evenkeel`, `client.evenkeel`, `admin.evenkeel`. A node's certificate also carries its id (`3.node.evenkeel`
-//! for node 3), so one node cannot impersonate another. Nodes whose ids the cluster assigns share `*.node.evenkeel`.
+//! `router.evenkeel`, `client.evenkeel`, `admin.evenkeel`, `console.evenkeel`. A node's certificate also carries its id
+//! (`3.node.evenkeel` for node 3), so one node cannot impersonate another. Nodes whose ids the cluster assigns share
+//! `*.node.evenkeel`.
 
 use crate::connection::Connection;
 use crate::user_name::user_in;
@@ -36,10 +37,13 @@ pub enum Role {
     Admin,
     /// A standalone metadata server.
     Metadata,
+    /// The web console, which only monitors.
+    Console,
 }
 
 impl Role {
-    const ALL: [Role; 5] = [Role::Node, Role::Router, Role::Client, Role::Admin, Role::Metadata];
+    const ALL: [Role; 6] =
+        [Role::Node, Role::Router, Role::Client, Role::Admin, Role::Metadata, Role::Console];
 
     /// The name for the role in a certificate.
     pub fn name(self) -> &'static str {
@@ -49,6 +53,7 @@ impl Role {
             Role::Client => "client.evenkeel",
             Role::Admin => "admin.evenkeel",
             Role::Metadata => "metadata.evenkeel",
+            Role::Console => "console.evenkeel",
         }
     }
 }
@@ -115,7 +120,11 @@ fn identity_in(certificate: &CertificateDer<'_>) -> (Roles, Option<NodeId>) {
         Ok(certificate) if user_in(certificate.valid_dns_names()).is_some() => {
             (Roles::from_iter([Role::Client]), None)
         }
-        Ok(certificate) => (Roles::of(&certificate), node_of(&certificate)),
+        Ok(certificate) => match Roles::of(&certificate) {
+            // Nor has a console's. It also names a router, because nodes of 0.3.0 do not know its role.
+            roles if roles.contains(Role::Console) => (Roles::from_iter([Role::Console]), None),
+            roles => (roles, node_of(&certificate)),
+        },
         Err(_) => Default::default(),
     }
 }
@@ -250,7 +259,8 @@ mod tests {
     #[test]
     fn roles_and_node_are_the_names_in_a_certificate() {
         type Case = (&'static [&'static str], &'static [Role], Option<u32>);
-        let cases: [Case; 11] = [
+        let cases: [Case; 12] = [
+            (&["console.evenkeel", "router.evenkeel", "3.node.evenkeel"], &[Role::Console], None),
             (&["admin.evenkeel", "bob.user.evenkeel"], &[Role::Client], None),
             (&["node.evenkeel"], &[Role::Node], None),
             (&["node.evenkeel", "12.node.evenkeel"], &[Role::Node], Some(12)),
