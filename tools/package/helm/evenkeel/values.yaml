@@ -28,8 +28,8 @@ node:
   perZone: 1
   # Never run two nodes on one machine.
   antiAffinity: true
-  # One per CPU. It can be raised, but not lowered.
-  shards: 2
+  # "auto": an empty node gets one per CPU of its resources, and keeps that count. A number is a minimum for all nodes.
+  shards: auto
   resources:
     limits: {cpu: 2, memory: 8Gi}
   # One claim per drive. Only size can change after the installation.
@@ -48,6 +48,7 @@ node:
   seccompProfile: ""
 router:
   perZone: 1
+  # Workers follow the CPU limit, or a request above 4. settings.http.workers overrides that.
   resources:
     requests: {cpu: 1}
     limits: {memory: 1Gi}
@@ -60,6 +61,8 @@ canary:
 console:
   enabled: true
   tableBrowser: false
+  # Your Secret with a certificate for console.evenkeel and router.evenkeel. Set it if tls.mode is existing.
+  existingSecret: ""
   resources:
     requests: {cpu: 10m, memory: 64Mi}
 # A pod for `kubectl exec`, with the admin certificate, both keys and the archive's credentials.
@@ -109,10 +112,12 @@ encryption:
 archive:
   # Such as s3://BUCKET/PREFIX. If empty, there are no backups.
   url: ""
+  # NAME=VALUE, such as region=eu-west-1. The chart stores them in a Secret.
   options: []
   # A Secret of environment variables, such as AWS_ACCESS_KEY_ID.
   credentialsSecret: ""
   instanceCredentials: false
+# Of the ServiceAccount RELEASE, which only the pods that use the archive have. Bind a cloud role to it.
 serviceAccountAnnotations: {}
 
 # Jobs that run once; see docs/kubernetes.md#disaster-recovery. args are further flags of the command.

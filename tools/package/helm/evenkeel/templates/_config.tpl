@@ -1,7 +1,31 @@
+{{/* The text of a configuration file. Takes root and file. */}}
+{{- define "evenkeel.file" -}}
+{{ if and (has .file (list "node" "router" "canary")) (eq (.root.Values.logFormat | default "") "json") -}}
+log = "json"
+{{ end -}}
+{{ include (printf "evenkeel.%s.toml" .file) .root }}
+{{- end }}
+
+{{/* A component's CPU limit, or else its request, rounded down to at least 1. Empty without either. */}}
+{{- define "evenkeel.cpus" -}}
+{{- with ((.resources).limits).cpu | default ((.resources).requests).cpu }}
+{{- $quantity := toString . }}
+{{- divf (trimSuffix "m" $quantity) (ternary 1000 1 (hasSuffix "m" $quantity)) | floor | max 1 }}
+{{- end }}
+{{- end }}
+
+{{/* The least shard count of every node, if one is set. */}}
+{{- define "evenkeel.shards" -}}
+{{- $shards := ((.Values.node.settings).node).shards | default .Values.node.shards | default "auto" }}
+{{- if ne (toString $shards) "auto" }}{{ int $shards }}{{ end }}
+{{- end }}
+
 {{- define "evenkeel.node.toml" -}}
 [node]
 data = [{{ range until (int .Values.node.volumes.count) }}"/data/{{ . }}", {{ end }}]
-shards = {{ .Values.node.shards }}
+{{- with include "evenkeel.shards" . }}
+shards = {{ . }}
+{{- end }}
 io_backend = {{ quote .Values.node.ioBackend }}
 memory_bytes = "auto"
 # Pods share their CPUs, unless the kubelet has the static CPU manager policy.
@@ -14,6 +38,12 @@ pin = false
 [http]
 listen = "0.0.0.0:8000"
 shutdown_delay_seconds = 5
+{{- /* Without a limit, a router may use idle CPUs, so a small request does not lower the default of up to 4. */}}
+{{- if ((.Values.router.resources).limits).cpu }}
+workers = "auto"
+{{- else if gt (include "evenkeel.cpus" .Values.router | int) 4 }}
+workers = {{ include "evenkeel.cpus" .Values.router }}
+{{- end }}
 {{- if .Values.api.tls }}
 tls = { certificate = "api.crt", key = "api.key" }
 {{- end }}

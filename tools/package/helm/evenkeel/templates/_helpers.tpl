@@ -50,6 +50,22 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{ if or .Values.archive.url ((.Values.node.settings).archive).url }}true{{ end }}
 {{- end }}
 
+{{/*
+The ServiceAccount of a component. Cloud roles are bound to the release's name, so only pods that use the archive have
+that account. The drain hook runs before an upgrade creates accounts, so it needs one that every release has.
+*/}}
+{{- define "evenkeel.account" -}}
+{{- if .usesArchive }}{{ .release }}
+{{- else if has .component (list "console" "canary") }}{{ .release }}-{{ .component }}
+{{- else }}{{ .release }}-rollout
+{{- end }}
+{{- end }}
+
+{{/* The console's certificate. A release with its own Secrets may have none for it, and then uses the routers'. */}}
+{{- define "evenkeel.consoleSecret" -}}
+{{ .Values.console.existingSecret | default (print .Release.Name (ternary "-router-tls" "-console-tls" (eq .Values.tls.mode "existing"))) }}
+{{- end }}
+
 {{/* A pod's own affinity, with the chart's rules added. Takes root, own and zone. */}}
 {{- define "evenkeel.affinity" -}}
 {{- $affinity := deepCopy (.own.affinity | default dict) }}
@@ -77,6 +93,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{/*
 A pod template. Takes root, component, and either zone for a server or script for a job.
 The configuration is an annotation rather than a ConfigMap, so that it is rolled out and back with the pod.
+One that may hold credentials is in a Secret; see _confidential.tpl.
 */}}
 {{- define "evenkeel.pod" -}}
 {{- $root := .root }}
@@ -87,6 +104,8 @@ The configuration is an annotation rather than a ConfigMap, so that it is rolled
 {{- $isRouter := eq .component "router" }}
 {{- $isAdmin := has .component (list "admin" "restore" "recover" "recover-plan") }}
 {{- $readsArchive := or $isAdmin (and (eq .component "bootstrap") (include "evenkeel.hasArchive" $root)) }}
+{{- $usesArchive := or $isNode $isRouter $readsArchive }}
+{{- $isConsole := eq .component "console" }}
 {{- /* Commands reach the archive and the root key as nodes do. */}}
 {{- $extras := ternary $own $values.node (not $readsArchive) }}
 {{- $survivors := ternary ($values.recover).claims list (hasPrefix "recover" .component) }}
@@ -95,28 +114,31 @@ The configuration is an annotation rather than a ConfigMap, so that it is rolled
 {{- $optional := ternary ", optional: true" "" $mayBeFirst }}
 {{- $labels := set (include "evenkeel.labels" $root | fromYaml) "app.kubernetes.io/component" .component }}
 {{- with .zone }}{{ $labels = set $labels "evenkeel/zone" . }}{{ end }}
-{{- $file := ternary "client" .component (empty .zone) -}}
+{{- $file := ternary "client" .component (empty .zone) }}
+{{- $files := list (dict "annotation" "config" "path" $file "text" (include "evenkeel.file" (dict "root" $root "file" $file))) }}
+{{- if $readsArchive }}
+{{- $files = append $files (dict "annotation" "archive" "path" "archive" "text" (include "evenkeel.file" (dict "root" $root "file" "commands"))) }}
+{{- end }}
+{{- $certificate := print $release "-" (get (dict "node" "node" "client" "admin") $file | default "router") "-tls" }}
+{{- if $isConsole }}{{ $certificate = include "evenkeel.consoleSecret" $root }}{{ end -}}
 metadata:
   labels: {{ merge $labels ($own.podLabels | default dict) ($values.podLabels | default dict) | toJson }}
   annotations:
     {{- with $own.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
     evenkeel/restart: {{ toJson $values.restart | quote }}
-    {{- if $readsArchive }}
-    evenkeel/archive: |
-      {{- include "evenkeel.commands.toml" $root | nindent 6 }}
+    {{- range $files }}
+    {{- if not (include "evenkeel.isConfidential" .text) }}
+    evenkeel/{{ .annotation }}: |
+      {{- .text | nindent 6 }}
     {{- end }}
-    evenkeel/config: |
-      {{- if and .zone (eq ($values.logFormat | default "") "json") }}
-      log = "json"
-      {{- end }}
-      {{- include (printf "evenkeel.%s.toml" $file) $root | nindent 6 }}
+    {{- end }}
 spec:
   {{- with pick $own "nodeSelector" "tolerations" "priorityClassName" }}{{ toYaml . | nindent 2 }}{{ end }}
   {{- with $values.imagePullSecrets }}
   imagePullSecrets: {{ toJson . }}
   {{- end }}
   {{- if not $mayBeFirst }}
-  serviceAccountName: {{ $release }}{{ if eq .component "rollout" }}-rollout{{ end }}
+  serviceAccountName: {{ include "evenkeel.account" (dict "release" $release "component" .component "usesArchive" $usesArchive) }}
   {{- end }}
   automountServiceAccountToken: {{ or (eq .component "rollout") (and $isRouter $values.oidc.kubernetes.enabled) }}
   enableServiceLinks: false
@@ -182,17 +204,22 @@ spec:
         - {name: EVENKEEL__NODE__NAME, value: $(POD)}
         - {name: EVENKEEL__NODE__ZONE, value: {{ quote .zone }}}
         - {name: EVENKEEL__NODE__ADVERTISE, value: $(POD).{{ include "evenkeel.nodeDomain" $root }}}
+        {{- with include "evenkeel.cpus" $own }}
+        - {name: EVENKEEL_CPUS, value: {{ quote . }}}
+        {{- end }}
         {{- else if .zone }}
         - {name: EVENKEEL__CLUSTER__ZONE, value: {{ quote .zone }}}
         {{- end }}
-        {{- range $section, $keys := $own.settings }}
-        {{- range $key, $value := $keys }}
-        - name: EVENKEEL__{{ upper $section }}__{{ upper $key }}
-          value: {{ ternary (toJson $value) (join "," $value) (kindIs "float64" $value) | quote }}
-        {{- end }}
+        {{- range include "evenkeel.settings" $own | fromJsonArray }}
+        - name: {{ .name }}
+          {{- if .isConfidential }}
+          valueFrom: {secretKeyRef: {name: {{ include "evenkeel.confidentialName" (dict "root" $root "text" .value) }}, key: value}}
+          {{- else }}
+          value: {{ quote .value }}
+          {{- end }}
         {{- end }}
       {{- $envFrom := $extras.envFrom | default list }}
-      {{- if and (or $isNode $isRouter $readsArchive) $values.archive.credentialsSecret }}
+      {{- if and $usesArchive $values.archive.credentialsSecret }}
       {{- $envFrom = append $envFrom (dict "secretRef" (dict "name" $values.archive.credentialsSecret)) }}
       {{- end }}
       {{- with $envFrom }}
@@ -240,13 +267,18 @@ spec:
       projected:
         defaultMode: 0440
         sources:
+          {{- range $files }}
+          {{- if include "evenkeel.isConfidential" .text }}
+          - secret:
+              name: {{ include "evenkeel.confidentialName" (dict "root" $root "text" .text) }}
+              items: [{key: value, path: {{ .path }}.toml}]
+          {{- else }}
           - downwardAPI:
-              items:
-                - {path: {{ $file }}.toml, fieldRef: {fieldPath: "metadata.annotations['evenkeel/config']"}}
-                {{- if $readsArchive }}
-                - {path: archive.toml, fieldRef: {fieldPath: "metadata.annotations['evenkeel/archive']"}}
-                {{- end }}
-          - secret: {name: {{ $release }}-{{ get (dict "node" "node" "client" "admin") $file | default "router" }}-tls{{ $optional }}}
+              items: [{path: {{ .path }}.toml, fieldRef: {fieldPath: "metadata.annotations['evenkeel/{{ .annotation }}']"}}]
+          {{- end }}
+          {{- end }}
+          - secret: {name: {{ $certificate }}{{ $optional }}}
+          {{- if not $isConsole }}
           - secret:
               name: {{ include "evenkeel.keys" $root }}
               {{- if $mayBeFirst }}
@@ -257,9 +289,10 @@ spec:
                 {{- if or $isAdmin (has .component (list "router" "canary" "rollout")) }}
                 - {key: users.key, path: users.key}
                 {{- end }}
-                {{- if and (or $isNode $isRouter $readsArchive) $values.encryption.enabled }}
+                {{- if and $usesArchive $values.encryption.enabled }}
                 - {key: root.key, path: root.key}
                 {{- end }}
+          {{- end }}
           {{- $callsApi := or $own.tableBrowser (has .component (list "canary" "rollout" "test" "admin")) }}
           {{- if and $values.api.tls (or $isRouter (and $callsApi (not $values.api.publicCa))) }}
           - secret:

@@ -55,6 +55,13 @@ evenkeel recover --config /etc/evenkeel/archive.toml
     {{- range .Values.recover.args }} {{ include "evenkeel.shellQuote" . }}{{ end }}
 {{- end }}
 
+{{/* An image of 0.3.0 lacks the check. */}}
+{{- define "evenkeel.checkShards.sh" -}}
+{{- with include "evenkeel.shards" . }}
+case $(evenkeel rollout --help) in *--check-shards*) evenkeel rollout --check-shards {{ . }} ;; esac
+{{- end }}
+{{- end }}
+
 {{/* Runs before anything changes, so an image that cannot be pulled or started stops the upgrade here. */}}
 {{- define "evenkeel.drain.sh" -}}
 domain={{ include "evenkeel.nodeDomain" . }}
@@ -79,6 +86,7 @@ if ! evenkeel node list --output json >nodes.json; then
 fi
 {{ include "evenkeel.clientFile.sh" . }} >client.toml
 evenkeel node list --cluster client.toml >/dev/null || { echo "check that clusterId is the running cluster's id"; exit 1; }
+{{- include "evenkeel.checkShards.sh" . }}
 leaving=
 for node in $(grep -oE '"name": *"{{ .Release.Name }}-node-[^"]+' nodes.json | cut -d '"' -f 4); do
     case $staying in
@@ -100,6 +108,8 @@ done
 {{- define "evenkeel.rollout.sh" -}}
 {{ include "evenkeel.clientFile.sh" . }} >client.toml
 {{ include "evenkeel.bootstrapCommand" . }} --cluster client.toml --no-form --wait {{ ternary "30m" .Values.rollout.timeout .Release.IsInstall }}
+{{- /* Again, because `kubectl apply` does not wait for the drain Job. */}}
+{{- include "evenkeel.checkShards.sh" . }}
 evenkeel rollout --kubernetes app.kubernetes.io/name=evenkeel,app.kubernetes.io/instance={{ .Release.Name }} --prune \
     --endpoint {{ include "evenkeel.endpoint" . }}{{ with include "evenkeel.apiCa" . }} --ca {{ . }}{{ end }} \
     --admin-token-file /etc/evenkeel/admin-token{{ range $flag, $value := .Values.rollout }} --{{ $flag }} {{ $value }}{{ end }}

@@ -30,6 +30,10 @@ data:
       "admin" (list "admin.evenkeel")
       "api" (concat $api .Values.api.names | uniq) }}
 {{- if .Values.api.existingSecret }}{{ $certificates = omit $certificates "api" }}{{ end }}
+{{- if and .Values.console.enabled (not .Values.console.existingSecret) }}
+{{- /* Nodes ignore the second name, except those of 0.3.0, which do not know the first. */}}
+{{- $_ := set $certificates "console" (list "console.evenkeel" "router.evenkeel") }}
+{{- end }}
 {{- $issuers := dict }}
 {{- if eq $tls.mode "certManager" }}
 {{- $_ := required "certManager needs tls.issuerRef.name" $tls.issuerRef.name }}
@@ -99,7 +103,8 @@ spec:
   issuerRef: {{ toJson $issuer }}
   commonName: {{ first $names }}
   dnsNames: {{ toJson $names }}
-  duration: {{ mul $tls.days 24 }}h
+  # In the form that cert-manager writes back, which Argo CD would otherwise report as drift.
+  duration: {{ mul $tls.days 24 }}h0m0s
   privateKey: {algorithm: ECDSA, rotationPolicy: Always}
   usages: [digital signature, server auth{{ if ne $role "api" }}, client auth{{ end }}]
 {{- end }}

@@ -86,6 +86,12 @@ spec:
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: {{ .Release.Name }}, namespace: {{ quote $.Release.Namespace }}, annotations: {{ toJson .Values.serviceAccountAnnotations }}}
+{{- range list "canary" "console" }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: {{ $.Release.Name }}-{{ . }}, namespace: {{ quote $.Release.Namespace }}}
+{{- end }}
 {{- range $component, $script := dict "console" "" "admin" (include "evenkeel.admin.sh" .) }}
 {{- if (get $.Values $component | default dict).enabled }}
 ---
