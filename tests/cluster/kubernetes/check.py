@@ -18,34 +18,25 @@ import time
 import urllib.request
 from pathlib import Path
 
-HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[2]
-PACKAGE = ROOT / "tools/package"
-CHART = PACKAGE / "helm/evenkeel"
+from common import (
+    CHART,
+    HERE,
+    PACKAGE,
+    ROOT,
+    contains,
+    equal,
+    parse,
+    released_chart,
+    run,
+)
+
 WORK = Path(os.environ["EVENKEEL_WORK"])
 # The operator's working directory.
 DESK = Path.home() / "desk"
-RELEASED = "583b6268"  # 0.3.0
 IMAGE = "localhost/evenkeel"
 SERVERS = "evenkeel/zone"
 NODES = "app.kubernetes.io/component=node"
 ROUTERS = "app.kubernetes.io/component=router"
-
-
-def run(line, *words, stdin="", fails=False):
-    """Returns a command's output, or its error message if it is expected to fail."""
-    command = [*line.split(), *map(str, words)]
-    done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=960, check=False)
-    assert (done.returncode != 0) == fails, f"{command}: status {done.returncode}\n{done.stdout}{done.stderr}"
-    return done.stderr if fails else done.stdout
-
-
-def equal(found, expected):
-    assert found == expected, f"expected {expected}, found {found}"
-
-
-def contains(text, *parts):
-    assert all(part in text for part in parts), f"expected {parts} in:\n{text}"
 
 
 def eventually(check, seconds=180):
@@ -74,7 +65,12 @@ def secret(name, key):
 
 
 def evenkeel(line):
+    """Runs a command that only monitors."""
     return run(f"kubectl exec deploy/db-console -- evenkeel {line}")
+
+
+def as_admin(line: str) -> str:
+    return run(f"kubectl exec deploy/db-admin -- evenkeel {line}")
 
 
 def app(pod, *words):
@@ -99,11 +95,6 @@ def helm_install(flags="", chart=CHART):
 
 def render(values):
     return run(f"helm template db --set {values} --values", DESK / "values.yaml", CHART)
-
-
-def parse(manifests):
-    text = run("kubectl create --dry-run=client --validate=false -o json -f -", stdin=manifests)
-    return json.loads("[" + text.replace("}\n{", "},{") + "]")
 
 
 def wait_until_healthy(resource):
@@ -176,6 +167,38 @@ def check_io_uring(is_used):
         equal("portable I/O" not in run(f"kubectl logs {pod}"), is_used)
 
 
+def shard_counts() -> list[int]:
+    return [node["shards"] for _, node in sorted(nodes().items())]
+
+
+def check_console(is_restricted: bool = True) -> None:
+    """Every panel has data. Nodes of 0.3.0, and the routers' certificate, do not restrict the console."""
+    run("kubectl rollout status deploy/db-console --timeout 3m")
+    shell = "kubectl exec deploy/db-console -- bash -c"
+    fetch = r"exec 3<>/dev/tcp/127.0.0.1/8080; printf 'GET %s HTTP/1.1\r\nHost: localhost\r\n\r\n' $0 >&3; cat <&3"
+
+    def check() -> None:
+        panels = "cluster versions tables live/tables live?minutes=1 slowest availability?hours=1"
+        for panel in [*panels.split(), "heat?table=orders", "copies?table=orders"]:
+            response = run(shell, fetch, f"/data/{panel}")
+            assert response.startswith("HTTP/1.1 200") and "access denied" not in response, f"{panel}: {response}"
+
+    eventually(check)
+    for line in ["scan orders", "user list"] if is_restricted else []:
+        contains(run(shell, f"evenkeel {line}", fails=True), "access denied for console")
+
+
+def check_separation() -> None:
+    """Only the users of the archive have its account, and only Secrets have its options."""
+    equal(objects("serviceaccounts")["db"]["metadata"]["annotations"]["role"], "archive")
+    pods = objects("pods", "app.kubernetes.io/component in (node,router,admin,canary,console,drain,rollout)").values()
+    users = [pod for pod in pods if pod["spec"]["serviceAccountName"] == "db"]
+    equal({pod["metadata"]["labels"]["app.kubernetes.io/component"] for pod in users}, {"node", "router", "admin"})
+    assert "sesame" not in run("kubectl get pods,statefulsets,deployments,jobs,configmaps -o json")
+    contains(run("kubectl exec db-node-a-0 -- evenkeel config show --show-secrets /etc/evenkeel/node.toml"), "sesame")
+    contains(as_admin("archive list"), "orders")
+
+
 def writes():
     return [json.loads(line) for line in run("kubectl logs writer").splitlines()]
 
@@ -238,6 +261,8 @@ def install():
         contains(metrics(pod), "evenkeel_ready 1")
         json.loads(run(f"kubectl logs {name}").splitlines()[0])
     check_io_uring(False)
+    equal(shard_counts(), [1] * 3)
+    check_console()
 
 
 def options():
@@ -322,7 +347,7 @@ def workload_identity():
     equal(app("reader", "assume", token("default", "evenkeel")), "AccessDenied")
     session = app("reader", "session")
     equal(app("reader", "read_with", *session), "ok")
-    evenkeel("role delete reader")
+    as_admin("role delete reader")
     eventually(lambda: equal(app("reader", "read_with", *session), "UnrecognizedClientException"), 15)
 
 
@@ -384,7 +409,9 @@ def forgotten_values():
 
 
 def automatic_rollback():
-    helm_upgrade(f"image={IMAGE}:broken", fails=True)
+    """The previous pods also get their previous options back."""
+    helm_upgrade(f"image={IMAGE}:broken,archive.options={{secret_access_key=wrong}}", fails=True)
+    contains(run("kubectl exec db-node-a-0 -- cat /etc/evenkeel/node.toml"), "sesame")
     log = run("kubectl logs job/db-rollout")
     contains(log, "injected crash", f"db-node-a-0, zone a: {IMAGE}:old", f"were rolled back to {IMAGE}:old")
     assert "zone c" not in log, log
@@ -403,7 +430,7 @@ def helm_rollback():
     good = [release["revision"] for release in history if release["status"] == "superseded"]
     run(f"helm rollback db {good[-1]} --timeout 15m")
     equal(images(), {f"{IMAGE}:old"})
-    evenkeel("rollout --finish")
+    as_admin("rollout --finish")
 
 
 def wipe(targets):
@@ -430,7 +457,7 @@ def scale_out():
     equal([node["life"] for node in nodes().values()], ["up"] * 6)
     assert before < containers(), "scaling restarted a server"
     # Without replicas on the new nodes, the next step would have nothing to drain.
-    evenkeel(f"table create extra-{secrets.token_hex(4)} --partition-key id")
+    as_admin(f"table create extra-{secrets.token_hex(4)} --partition-key id")
     eventually(lambda: equal([name for name, node in nodes().items() if node["copies"] == 0], []))
 
 
@@ -462,7 +489,7 @@ def reinstall():
     log = writes()
     run("kubectl delete pod writer")
     run("helm uninstall db --wait --cascade foreground")
-    helm_install()
+    helm_install("--set admin.enabled=true")
     equal({line["id"] for line in log} - set(eventually(lambda: app("reader", "scan"), 45)), set())
 
 
@@ -470,7 +497,7 @@ def check_recovery(items):
     """Applications have their old CA and credentials. The user of `admin` is not among the chart's values."""
     eventually(lambda: evenkeel("status --check"))
     equal(sorted(eventually(lambda: app("reader", "scan"), 45)), sorted(items))
-    contains(evenkeel("user list -o json"), '"ann"')
+    contains(as_admin("user list -o json"), '"ann"')
     equal([name for name in objects("jobs") if name.startswith(("db-restore", "db-recover"))], [])
     run("helm test db")
 
@@ -498,13 +525,72 @@ def lose_quorum():
     check_recovery(items)
 
 
-def from_release():
-    """--reuse-values also hides the defaults of values that the released chart lacked."""
+def install_release() -> None:
+    """The chart and the image of 0.3.0. Its nodes get two shards, and new ones would derive one."""
     prepare()
-    run("git -C", ROOT, "archive", "--output", DESK / "released.tgz", f"{RELEASED}:tools/package/helm")
-    helm_install(chart=DESK / "released.tgz")
+    values = f"image={IMAGE}:released,serviceAccountAnnotations.role=archive,admin.enabled=true"
+    helm_install(f"--set {values},console.tableBrowser=true", released_chart(DESK))
     start_load()
-    run("helm upgrade db --reuse-values --timeout 15m", CHART)
+    equal(shard_counts(), [2] * 3)
+
+
+def raise_shards_too_early() -> None:
+    before = containers(), images()
+    contains(helm_upgrade(f"image={IMAGE}:new,node.shards=3", timeout="2m", fails=True), "pre-upgrade")
+    contains(run("kubectl logs job/db-drain"), "can roll back to 0.3.0")
+    equal((containers(), images()), before)
+
+
+def automatic_rollback_to_release() -> None:
+    """The console keeps its new certificate, which the nodes do not know."""
+    helm_upgrade(f"image={IMAGE}:broken", fails=True)
+    contains(run("kubectl logs job/db-rollout"), "injected crash", f"were rolled back to {IMAGE}:released")
+    equal((images(), shard_counts()), ({f"{IMAGE}:released"}, [2] * 3))
+    check_console(is_restricted=False)
+
+
+def upgrade_release() -> None:
+    account = objects("serviceaccounts")["db"]["metadata"]["uid"]
+    helm_upgrade(f"image={IMAGE}:new")
+    equal((images(), shard_counts()), ({f"{IMAGE}:new"}, [2] * 3))
+    equal(objects("serviceaccounts")["db"]["metadata"]["uid"], account)
+    check_console()
+    eventually(check_separation)
+    backup()
+    raise_shards_too_early()
+
+
+def helm_rollback_to_release() -> None:
+    run("helm rollback db 1 --timeout 15m")
+    equal((images(), shard_counts()), ({f"{IMAGE}:released"}, [2] * 3))
+    check_console(is_restricted=False)
+
+
+def upgrade_chart_then_image() -> None:
+    """--reuse-values also hides the defaults of values that the released chart lacked."""
+    for flags, is_restricted in [("", False), (f"--set image={IMAGE}:new", True)]:
+        run(f"helm upgrade db --reuse-values --timeout 15m {flags}", CHART)
+        equal(shard_counts(), [2] * 3)
+        check_console(is_restricted)
+    eventually(check_separation)
+
+
+def roll_back_raised_shards() -> None:
+    """The first zone has added a shard when the second one fails. Its restored template still says two."""
+    as_admin("rollout --finish")
+    helm_upgrade(f"image={IMAGE}:broken,node.shards=3", fails=True)
+    contains(run("kubectl logs job/db-rollout"), f"were rolled back to {IMAGE}:new")
+    equal((images(), shard_counts()), ({f"{IMAGE}:new"}, [3, 2, 2]))
+
+
+def derive_shards() -> None:
+    """Without a CPU limit, only the request keeps an empty node from using the whole machine."""
+    # With reused values, Helm would replace the null with the chart's default.
+    values = f"image={IMAGE}:new,node.resources.limits.cpu=null"
+    run(f"helm upgrade db --timeout 15m --set {values} --values", HERE / "values.yaml", CHART)
+    equal(objects("pods")["db-node-b-0"]["spec"]["containers"][0]["resources"]["limits"], {"memory": "2Gi"})
+    lose_volume()
+    equal(shard_counts(), [3, 1, 2])
 
 
 def prepare_gitops():
@@ -527,11 +613,14 @@ def argo_install():
     run("kubectl create -f -", stdin=certificate)
     argo_sync("restart=0")
     start_load()
+    check_console(is_restricted=False)
 
 
 def argo_upgrade():
     values = f"image={IMAGE}:new,node.volumes.initialSize=1Gi,node.volumes.size=2Gi"
+    values += ",console.existingSecret=db-console-tls"
     argo_sync(values)
+    check_console()
     equal(images(), {f"{IMAGE}:new"})
     before = containers()
     argo_sync(values)
@@ -592,7 +681,14 @@ STEPS = [
     lose_all_volumes,
     lose_quorum,
     uninstall,
-    from_release,
+    install_release,
+    raise_shards_too_early,
+    automatic_rollback_to_release,
+    upgrade_release,
+    helm_rollback_to_release,
+    upgrade_chart_then_image,
+    roll_back_raised_shards,
+    derive_shards,
     uninstall,
     argo_install,
     argo_upgrade,

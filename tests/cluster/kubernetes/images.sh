@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Builds the test's images as DIRECTORY/*.tar. Run it in a mount namespace of its own: it leaves mounts.
 #
-#   images.sh DEBIAN EVENKEEL DIRECTORY
+#   images.sh DEBIAN EVENKEEL RELEASED DIRECTORY
 #
 # The Containerfile is used unchanged. Its base is the given Debian, and its package has only the binary and postinst.
 set -Eeuo pipefail
 sources=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../../tools/package" && pwd)
-debian=$1 binary=$2 directory=$3
+debian=$1 binary=$2 released=$3 directory=$4
 mkdir -p "$directory/build"
 mount -t tmpfs tmpfs "$directory/build"
 cd "$directory/build"
@@ -28,13 +28,17 @@ container=$(images from scratch)
 images add --quiet "$container" "$debian" /
 images commit "${policy[@]}" "$container" "$base"
 
-mkdir package broken client
+mkdir package released broken client
 install -D "$binary" tree/usr/bin/evenkeel
 install -D "$sources/postinst" tree/DEBIAN/postinst
 printf '%s\n' "Package: evenkeel" "Version: 0" "Architecture: $(dpkg --print-architecture)" "Maintainer: Evenkeel" \
     "Description: test build" >tree/DEBIAN/control
 dpkg-deb -Znone --build tree package/evenkeel_0.deb
 build evenkeel:old "$sources/container/Containerfile" package
+
+cp "$released" released/evenkeel
+printf '%s\n' "FROM evenkeel:old" "COPY evenkeel /usr/bin/" >released/Containerfile
+build evenkeel:released released/Containerfile released
 
 # Its nodes crash only in the second zone, so that the first zone has to be rolled back too.
 cat >broken/evenkeel <<'EOF'

@@ -3,8 +3,9 @@
 #
 #   tests/cluster/kubernetes/run.sh [EVENKEEL]
 #
-# EVENKEEL is the binary to test, also taken from EVENKEEL_BINARY. Installs Kubernetes and Helm from conda-forge. Logs
-# stay in target/kubernetes/logs. The last line is `N passed, M failed`.
+# EVENKEEL is the binary to test, also taken from EVENKEEL_BINARY. EVENKEEL_FORMER is the binary of 0.3.0, which is
+# otherwise built. Installs Kubernetes and Helm from conda-forge. Logs stay in target/kubernetes/logs. The last line is
+# `N passed, M failed`.
 #
 # With EVENKEEL_KEEP=1 it only starts Kubernetes, and keeps it until interrupted. Run single steps with
 #
@@ -15,11 +16,16 @@ work=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-$here/../../../targe
 
 # shellcheck source=SCRIPTDIR/../packages/common.sh
 . "$here/../packages/common.sh"
+# shellcheck source=SCRIPTDIR/../upgrade/former.sh
+. "$here/../upgrade/former.sh"
 
 binary=${1:-${EVENKEEL_BINARY:-}}
 [ -x "$binary" ] || not_run "no binary to test: set EVENKEEL_BINARY"
 require buildah:buildah debootstrap:debootstrap iptables:iptables ip:iproute2 openssl:openssl sysctl:procps
 [ -d /sys/fs/cgroup/memory ] || not_run "the rig supports only cgroup v1"
+released=$(sed -n 's/^RELEASED = "\(.*\)"$/\1/p' "$here/common.py")
+former=${EVENKEEL_FORMER:-$(build_former "$(realpath "$here/../../..")" "$released")}
+[ -x "$former" ] || not_run "$former is no program"
 rm -rf "$work/logs"
 mkdir -p "$work/logs"
 if [ ! -x "$work/conda/bin/helm" ]; then
@@ -45,7 +51,7 @@ cargo build --quiet --locked --manifest-path "$clients/rust/Cargo.toml" --target
 cp "$work/rust/debug/identity" "$sdk"
 make_debian "$work/debian" ca-certificates
 rm -f "$work"/debian/var/cache/apt/archives/*.deb
-unshare --mount bash "$here/images.sh" "$work/debian" "$(realpath "$binary")" "$work/images" \
+unshare --mount bash "$here/images.sh" "$work/debian" "$(realpath "$binary")" "$(realpath "$former")" "$work/images" \
     >"$work/logs/images.log" 2>&1 || not_run "the images cannot be built; see $work/logs/images.log"
 
 # Writable kernel settings, without the one that is a counter.
@@ -98,7 +104,9 @@ if [ -n "${EVENKEEL_KEEP:-}" ]; then
     wait $outer
 fi
 status=0
-"$work/enter" python3 "$here/check.py" | tee "$work/logs/check.log" || status=1
+for script in rendering check; do
+    "$work/enter" python3 "$here/$script.py" | tee --append "$work/logs/check.log" || status=1
+done
 if host_settings | diff "$work/logs/host-settings" -; then
     echo "ok host_settings"
 else

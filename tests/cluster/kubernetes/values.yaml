@@ -2,7 +2,6 @@
 image: localhost/evenkeel:old
 node:
   antiAffinity: false
-  shards: 1
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {cpu: 1, memory: 2Gi}
@@ -19,7 +18,8 @@ router:
   extraVolumes: *volumes
   extraVolumeMounts: *mounts
 encryption: {enabled: true}
-archive: {url: "file:///archive"}
+# A directory ignores options.
+archive: {url: "file:///archive", options: [secret_access_key=sesame]}
 rollout: {watch: 10s, timeout: 2m, parallel: 3}
 users:
   app: {secret: app-key, allow: all}

@@ -10,7 +10,6 @@
 set -Eeuo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=$(cd "$here/../../.." && pwd)
-target=${CARGO_TARGET_DIR:-$root/target}
 
 not_run() {
     echo "NOT RUN: $*"
@@ -21,28 +20,10 @@ binary=${1:-${EVENKEEL_BINARY:-}}
 [ -n "$binary" ] || not_run "no program to upgrade to: set EVENKEEL_BINARY"
 [ -x "$binary" ] || not_run "$binary is no program"
 
-# build_former: prints the program of the newest release.
-build_former() {
-    local tag commit kept sources
-    tag=$(git -C "$root" tag --sort=-creatordate | head -n 1)
-    commit=$(git -C "$root" rev-parse --short "${tag:-583b6268}^{commit}" 2>/dev/null) ||
-        not_run "the history of this clone does not go back to ${tag:-583b6268}; git fetch --unshallow" >&2
-    kept=$target/former-$commit/evenkeel
-    if [ ! -x "$kept" ]; then
-        sources=$(mktemp -d "$target/former.XXXXXX")
-        git -C "$root" archive "$commit" | tar -x -C "$sources"
-        # An unchanged release build, so that benchmarks can use it as their baseline.
-        (cd "$sources" && CARGO_TARGET_DIR=$sources/target cargo build --locked --release -p evenkeel) >&2 ||
-            not_run "the program of $commit cannot be built" >&2
-        mkdir -p "${kept%/*}"
-        mv "$sources/target/release/evenkeel" "$kept"
-        rm -rf "$sources"
-    fi
-    echo "$kept"
-}
-
-mkdir -p "$target"
-former=${EVENKEEL_FORMER:-$(build_former)}
+# shellcheck source=SCRIPTDIR/former.sh
+. "$here/former.sh"
+tag=$(git -C "$root" tag --sort=-creatordate | head -n 1)
+former=${EVENKEEL_FORMER:-$(build_former "$root" "${tag:-583b6268}")}
 [ -x "$former" ] || not_run "$former is no program"
 
 cd "$root"
