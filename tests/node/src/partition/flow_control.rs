@@ -161,16 +161,18 @@ fn a_report_holds_while_it_is_repeated_and_then_expires() {
 
 /// Hands the leader on core 0 this report from both followers.
 fn report_room(world: &World, bytes: Option<u64>) {
-    for core in 1..3 {
-        let message = GroupMessage {
-            partition: ID,
-            generation: GENERATION,
-            from: descriptor(core).member,
-            to: descriptor(0).member,
-            body: Body::Room { bytes },
-        };
-        world.shard(0).receive(place(core), CoreMessage::Group(message));
-    }
+    (1..3).for_each(|core| report_room_of(world, core, bytes));
+}
+
+fn report_room_of(world: &World, core: usize, bytes: Option<u64>) {
+    let message = GroupMessage {
+        partition: ID,
+        generation: GENERATION,
+        from: descriptor(core).member,
+        to: descriptor(0).member,
+        body: Body::Room { bytes },
+    };
+    world.shard(0).receive(place(core), CoreMessage::Group(message));
 }
 
 /// Starts a writer that waits for room on core 0. Returns the time at which it resumed, once it has.
@@ -198,6 +200,21 @@ fn a_writer_resumes_when_the_reports_are_lifted() {
     report_room(&world, None);
     world.runtime.run_ready();
     assert_eq!(resumed_ns.get(), Some(world.runtime.now_ns()));
+}
+
+#[test]
+fn a_writer_waits_for_one_follower_at_most_four_times_the_pause_of_the_other() {
+    let mut world = cluster([0; 3], &[], &[]);
+    world.pass(SECOND);
+    let paused_ns = world.runtime.now_ns();
+    report_room(&world, Some(0));
+    world.pass(10 * MILLISECOND);
+    report_room(&world, None);
+    let now_ns = world.runtime.now_ns();
+    report_room_of(&world, 1, Some(0));
+    let resumed_ns = wait_for_room(&world);
+    world.pass(SECOND);
+    assert_eq!(resumed_ns.get(), Some(now_ns + 4 * (now_ns - paused_ns)));
 }
 
 #[test]

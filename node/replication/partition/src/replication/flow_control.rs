@@ -5,7 +5,8 @@
 //! same follower.
 //!
 //! One slow follower is left behind. But two followers of similar speed fill up in turn, and the quorum soon needs the
-//! one that it has just left behind. So if both have been full lately, the leader waits for each, as long as it keeps up.
+//! one that it has just left behind. So if both have been full lately, the leader waits for each, as long as it keeps up
+//! and its pauses are not much longer than the other's.
 //!
 //! Reports only delay new writes. Replication and flushes never wait for them, so leaders cannot deadlock.
 
@@ -31,7 +32,12 @@ const REPEAT_NS: u64 = REPORT_TTL_NS / 3;
 /// A follower counts as saturated for this long after it had no room.
 const SATURATED_NS: u64 = 5_000_000_000;
 /// The longest wait for a follower that the quorum can do without.
-const GRACE_NS: u64 = 1_000_000_000;
+const GRACE_NS_MAX: u64 = 1_000_000_000;
+/// That wait is also at most this many times the other follower's pause. While the quorum did without a follower, it may
+/// have used up its memory, and its throttle then pauses for far longer than writers are used to.
+const GRACE_PAUSES: u64 = 4;
+/// With each pause of a follower, its longest recent one fades by 1/N.
+const PAUSE_DECAY_PART: u64 = 8;
 /// A report of no room is lifted no sooner than this. That bounds the rate of reports while room comes and goes, and
 /// keeps the two apart on a network with jitter: in the wrong order, they would stop the leader until the first expires.
 const HOLD_NS: u64 = 200_000;
@@ -70,6 +76,19 @@ struct Follower {
     saturated_until: Time,
     /// When it last had room and was not behind.
     kept_up_at: Time,
+    /// Since when it has had no room.
+    full_since: Option<Time>,
+    /// The longest of its recent times without room.
+    pause_ns: u64,
+}
+
+impl Follower {
+    /// Until when the leader waits for this follower, although the quorum could do without it.
+    fn grace_end(&self, followers: &[Follower]) -> Time {
+        let others = followers.iter().filter(|other| other.id != self.id);
+        let grace_ns = others.map(|other| other.pause_ns * GRACE_PAUSES).max().unwrap_or(GRACE_NS_MAX);
+        self.kept_up_at.after(grace_ns.min(GRACE_NS_MAX))
+    }
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
@@ -184,11 +203,27 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             Some(before) => before.saturated_until,
             None => now,
         };
+        let mut full_since = before.as_ref().and_then(|before| before.full_since);
+        let mut pause_ns = before.as_ref().map_or(0, |before| before.pause_ns);
+        if is_full {
+            full_since.get_or_insert(now);
+        } else if let Some(since) = full_since.take() {
+            pause_ns = (now.0 - since.0).max(pause_ns - pause_ns / PAUSE_DECAY_PART);
+        }
         // A report precedes the acknowledgement of its entries, so the previous report's slot is the measure.
         let behind = before.filter(|before| is_full || progress.matched < before.chosen);
         let (kept_up_at, chosen) =
             (behind.map_or(now, |before| before.kept_up_at), group.replica.chosen().slot);
-        followers.push(Follower { id, room_bytes, reported_at: now, chosen, saturated_until, kept_up_at });
+        followers.push(Follower {
+            id,
+            room_bytes,
+            reported_at: now,
+            chosen,
+            saturated_until,
+            kept_up_at,
+            full_since,
+            pause_ns,
+        });
         if !is_full {
             self.engine().wake_waiters();
         }
@@ -203,7 +238,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
         let now = self.hub().now();
         let ends = followers.iter().flat_map(|one| {
-            [one.reported_at.after(REPORT_TTL_NS), one.kept_up_at.after(GRACE_NS), one.saturated_until]
+            [one.reported_at.after(REPORT_TTL_NS), one.grace_end(&followers), one.saturated_until]
         });
         if let Some(end) = ends.filter(|&end| now < end).min() {
             self.engine().wake_waiters_at(end.0);
@@ -242,7 +277,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let is_saturated = |one: &Follower| is_full(one) || now < one.saturated_until;
         let is_needed = |one: &Follower| {
             !has_quorum_without(&is_full)
-                || now < one.kept_up_at.after(GRACE_NS) && !has_quorum_without(&is_saturated)
+                || now < one.grace_end(&followers) && !has_quorum_without(&is_saturated)
                 || self.mutant_enabled(mutants::PACED_BY_ANY_FOLLOWER)
         };
         group.leads()
