@@ -12,6 +12,7 @@ use crate::limits::{
     TRAFFIC_WINDOW,
 };
 use crate::nodes::Nodes;
+use crate::registration::RegistrationError;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, PartitionId, ShardAddr, ShardId};
 use evenkeel_partition::{LeadershipWatch, Partition, Shard};
@@ -28,7 +29,9 @@ use std::time::Duration;
 pub enum HeartbeatOutcome {
     /// The catalogue leader acknowledged it.
     Acked(ShardReportAck),
-    /// The node is no longer in the cluster, with a human-readable reason.
+    /// The node was permanently removed or replaced, and must stop. Has a human-readable reason.
+    Removed(String),
+    /// Another rejection, which an operator can correct while the node runs.
     Refused(String),
     /// Redirect to another shard, with its address if known.
     Elsewhere(Option<ShardAddr>),
@@ -39,7 +42,9 @@ impl From<Result<ShardReportAck, ControlError>> for HeartbeatOutcome {
     fn from(result: Result<ShardReportAck, ControlError>) -> HeartbeatOutcome {
         match result {
             Ok(ack) => HeartbeatOutcome::Acked(ack),
-            Err(error @ ControlError::Removed(_)) => HeartbeatOutcome::Refused(error.to_string()),
+            Err(error @ (ControlError::Removed(_) | ControlError::Replaced { .. })) => {
+                HeartbeatOutcome::Removed(error.to_string())
+            }
             Err(_) => HeartbeatOutcome::Elsewhere(None),
         }
     }
@@ -230,8 +235,8 @@ impl Reporter {
     }
 }
 
-/// Sends heartbeats for as long as it is polled. Sets `has_reported` on the first acknowledgement. `free_bytes` returns the
-/// shard's free space.
+/// Sends heartbeats until the cluster answers that the node was removed, and returns that answer. Sets `has_reported` on
+/// the first acknowledgement. `free_bytes` returns the shard's free space.
 pub async fn report<D: Disk, R: Runtime, Fut: Future<Output = HeartbeatOutcome>>(
     runtime: &R,
     shard: &Shard<D, R>,
@@ -240,7 +245,7 @@ pub async fn report<D: Disk, R: Runtime, Fut: Future<Output = HeartbeatOutcome>>
     free_bytes: impl Fn() -> u64,
     call: impl Fn(ShardAddr, Rc<ShardReport>) -> Fut,
     has_reported: &Cell<bool>,
-) {
+) -> RegistrationError {
     let (watch, mut leader, mut seed, mut refused) = (shard.watch_led(), None, None, String::new());
     let mut outage = OutageLog::new(reporter.own, runtime.now_ns());
     loop {
@@ -264,6 +269,7 @@ pub async fn report<D: Disk, R: Runtime, Fut: Future<Output = HeartbeatOutcome>>
                 has_reported.set(true);
                 leader = Some(place);
             }
+            Some((_, HeartbeatOutcome::Removed(reason))) => return RegistrationError::removed(reason),
             Some((_, HeartbeatOutcome::Refused(reason))) if reason != refused => {
                 tracing::error!("{reason}");
                 refused = reason;
@@ -293,7 +299,9 @@ async fn send_in_turn<Fut: Future<Output = Option<HeartbeatOutcome>>>(
         let reply = call(place).await.unwrap_or(HeartbeatOutcome::Silent);
         any_responded |= reply != HeartbeatOutcome::Silent;
         match reply {
-            HeartbeatOutcome::Acked(_) | HeartbeatOutcome::Refused(_) => return (Some((place, reply)), true),
+            HeartbeatOutcome::Acked(_) | HeartbeatOutcome::Removed(_) | HeartbeatOutcome::Refused(_) => {
+                return (Some((place, reply)), true);
+            }
             HeartbeatOutcome::Elsewhere(leader) => {
                 leader.into_iter().for_each(|leader| places.push_front(leader))
             }
@@ -305,12 +313,16 @@ async fn send_in_turn<Fut: Future<Output = Option<HeartbeatOutcome>>>(
 
 /// The next shard to try for a redirect: the first shards of other nodes, then this node's other shards. When all nodes
 /// start together, only the catalogue's hosts know its location, and possibly none is a first shard.
+///
+/// The nodes that joined just before this one come first. A configuration may list older ones that are long gone, and
+/// newer ones that have not started yet.
 fn next_seed(nodes: &Nodes, own: ShardAddr, after: Option<ShardAddr>) -> Option<ShardAddr> {
     let shards = |node: NodeAddress| {
         let targets = if node.id == own.node { node.shards } else { 1 };
         (0..targets).map(move |shard| ShardAddr { node: node.id, shard: ShardId(shard) })
     };
-    let turn = |place: &ShardAddr| (place.node == own.node, place.node, place.shard);
+    let turn =
+        |place: &ShardAddr| (place.node == own.node, own.node.0.wrapping_sub(place.node.0), place.shard);
     let mut seeds: Vec<ShardAddr> =
         nodes.all().into_iter().flat_map(shards).filter(|place| *place != own).collect();
     seeds.sort_unstable_by_key(turn);
@@ -384,6 +396,9 @@ mod tests {
         let seeds: Vec<ShardAddr> =
             std::iter::successors(next(None), |&seed| next(Some(seed))).take(5).collect();
         assert_eq!(seeds, [place(1), place(3), own(0), own(2), place(1)]);
+        let aged = Nodes::new((1..=20).map(address).collect(), Vec::new());
+        let first = next_seed(&aged, place(18), None);
+        assert_eq!([first, next_seed(&aged, place(18), first)], [Some(place(17)), Some(place(16))]);
         let alone = Nodes::new(vec![NodeAddress { shards: 1, ..address(2) }], Vec::new());
         assert_eq!(next_seed(&alone, own(0), None), None);
     }

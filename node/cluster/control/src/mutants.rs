@@ -70,6 +70,8 @@ pub const ID_FOLLOWS_NAME: Mutant = Mutant("control: a name keeps its id");
 pub const REPLACED_WITHOUT_QUORUM: Mutant = Mutant("control: a node is replaced without a quorum");
 /// An empty node is ready although the lost member of a group was not replaced yet.
 pub const READY_BEFORE_REBUILD: Mutant = Mutant("control: an empty node ignores lost replicas");
+/// An empty node is ready although a group lacks a replica in another zone.
+pub const READY_DESPITE_OTHER_ZONES: Mutant = Mutant("control: an empty node ignores other zones");
 /// An empty node is ready while its groups still depend on the members that it has replaced.
 pub const READY_BEFORE_SETTLED: Mutant = Mutant("control: an empty node ignores unsettled groups");
 /// A dead node is removed when its grace period ends, whatever the state of the partitions.

@@ -1,9 +1,11 @@
 //! This shard's view of node addresses and states, from its configuration, authenticated peers and the catalogue
 //! leader.
+//!
+//! Of a removed node only the id is kept, so that nothing contacts it and no stale source can bring its address back.
 
 use evenkeel_model::catalogue::NodeRow;
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr};
-use evenkeel_wire::message::{ClusterMap, MapNode, NodeAddress};
+use evenkeel_wire::message::{ClusterMap, NodeAddress};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -12,6 +14,7 @@ pub struct Nodes {
     known: RefCell<Vec<NodeAddress>>,
     /// The nodes whose addresses are only second-hand.
     unconfirmed: RefCell<BTreeSet<NodeId>>,
+    removed: RefCell<BTreeSet<NodeId>>,
     holders: RefCell<Vec<ShardAddr>>,
     map: RefCell<Rc<ClusterMap>>,
 }
@@ -22,6 +25,7 @@ impl Nodes {
         Nodes {
             known: RefCell::new(known),
             unconfirmed: RefCell::default(),
+            removed: RefCell::default(),
             holders: RefCell::new(holders),
             map: RefCell::default(),
         }
@@ -38,13 +42,27 @@ impl Nodes {
         let map = Rc::new(map);
         let former = self.map.replace(map.clone());
         for node in &map.nodes {
+            if node.life == NodeStatus::Gone {
+                self.forget(node.address.id);
+                continue;
+            }
             let before = former.nodes.iter().find(|before| before.address.id == node.address.id);
             match before {
                 Some(before) if before.address != node.address => self.learn(node.address.clone()),
                 _ => self.merge_registered(node.address.clone()),
             }
         }
-        self.holders.replace(map.catalogue.clone());
+        self.holders
+            .replace(map.catalogue.iter().copied().filter(|holder| !self.is_gone(holder.node)).collect());
+    }
+
+    /// Records that a node was permanently removed or replaced, and drops its address.
+    pub fn forget(&self, id: NodeId) {
+        if self.removed.borrow_mut().insert(id) {
+            self.known.borrow_mut().retain(|node| node.id != id);
+            self.unconfirmed.borrow_mut().remove(&id);
+            self.holders.borrow_mut().retain(|holder| holder.node != id);
+        }
     }
 
     /// Replaces the addresses of other nodes with those in the map. For a node that has not registered yet, that happens
@@ -57,8 +75,7 @@ impl Nodes {
 
     /// Whether a node is known to be permanently gone.
     pub fn is_gone(&self, node: NodeId) -> bool {
-        let gone = |known: &MapNode| known.address.id == node && known.life == NodeStatus::Gone;
-        self.map.borrow().nodes.iter().any(gone)
+        self.removed.borrow().contains(&node)
     }
 
     /// The shards that host or hosted the catalogue. One of them knows every node.
@@ -69,7 +86,7 @@ impl Nodes {
     /// Records a shard reported to host the catalogue.
     pub fn record_holder(&self, holder: ShardAddr) {
         let mut holders = self.holders.borrow_mut();
-        if !holders.contains(&holder) {
+        if !holders.contains(&holder) && !self.is_gone(holder.node) {
             holders.push(holder);
         }
     }
@@ -84,6 +101,9 @@ impl Nodes {
 
     /// Records a node's address; the newest wins.
     pub fn learn(&self, node: NodeAddress) {
+        if self.is_gone(node.id) {
+            return;
+        }
         self.unconfirmed.borrow_mut().remove(&node.id);
         let mut known = self.known.borrow_mut();
         match known.iter_mut().find(|present| present.id == node.id) {
@@ -96,7 +116,7 @@ impl Nodes {
     /// configuration and the node itself take precedence.
     pub fn add_hint(&self, node: NodeAddress) {
         let mut known = self.known.borrow_mut();
-        if !known.iter().any(|present| present.id == node.id) {
+        if !known.iter().any(|present| present.id == node.id) && !self.is_gone(node.id) {
             self.unconfirmed.borrow_mut().insert(node.id);
             known.push(node);
         }
@@ -109,6 +129,7 @@ impl Nodes {
         match known.iter_mut().find(|present| present.id == node.id) {
             Some(present) if self.unconfirmed.borrow_mut().remove(&node.id) => *present = node,
             Some(present) => present.shards = present.shards.max(node.shards),
+            None if self.is_gone(node.id) => {}
             None => known.push(node),
         }
     }
@@ -132,6 +153,7 @@ pub(crate) fn address_of(row: &NodeRow) -> NodeAddress {
 mod tests {
     use super::*;
     use evenkeel_model::ShardId;
+    use evenkeel_wire::message::MapNode;
 
     fn node(id: u32, port_base: u16) -> NodeAddress {
         let (zone, host) = ("a".to_owned(), "127.0.0.1".to_owned());
@@ -155,6 +177,26 @@ mod tests {
         nodes.merge_registered(NodeAddress { shards: 4, ..node(1, 8000) });
         nodes.merge_registered(node(1, 8000));
         assert_eq!(nodes.all(), [NodeAddress { shards: 4, ..node(1, 7000) }]);
+    }
+
+    #[test]
+    fn no_source_brings_back_the_address_of_a_removed_node() {
+        let holders = [1, 2].map(|id| ShardAddr { node: NodeId(id), shard: ShardId(0) });
+        let nodes = Nodes::new(vec![node(1, 7000), node(2, 8000)], holders.into());
+        let map = |life| {
+            let listed = vec![MapNode { address: node(2, 8000), store: 1, life }];
+            ClusterMap { version: 1, nodes: listed, catalogue: holders.into() }
+        };
+        nodes.take_map(map(NodeStatus::Gone));
+        nodes.learn(node(2, 8000));
+        nodes.add_hint(node(2, 8000));
+        nodes.merge_registered(node(2, 8000));
+        nodes.record_holder(holders[1]);
+        nodes.prefer_map(NodeId(1));
+        // The map of a deposed leader.
+        nodes.take_map(map(NodeStatus::Up));
+        assert_eq!((nodes.all(), nodes.holders()), (vec![node(1, 7000)], vec![holders[0]]));
+        assert!(nodes.is_gone(NodeId(2)) && nodes.address(holders[1]).is_none());
     }
 
     #[test]

@@ -26,6 +26,13 @@ pub struct RegistrationError {
     pub is_removed: bool,
 }
 
+impl RegistrationError {
+    /// The rejection of a node that was removed or replaced.
+    pub fn removed(reason: String) -> RegistrationError {
+        RegistrationError { reason, is_removed: true }
+    }
+}
+
 impl From<Result<(), ControlError>> for Registration {
     fn from(result: Result<(), ControlError>) -> Registration {
         let Err(error) = result else { return Registration::Done };

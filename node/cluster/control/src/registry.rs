@@ -13,7 +13,7 @@ use crate::nodes::address_of;
 use crate::placement::{NodeView, ShardLoad};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
-use evenkeel_model::catalogue::{NodeRow, PartitionRow};
+use evenkeel_model::catalogue::{NodeRow, PartitionRow, removed_nodes};
 use evenkeel_model::{NodeId, NodeStatus, PartitionId, ShardAddr, ShardId};
 use evenkeel_wire::message::{ArchivedRegisterNode, NodeAddress, is_encrypted_store};
 use std::collections::HashSet;
@@ -152,7 +152,7 @@ impl NodeController<'_> {
 
 /// The nodes that were neither removed nor replaced, and whether each is encrypted.
 fn encryption_of(rows: &[NodeRow]) -> Vec<(u32, bool)> {
-    let replaced: HashSet<NodeId> = rows.iter().filter_map(|row| row.replaces).collect();
-    let current = rows.iter().filter(|row| row.life != NodeStatus::Gone && !replaced.contains(&row.id));
+    let removed = removed_nodes(rows);
+    let current = rows.iter().filter(|row| !removed.contains(&row.id));
     current.map(|row| (row.id.0, is_encrypted_store(row.store))).collect()
 }

@@ -8,8 +8,8 @@ use crate::nodes::address_of;
 use crate::table_spec::has_index_in_flight;
 use evenkeel_host::Runtime;
 use evenkeel_model::TableId;
-use evenkeel_model::catalogue::TableStatus;
 use evenkeel_model::catalogue::features::Role;
+use evenkeel_model::catalogue::{TableStatus, removed_nodes};
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
@@ -58,6 +58,9 @@ impl Control {
             }
         }
         self.registry().begin_reports(term, nodes.clone());
+        for id in removed_nodes(&nodes) {
+            self.nodes.forget(id);
+        }
         for node in nodes {
             self.nodes.merge_registered(address_of(&node));
             if node.replaces.is_some() {

@@ -6,6 +6,7 @@ use crate::ids::NodeId;
 use crate::key::{KeyValue, collection_prefix};
 use crate::place::NodeStatus;
 use crate::value::{AttributeValue, Attributes};
+use std::collections::BTreeSet;
 
 const NODE: &str = "node";
 
@@ -31,6 +32,18 @@ pub struct NodeRow {
     pub life: NodeStatus,
     /// When it entered that state, in Unix milliseconds; 0 if not recorded.
     pub since_ms: u64,
+}
+
+/// The nodes that were removed or replaced. A replaced node's own row does not record that.
+pub fn removed_nodes<'a>(rows: impl IntoIterator<Item = &'a NodeRow>) -> BTreeSet<NodeId> {
+    let mut removed = BTreeSet::new();
+    for row in rows {
+        removed.extend(row.replaces);
+        if row.life == NodeStatus::Gone {
+            removed.insert(row.id);
+        }
+    }
+    removed
 }
 
 /// Key of a node's row.

@@ -1,4 +1,4 @@
-//! A node that starts empty waits while partitions lack a replica that it could supply, and only then.
+//! A node that starts empty waits while a partition that has a quorum lacks a replica, and only then.
 
 use crate::control::cluster::{Cluster, REPLACE_AFTER, SECOND};
 use crate::control::healing::{TIMEOUT, groups, is_full, with_table_on};
@@ -38,11 +38,14 @@ impl EmptyNode {
         cluster.until(max_wait, |cluster| self.is_ready(cluster))
     }
 
+    fn has_all_partitions(&self, cluster: &Cluster) -> bool {
+        let is_own = |member: &ReplicaDescriptor| member.place.node == self.id && is_full(member);
+        groups(cluster).values().all(|members| members.iter().any(is_own))
+    }
+
     #[track_caller]
     fn assert_has_all_partitions(&self, cluster: &Cluster) {
-        let groups = groups(cluster);
-        let has_replica = |id| groups[id].iter().any(|one| one.place.node == self.id && is_full(one));
-        assert!(groups.keys().all(has_replica) && cluster.unsettled() == 0, "{groups:?}");
+        assert!(self.has_all_partitions(cluster) && cluster.unsettled() == 0, "{:?}", groups(cluster));
     }
 }
 
@@ -88,15 +91,34 @@ fn a_replacement_waits_for_all_replicas_and_skips_the_grace_period_only_if_it_na
 }
 
 #[test]
-fn a_node_does_not_wait_for_replicas_of_another_zone_or_once_it_is_drained() {
+fn a_node_waits_for_replicas_that_nobody_can_rebuild_unless_it_is_drained() {
     let mut cluster = with_table_on(3);
     cluster.kill(3);
     cluster.pass(5 * SECOND);
-    assert!(EmptyNode::start(&mut cluster, 4, None).until_ready(&cluster, 3 * SECOND).is_some());
-    let node = EmptyNode::start(&mut cluster, 6, None);
-    assert_eq!(node.until_ready(&cluster, 5 * SECOND), None);
+    let node = EmptyNode::start(&mut cluster, 4, None);
+    assert_eq!(node.until_ready(&cluster, 2 * REPLACE_AFTER), None);
     cluster.run(cluster.control().change_node(node.id, NodeChange::Drain)).unwrap();
     assert!(node.is_ready(&cluster));
+}
+
+#[test]
+fn a_node_that_starts_before_its_predecessor_stops_waits_for_the_rebuild_in_the_previous_zone() {
+    let mut cluster = with_table_on(3);
+    let lost = catalogue_follower(&cluster);
+    let first = EmptyNode::start(&mut cluster, lost + 3, None);
+    assert!(first.until_ready(&cluster, 2 * SECOND).is_some());
+    cluster.kill(lost);
+    let second = EmptyNode::start(&mut cluster, lost % 3 + 4, None);
+    assert!(second.until_ready(&cluster, TIMEOUT).is_some());
+    // The groups of other nodes may be unsettled still, for which the node itself adds a delay.
+    assert!(first.has_all_partitions(&cluster), "{:?}", groups(&cluster));
+}
+
+#[test]
+fn the_nodes_of_a_new_cluster_do_not_wait_for_one_that_has_yet_to_start() {
+    let cluster = Cluster::new(2, 3);
+    let second = EmptyNode { id: NodeId(2), started_ns: cluster.runtime.now_ns(), seen: RefCell::default() };
+    assert!(second.is_ready(&cluster));
 }
 
 #[test]

@@ -254,9 +254,9 @@ fn an_unacknowledged_shard_tries_the_nodes_in_turn() {
     let (is_acked, request) = (Cell::new(false), RefCell::new(Vec::new()));
     let ask = |at: ShardAddr, _: Rc<ShardReport>| {
         request.borrow_mut().push(at.node.0);
-        // Node 2 has just started too.
+        // Node 3 has just started too.
         let outcome = match at.node.0 {
-            3 => HeartbeatOutcome::Acked(ShardReportAck { upto: 0, map: None }),
+            2 => HeartbeatOutcome::Acked(ShardReportAck { upto: 0, map: None }),
             _ => HeartbeatOutcome::Elsewhere(None),
         };
         async move { outcome }
@@ -270,7 +270,7 @@ fn an_unacknowledged_shard_tries_the_nodes_in_turn() {
     let reporting = report(&world.runtime, &node.shards[0], &nodes, reporter, || 99, ask, &is_acked);
     let ended = world.run(world.runtime.within(Duration::from_secs(1), reporting));
     assert!(ended.is_none() && is_acked.get());
-    assert_eq!(request.borrow()[..2], [2, 3]);
+    assert_eq!(request.borrow()[..2], [3, 2]);
 }
 
 fn key(id: &str) -> NewAccessKey {

@@ -1,7 +1,9 @@
-//! Decides whether a node that started empty must still wait: whether a partition lacks a replica that it could supply.
+//! Decides whether a node that has never been ready must still wait: whether any partition that has a quorum lacks a full
+//! replica.
 //!
-//! An orchestrator takes the next machine as soon as this one is ready, so any doubt counts as a missing replica. But a
-//! node never waits without limit for another node to start, because the orchestrator may do that only afterwards.
+//! An orchestrator stops another machine as soon as this one is ready, and may choose it in any zone. So it does not
+//! matter who could rebuild the replica, and any doubt counts as a missing one. A partition without a quorum is not
+//! awaited, because the orchestrator may start the nodes that it needs only afterwards.
 
 use super::HealthController;
 use crate::catalogue::view::Subset;
@@ -9,10 +11,11 @@ use crate::error::ControlError;
 use crate::limits::{NODE_SUSPECT_AFTER, RETURN_TIMEOUT};
 use crate::mutants;
 use crate::placement::{NodeView, is_full};
-use crate::state::reports::KnownNode;
+use crate::state::reports::{KnownNode, lists};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
 use evenkeel_model::{MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor};
+use evenkeel_paxos::MEMBERS_MAX;
 use evenkeel_wire::message::{AskRebuild, RebuildState, ReplicaCondition};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,8 +39,8 @@ struct Peer {
 /// The cluster from the position of the new node.
 struct Candidate {
     id: NodeId,
-    zone: String,
-    replaces: Option<NodeId>,
+    /// The nodes that have a successor, including initial members that never registered.
+    replaced: BTreeSet<NodeId>,
     /// All registered nodes, including this one.
     peers: BTreeMap<NodeId, Peer>,
 }
@@ -47,37 +50,22 @@ impl Candidate {
         self.peers.get(&node).map_or(Presence::Absent, |peer| peer.presence)
     }
 
-    fn is_in_zone(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.zone == self.zone)
+    /// Whether a group with its only replica on `holder` is about to grow, which takes two other zones.
+    fn can_grow(&self, holder: NodeId) -> bool {
+        let is_usable = |peer: &&Peer| peer.presence != Presence::Absent;
+        let Some(holder) = self.peers.get(&holder).filter(is_usable) else { return false };
+        let targets =
+            self.peers.values().filter(is_usable).filter(|peer| peer.has_space && peer.zone != holder.zone);
+        let zones: BTreeSet<&String> = targets.map(|peer| &peer.zone).collect();
+        zones.len() + 1 >= MEMBERS_MAX
     }
 
-    /// Whether a group with its only replica on `holder` is about to grow, which takes this node and a third zone.
-    fn completes_zones(&self, holder: NodeId) -> bool {
-        let is_usable = |peer: &&Peer| peer.presence != Presence::Absent && peer.zone != self.zone;
-        self.peers.get(&holder).filter(is_usable).is_some_and(|holder| {
-            self.peers.values().filter(is_usable).any(|third| third.has_space && third.zone != holder.zone)
-        })
-    }
-
-    /// Whether this node could take the place of a log replica or of a lost member, without sharing a zone.
-    fn can_replace_any(&self, members: &[ReplicaDescriptor]) -> bool {
-        let is_lost = |member: &ReplicaDescriptor| match self.peers.get(&member.place.node) {
-            Some(peer) => member.kind == MemberKind::Log || peer.presence != Presence::Running,
-            // The planner does not replace an initial member that has never registered.
-            None => self.replaces == Some(member.place.node),
-        };
-        match members.iter().find(|member| self.is_in_zone(member.place.node)) {
-            Some(neighbour) => is_lost(neighbour),
-            None => members.iter().any(is_lost),
-        }
-    }
-
-    /// The partitions that may lack a replica, those in this node's zone first.
-    fn subsets(&self) -> Vec<Subset> {
-        let mut lost: Vec<NodeId> = self.peers.keys().copied().chain(self.replaces).collect();
-        lost.retain(|&node| self.presence(node) != Presence::Running);
-        lost.sort_by_key(|&node| !self.is_in_zone(node));
-        lost.into_iter().map(Subset::Node).chain([Subset::Node(self.id), Subset::Short]).collect()
+    /// The partitions that may lack a replica, given the nodes with replicas that are out of sync.
+    fn subsets(&self, lagging: BTreeSet<NodeId>) -> Vec<Subset> {
+        let all = self.peers.keys().chain(&self.replaced).copied();
+        let lost = all.filter(|&node| self.presence(node) != Presence::Running);
+        let nodes: BTreeSet<NodeId> = lost.chain(lagging).chain([self.id]).collect();
+        [Subset::Short, Subset::Uncreated].into_iter().chain(nodes.into_iter().map(Subset::Node)).collect()
     }
 }
 
@@ -87,10 +75,11 @@ impl HealthController<'_> {
         let term = self.catalogue.term()?;
         self.control.registry().check_ready(term)?;
         self.until_reported().await;
-        let own = self.reports.node(request.node, self.runtime.now_ns());
-        let KnownNode { row, status, .. } = own.ok_or(ControlError::NodeNotFound(request.node))?;
-        let candidate =
-            Candidate { id: row.id, zone: row.zone, replaces: row.replaces, peers: self.peers(request) };
+        let known = self.reports.nodes(self.runtime.now_ns());
+        let own = known.iter().find(|known| known.row.id == request.node);
+        let status = own.ok_or(ControlError::NodeNotFound(request.node))?.status;
+        let replaced = known.iter().filter_map(|known| known.row.replaces).collect();
+        let candidate = Candidate { id: request.node, replaced, peers: self.peers(known, request) };
         let awaited = match status {
             NodeStatus::Gone => return Err(ControlError::Removed(request.node)),
             NodeStatus::Draining => None,
@@ -102,7 +91,7 @@ impl HealthController<'_> {
         Ok(RebuildState { awaited, running: running.collect() })
     }
 
-    fn peers(self, request: &AskRebuild) -> BTreeMap<NodeId, Peer> {
+    fn peers(self, known: Vec<KnownNode>, request: &AskRebuild) -> BTreeMap<NodeId, Peer> {
         let (now_ns, now_ms) = (self.runtime.now_ns(), self.control.now_ms());
         let started_ns = now_ns.saturating_sub(request.uptime_ms.saturating_mul(1_000_000));
         let awaited_ms = (self.control.replace_after)().max(RETURN_TIMEOUT).as_millis() as u64;
@@ -122,7 +111,7 @@ impl HealthController<'_> {
             let has_space = node.status != NodeStatus::Draining && !node.shards.iter().all(is_full);
             (node.id, Peer { zone: node.zone, presence, has_space })
         };
-        self.reports.nodes(now_ns).into_iter().map(peer).collect()
+        known.into_iter().map(peer).collect()
     }
 
     /// Any partition for which the node must wait. One suffices, so the search is short while many are left.
@@ -130,58 +119,84 @@ impl HealthController<'_> {
         let view = self.catalogue.view().await?;
         let changed = self.reports.changed().into_iter();
         let changed: BTreeMap<_, _> = changed.map(|group| (group.partition, group.descriptors)).collect();
-        // These get no new replica, which might crash its node too.
-        let quarantined = self.health.quarantined();
-        let subsets = candidate.subsets();
+        let subsets = candidate.subsets(self.health.lagging_nodes());
         for &id in subsets.iter().flat_map(|&subset| view.ids(subset)).chain(changed.keys()) {
             self.runtime.yield_if_due().await;
             let Some(row) = view.partition(id) else { continue };
-            let is_repaired =
-                view.status(row.table) == Some(TableStatus::Active) && !quarantined.contains(&id);
-            if is_repaired && self.is_awaited(candidate, row, changed.get(&id).unwrap_or(&row.replicas)) {
+            let members = changed.get(&id).unwrap_or(&row.replicas);
+            if view.status(row.table) == Some(TableStatus::Active)
+                && self.lacks_replica(candidate, row, members)
+                && self.has_quorum(candidate, id, members)
+            {
                 return Ok(Some(id));
             }
         }
         Ok(None)
     }
 
-    fn is_awaited(self, candidate: &Candidate, row: &PartitionRow, members: &[ReplicaDescriptor]) -> bool {
+    fn lacks_replica(self, candidate: &Candidate, row: &PartitionRow, members: &[ReplicaDescriptor]) -> bool {
         if let [only] = members {
-            return candidate.completes_zones(only.place.node);
+            return candidate.can_grow(only.place.node);
         }
-        let is_lacking = match members.iter().find(|member| member.place.node == candidate.id) {
-            Some(own) => !self.is_complete(row, own, members),
-            None => {
-                candidate.can_replace_any(members)
-                    && !self.runtime.mutant_enabled(mutants::READY_BEFORE_REBUILD)
+        let own = members.iter().find(|member| member.place.node == candidate.id);
+        match own {
+            // The cluster is new. Its leader may still report the initial members as unresponsive.
+            Some(own)
+                if row.id == PartitionId::CATALOGUE
+                    && row.founders.contains(own)
+                    && lists(row, &row.founders) =>
+            {
+                return false;
             }
-        };
-        // A group changes its members only with a quorum. Two members always include a storage replica.
-        is_lacking && {
-            let wiped = self.control.rejoins().lost_on(row.id);
-            let votes =
-                |node: &NodeId| candidate.presence(*node) != Presence::Absent && !wiped.contains(node);
-            members.iter().map(|member| member.place.node).filter(votes).count() * 2 > members.len()
+            Some(own) if !self.is_settled(row, own) => return true,
+            None if self.runtime.mutant_enabled(mutants::READY_BEFORE_REBUILD) => return false,
+            _ => {}
         }
+        let mut awaited = members.iter().filter(|member| self.is_counted(candidate, member));
+        awaited.any(|member| {
+            candidate.presence(member.place.node) != Presence::Running || !self.is_full(row, member, members)
+        })
     }
 
-    /// Whether the new node's member of a group lets that group survive the loss of another node.
-    fn is_complete(self, row: &PartitionRow, own: &ReplicaDescriptor, members: &[ReplicaDescriptor]) -> bool {
-        if row.id == PartitionId::CATALOGUE && row.founders.contains(own) {
-            // The cluster is new. Its leader may still report this member as unresponsive.
-            return true;
+    /// Whether a member's state matters. That of an initial member that has yet to start does not, because the nodes of a
+    /// new cluster may be started one by one.
+    fn is_counted(self, candidate: &Candidate, member: &ReplicaDescriptor) -> bool {
+        let node = member.place.node;
+        if self.runtime.mutant_enabled(mutants::READY_DESPITE_OTHER_ZONES) {
+            return candidate
+                .peers
+                .get(&node)
+                .is_some_and(|peer| peer.zone == candidate.peers[&candidate.id].zone);
         }
+        candidate.peers.contains_key(&node) || candidate.replaced.contains(&node)
+    }
+
+    /// Whether a member has all of the partition's data.
+    fn is_full(self, row: &PartitionRow, member: &ReplicaDescriptor, members: &[ReplicaDescriptor]) -> bool {
         // A child partition lists all its members as uncreated until their cores have been queried.
-        let is_created = !row.unmade.contains(&own.member) || row.unmade.len() * 2 >= row.replicas.len();
-        let condition = self.health.condition(row.id, own.place, members);
-        // The version is odd until a later entry proves that the join was chosen. Until then the loss of the leader
-        // would leave the group dependent on the replaced member.
-        let report = self.reports.group(row.id).filter(|report| report.generation == row.generation);
-        let is_settled =
-            report.is_none_or(|report| report.descriptors.contains(own) && report.version.is_multiple_of(2));
-        own.kind == MemberKind::Storage
+        let is_created = !row.unmade.contains(&member.member) || row.unmade.len() * 2 >= row.replicas.len();
+        member.kind == MemberKind::Storage
             && is_created
-            && condition.is_none_or(|condition| condition <= ReplicaCondition::Damaged)
-            && (is_settled || self.runtime.mutant_enabled(mutants::READY_BEFORE_SETTLED))
+            && self.health.condition(row.id, member.place, members).is_none()
+    }
+
+    /// Whether the group no longer depends on the member that `own` has replaced. Other nodes' membership changes are not
+    /// awaited, because a large cluster that is rebalancing always has some.
+    fn is_settled(self, row: &PartitionRow, own: &ReplicaDescriptor) -> bool {
+        // The version is odd until a later entry proves that the join was chosen.
+        let report = self.reports.group(row.id).filter(|report| report.generation == row.generation);
+        report.is_none_or(|report| report.descriptors.contains(own) && report.version.is_multiple_of(2))
+            || self.runtime.mutant_enabled(mutants::READY_BEFORE_SETTLED)
+    }
+
+    /// Whether a group can change its members. Two members always include a storage replica.
+    fn has_quorum(self, candidate: &Candidate, id: PartitionId, members: &[ReplicaDescriptor]) -> bool {
+        let wiped = self.control.rejoins().lost_on(id);
+        let votes = |member: &&ReplicaDescriptor| {
+            candidate.presence(member.place.node) != Presence::Absent
+                && !wiped.contains(&member.place.node)
+                && self.health.condition(id, member.place, members) != Some(ReplicaCondition::Quarantined)
+        };
+        members.iter().filter(votes).count() * 2 > members.len()
     }
 }

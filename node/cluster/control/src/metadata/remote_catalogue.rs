@@ -10,6 +10,7 @@ use crate::nodes::address_of;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::{all, unless};
 use evenkeel_metadata::Comparison;
+use evenkeel_model::catalogue::removed_nodes;
 use evenkeel_model::{ShardAddr, Slot};
 use evenkeel_partition::STALE_AFTER_NS;
 use evenkeel_wire::message::{MapPart, MapsCompared, NodeAddress};
@@ -143,7 +144,11 @@ impl<R: Runtime> MapUpdater<R> {
     /// Updates this core's node addresses. An address that has changed in the map is the newest; an unchanged one may
     /// be older than the configuration.
     fn learn_addresses(&self) {
-        let addresses: Vec<NodeAddress> = self.read(|map| map.nodes().map(address_of).collect());
+        for id in self.read(|map| removed_nodes(map.nodes())) {
+            self.nodes.forget(id);
+        }
+        let addresses: Vec<NodeAddress> =
+            self.read(|map| map.nodes().filter(|row| !self.nodes.is_gone(row.id)).map(address_of).collect());
         let former = self.addresses.replace(addresses.clone());
         for address in addresses {
             match former.iter().find(|before| before.id == address.id) {

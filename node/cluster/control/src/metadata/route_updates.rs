@@ -3,7 +3,8 @@
 use super::{MapUpdateCounts, MapUpdater, NodeCursor};
 use crate::limits::{LED_POLL_INTERVAL, ROUTE_COMPARE_INTERVAL};
 use evenkeel_host::Runtime;
-use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId, TableId};
+use evenkeel_model::catalogue::removed_nodes;
+use evenkeel_model::{NodeId, ShardAddr, ShardId, TableId};
 use evenkeel_wire::message::{AskLed, MapPart, PartitionLocation};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -34,8 +35,8 @@ impl<R: Runtime> MapUpdater<R> {
     /// The nodes on the map, or those of the configuration as long as it has none.
     fn nodes_to_poll(&self) -> Vec<NodeId> {
         let on_map = self.read(|map| {
-            let there = map.nodes().filter(|node| node.life != NodeStatus::Gone);
-            there.map(|node| node.id).collect::<Vec<_>>()
+            let removed = removed_nodes(map.nodes());
+            map.nodes().map(|node| node.id).filter(|id| !removed.contains(id)).collect::<Vec<_>>()
         });
         if on_map.is_empty() { self.nodes.all().iter().map(|node| node.id).collect() } else { on_map }
     }

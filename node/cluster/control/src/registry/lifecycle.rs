@@ -31,7 +31,10 @@ impl NodeController<'_> {
         let id = report.place.node;
         let state = self.reports.recorded_state(id);
         if state == Some(NodeStatus::Gone) {
-            return Err(ControlError::Removed(id));
+            return Err(match self.reports.successor(id) {
+                Some(successor) => ControlError::Replaced { node: id, successor },
+                None => ControlError::Removed(id),
+            });
         }
         let mut is_listed = true;
         for group in &report.changed {

@@ -93,6 +93,15 @@ impl HealthReports {
             || index.overflow.get(&place.node).is_some_and(|reporters| !reporters.is_empty())
     }
 
+    /// The nodes on which some replica may be out of sync.
+    pub fn lagging_nodes(&self) -> BTreeSet<NodeId> {
+        let index = self.index.borrow();
+        let named = index.named.iter().filter(|(_, findings)| !findings.is_empty()).map(|(place, _)| place);
+        let unnamed =
+            index.overflow.iter().filter(|(_, reporters)| !reporters.is_empty()).map(|(&node, _)| node);
+        named.chain(&index.starting).map(|place| place.node).chain(unnamed).collect()
+    }
+
     /// The partitions with a quarantined replica.
     pub fn quarantined(&self) -> BTreeSet<PartitionId> {
         self.index.borrow().quarantined.iter().map(|&(id, ..)| id).collect()

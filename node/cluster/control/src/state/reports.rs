@@ -207,6 +207,11 @@ impl Reports {
         self.0.borrow().nodes.get(&id).map(|row| row.life)
     }
 
+    /// The node that has replaced this one.
+    pub(crate) fn successor(&self, id: NodeId) -> Option<NodeId> {
+        self.0.borrow().nodes.values().find(|row| row.replaces == Some(id)).map(|row| row.id)
+    }
+
     /// The number of shards on nodes that are recorded as up.
     pub(crate) fn shards_up(&self) -> usize {
         let state = self.0.borrow();

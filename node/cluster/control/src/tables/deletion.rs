@@ -19,10 +19,10 @@ use crate::placement::NodeView;
 use crate::state::background_task::BackgroundTask;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::{
-    PartitionRow, TableRow, partition_key, recovery_key, security_key, table_key, table_security_name,
-    told_key,
+    PartitionRow, TableRow, partition_key, recovery_key, removed_nodes, security_key, table_key,
+    table_security_name, told_key,
 };
-use evenkeel_model::{MemberId, NodeId, NodeStatus, PartitionId};
+use evenkeel_model::{MemberId, NodeId, PartitionId};
 use std::collections::HashSet;
 use std::rc::Rc;
 
@@ -118,9 +118,7 @@ impl CleanupController<'_> {
 
     /// Nodes that are permanently gone, with all their data.
     pub(super) async fn gone(self) -> Result<HashSet<NodeId>, ControlError> {
-        let rows = self.catalogue.nodes().await?;
-        let removed = rows.iter().filter(|row| row.life == NodeStatus::Gone).map(|row| row.id);
-        Ok(rows.iter().filter_map(|row| row.replaces).chain(removed).collect())
+        Ok(removed_nodes(&self.catalogue.nodes().await?).into_iter().collect())
     }
 
     /// Locks groups against membership changes until the returned guards are dropped. The returned rows list the latest

@@ -12,8 +12,8 @@ use crate::tables::{TableController, TableSecurity};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::features::GlobalIndex;
-use evenkeel_model::catalogue::{TableFeatures, TableRow};
-use evenkeel_model::{NodeStatus, ShardAddr, ShardId, encode_item};
+use evenkeel_model::catalogue::{TableFeatures, TableRow, removed_nodes};
+use evenkeel_model::{ShardAddr, ShardId, encode_item};
 use evenkeel_policy::{Holder, StoredPolicy};
 use evenkeel_wire::message::{
     ArchivedCreateTable, ArchivedIndexChange, ArchivedUpdateFullTable, ArchivedUpdateTable,
@@ -115,7 +115,8 @@ impl TableController<'_> {
     /// others adopt a version only once all nodes run its release, and each partition checks its own members again.
     pub(crate) async fn require_vector_support(self) -> Result<(), ControlError> {
         let (control, nodes) = (self.control, self.catalogue.nodes().await?);
-        let others = nodes.iter().filter(|node| node.id != control.own.node && node.life != NodeStatus::Gone);
+        let removed = removed_nodes(&nodes);
+        let others = nodes.iter().filter(|node| node.id != control.own.node && !removed.contains(&node.id));
         let queries = others.filter(|node| !control.is_offline(node.id)).map(|node| {
             let query = control.members.query_log_version(ShardAddr { node: node.id, shard: ShardId(0) });
             self.runtime.within(VERSION_QUERY_TIMEOUT, query)

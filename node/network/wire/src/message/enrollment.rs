@@ -84,7 +84,7 @@ pub struct AskRebuild {
 /// The response to [`AskRebuild`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct RebuildState {
-    /// One of the partitions that lack a replica which the node could supply, if there is any.
+    /// One of the partitions that have a quorum and lack a full replica, if there is any.
     pub awaited: Option<PartitionId>,
     /// The nodes that are known to run.
     pub running: Vec<NodeId>,
