@@ -3,7 +3,7 @@
 //! A node is ready while at least one of its partitions has a reachable leader. It may be isolated because its peers
 //! are down or reject its certificates; it then neither leads nor knows a leader. It is also not ready if its disk is
 //! full (it only reads and deletes), or if it serves look-ups and its map has been incomplete for long. After a restart
-//! it is ready only once its replicas have caught up, and after an empty start once it has supplied the missing ones.
+//! it is ready only once its replicas have caught up, and after an empty start once no partition lacks one.
 
 use crate::core_types::CoreShard;
 use crate::links::Links;

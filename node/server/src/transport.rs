@@ -59,7 +59,8 @@ impl QuicTransport {
             is_router: has(Role::Router),
             is_admin: has(Role::Admin),
             is_metadata: has(Role::Metadata),
-            is_client: has(Role::Client) || has(Role::Admin) || has(Role::Metadata),
+            is_console: has(Role::Console),
+            is_client: has(Role::Client) || has(Role::Admin) || has(Role::Metadata) || has(Role::Console),
             node: connection.node(),
         };
         Session::new(principal)

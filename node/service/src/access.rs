@@ -4,6 +4,7 @@
 //! An allowed item request neither allocates nor locks. A user is denied only after a refresh, so that a new user, table
 //! or permission works at once.
 
+mod console;
 mod decision;
 pub(crate) mod directory;
 pub(crate) mod follower;
@@ -16,7 +17,9 @@ use crate::context::ShardContext;
 use crate::response::Rejection;
 use crate::session::{Principal, Session};
 use decision::{Denial, Grant};
+use evenkeel_control::ControlError;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::NodeId;
 use evenkeel_model::catalogue::ENFORCEMENT;
 use evenkeel_partition::Page;
 use evenkeel_wire::message::ChangeSecurity;
@@ -49,6 +52,7 @@ pub(crate) async fn authorize<D: Disk, R: Runtime>(
     kind: Option<Kind>,
     frame: &Frame,
 ) -> Result<(), Rejection> {
+    require_member(context, session, kind)?;
     let Some(kind) = kind.filter(|&kind| !admits(kind, session.principal)) else { return Ok(()) };
     if decide(context, session, kind, frame).is_ok() {
         return Ok(());
@@ -90,10 +94,54 @@ pub(crate) fn require_role<D: Disk, R: Runtime>(
     session: &Session,
     kind: Option<Kind>,
 ) -> Result<(), Rejection> {
+    require_member(context, session, kind)?;
     match kind.filter(|&kind| !admits(kind, session.principal)) {
         Some(kind) => Err(denied(context, session, Some(kind), None, &role_denial(session, kind))),
         None => Ok(()),
     }
+}
+
+/// The node that the peer's certificate names, if that node was removed or replaced.
+#[inline]
+pub(crate) fn removed_peer<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+) -> Option<NodeId> {
+    let node = session.principal.node?;
+    // A node that restarts while the catalogue has no leader gets no map, but still loads the directory.
+    let is_removed = context.identity.nodes.is_gone(node)
+        || context.directory.get().is_some_and(|snapshot| snapshot.removed_nodes.contains(&node));
+    is_removed.then_some(node)
+}
+
+/// Rejects the certificate of a node that was removed or replaced.
+pub(crate) fn require_member<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+    kind: Option<Kind>,
+) -> Result<(), Rejection> {
+    match removed_peer(context, session) {
+        Some(node) if !is_open_to_removed_nodes(kind) => {
+            context.counts.denied.update(|count| count + 1);
+            Err(ControlError::Removed(node).into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether a removed node needs this request to find the catalogue's leader, which then tells it to stop.
+pub(crate) fn is_open_to_removed_nodes(kind: Option<Kind>) -> bool {
+    matches!(
+        kind,
+        Some(
+            Kind::Hello
+                | Kind::AskMembership
+                | Kind::RegisterNode
+                | Kind::ShardReport
+                | Kind::HealthReport
+                | Kind::RequestBatch
+        )
+    )
 }
 
 /// Records a denial and returns its response.
@@ -109,12 +157,16 @@ pub(crate) fn denied<D: Disk, R: Runtime>(
     Rejection::new(Cause::Forbidden, message)
 }
 
-/// Removes the catalogue rows that an application may not see.
+/// Removes the catalogue rows that an application or a console may not see.
 pub(crate) fn hide_rows<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     session: &Session,
     page: &mut Page,
 ) {
+    if session.principal.is_console {
+        page.items.retain(|(key, _)| console::list_of(key).is_some());
+        page.last.take_if(|key| console::list_of(key).is_none());
+    }
     let Some(name) = session.user() else { return };
     let snapshot = context.directory.get();
     let user = snapshot.as_ref().and_then(|snapshot| User::find(snapshot, name).ok());
@@ -129,14 +181,17 @@ fn decide<D: Disk, R: Runtime>(
     kind: Kind,
     frame: &Frame,
 ) -> Result<Grant, Denial> {
-    let Some(name) = session.user() else { return decide_without_user(context, session, kind, frame) };
-    if !matches!(kind.rule(), Rule::Items | Rule::Tables) {
-        return Err(Denial::Role);
-    }
     let table_of = |id, generation| {
         let partition = context.shard.serving(id, generation).or_else(|| context.shard.children(id).pop());
         partition.map(|partition| partition.row().table)
     };
+    if session.principal.is_console {
+        return console::check(context.directory.get().as_deref(), kind, frame, &table_of);
+    }
+    let Some(name) = session.user() else { return decide_without_user(context, session, kind, frame) };
+    if !matches!(kind.rule(), Rule::Items | Rule::Tables) {
+        return Err(Denial::Role);
+    }
     let snapshot = context.directory.get().ok_or(Denial::Unknown)?;
     User::find(&snapshot, name)?.check(kind, frame, &table_of)
 }

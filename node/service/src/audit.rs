@@ -6,6 +6,7 @@
 mod actions;
 mod trails;
 
+use crate::access::removed_peer;
 use crate::access::users::table_in;
 use crate::context::ShardContext;
 use crate::control_host::ControlHost;
@@ -215,7 +216,7 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
         access: Option<(ItemAccess, Arc<str>)>,
         response: &Response,
     ) {
-        if is_denial(response) {
+        if is_denial(response) || response.is_err() && removed_peer(&self.context, session).is_some() {
             self.queue.push(with_outcome(self.event(session, frame), response));
         } else if let Some((access, table)) =
             access.or_else(|| self.audited_access(session, frame)).filter(|_| !is_repeated(response))

@@ -58,11 +58,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         mut on_round: impl AsyncFnMut(bool),
     ) -> Halt {
         let (registration, is_heard) = (Cell::new(None), Cell::new(false));
+        let removal = Cell::new(None);
+        let heartbeats = async { removal.set(Some(report(&self.heartbeats, free_bytes, &is_heard).await)) };
         let mut jobs: Vec<NamedLoop<'_>> = vec![
             ("registration", Box::pin(join_cluster(self, &registration))),
             ("name", Box::pin(crate::enrollment::member::record_own_name(&self.context))),
             ("rejoin", Box::pin(rejoin(&self.control))),
-            ("heartbeat", Box::pin(report(&self.heartbeats, free_bytes, &is_heard))),
+            ("heartbeat", Box::pin(heartbeats)),
             ("member_replacement", Box::pin(replace_failed_members(&self.control.reconfigurator))),
             ("orphan_cleanup", Box::pin(clean_up_orphans(&self.control.reconfigurator))),
             ("meters", Box::pin(tick_meters(self))),
@@ -103,6 +105,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             let mut pause = pin!(until_phase(&self.context.runtime, ROUND_INTERVAL, METRICS_PHASE));
             // Polled after the jobs, which change these cells.
             let round = poll_fn(|context| {
+                if let Some(removed) = removal.take() {
+                    return Poll::Ready(Err(removed));
+                }
                 if let Some(result) = registration.take() {
                     is_registered = true;
                     return Poll::Ready(result);

@@ -55,7 +55,9 @@ impl<D: Disk, R: Runtime> Detours<D, R> {
     pub(crate) async fn detour(&self, session: &Session, frame: &Frame) -> Response {
         let request = decode::<Detour>(frame)?;
         let (to, bytes) = (ShardAddr::from(&request.to), request.frame.len());
-        if bytes > REQUEST_BYTES_MAX
+        // `Detoured` cannot name a console, which would pass for an administrator while enforcement is off.
+        if session.principal.is_console
+            || bytes > REQUEST_BYTES_MAX
             || !self.is_responding(to)
             || self.context.runtime.mutant_enabled(DETOUR_DECLINED)
         {

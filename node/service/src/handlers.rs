@@ -28,7 +28,7 @@ mod transactions;
 mod vectors;
 mod versions;
 
-use crate::access::{authorize, is_allowed, require_role};
+use crate::access::{authorize, is_allowed, removed_peer, require_role};
 use crate::budget::Permit;
 use crate::budget::demand::Demand;
 use crate::context::{Dispatcher, ResponseFuture};
@@ -372,6 +372,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             return Some(Served::Rejected(rejection));
         }
         match kind? {
+            // The task rejects and audits it.
+            kind if kind != Kind::Hello && removed_peer(&self.context, channel.session()).is_some() => None,
             kind @ (Kind::Get | Kind::Put | Kind::Delete | Kind::Update)
                 if is_expired
                     || program_bytes(frame) > INLINE_PROGRAM_BYTES_MAX

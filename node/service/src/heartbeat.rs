@@ -4,6 +4,7 @@ use crate::context::ShardContext;
 use crate::control_host::ControlHost;
 use crate::transport::refusal_code;
 use evenkeel_control::heartbeat::{self, HeartbeatOutcome, Reporter};
+use evenkeel_control::registration::RegistrationError;
 use evenkeel_control::{Monitor, Sample};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ShardAddr;
@@ -14,12 +15,12 @@ use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-/// Reports for as long as it is polled; `is_heard` becomes true with the first answer.
+/// Reports until the cluster answers that the node was removed. `is_heard` becomes true with the first acknowledgement.
 pub async fn report<D: Disk, R: Runtime>(
     heartbeats: &Heartbeats<D, R>,
     free_bytes: impl Fn() -> u64,
     is_heard: &Cell<bool>,
-) {
+) -> RegistrationError {
     let own = heartbeats.context.identity.place;
     let ask = |place: ShardAddr, report: Rc<ShardReport>| async move {
         let message =
@@ -63,7 +64,7 @@ pub async fn report<D: Disk, R: Runtime>(
         ask,
         is_heard,
     )
-    .await;
+    .await
 }
 
 fn read(frame: &Frame, on_ack: impl Fn(HealthReportAck) -> ShardReportAck) -> HeartbeatOutcome {
@@ -83,9 +84,8 @@ fn read(frame: &Frame, on_ack: impl Fn(HealthReportAck) -> ShardReportAck) -> He
         }
         Some(Kind::Refusal) => match decode::<Refusal>(frame) {
             Ok(refusal) => match RefusalCode::from_number(refusal.code.into()) {
-                Some(RefusalCode::Forbidden | RefusalCode::NodeRemoved) => {
-                    HeartbeatOutcome::Refused(refusal.message.as_str().to_owned())
-                }
+                Some(RefusalCode::NodeRemoved) => HeartbeatOutcome::Removed(refusal.message.to_string()),
+                Some(RefusalCode::Forbidden) => HeartbeatOutcome::Refused(refusal.message.to_string()),
                 _ => HeartbeatOutcome::Elsewhere(None),
             },
             Err(_) => HeartbeatOutcome::Elsewhere(None),

@@ -1,5 +1,6 @@
 //! The service of a dedicated metadata server, which has a partition map and no disk.
 
+use crate::access::is_open_to_removed_nodes;
 use crate::access::rules::{admits, role_denial};
 use crate::audit::{is_denial, request_event, revoked_event, with_outcome};
 use crate::limits::DRAIN_TIMEOUT;
@@ -10,7 +11,7 @@ use crate::session::{Channel, Session, detach};
 use crate::transport::Transport;
 use evenkeel_audit::Queue;
 use evenkeel_control::metadata::MapUpdater;
-use evenkeel_control::{DropGuard, Nodes};
+use evenkeel_control::{ControlError, DropGuard, Nodes};
 use evenkeel_host::{Disk, Histogram, Runtime};
 use evenkeel_model::catalogue::{SecurityRow, SecurityRows, security_prefix};
 use evenkeel_model::{ClusterId, ShardAddr, ShardId};
@@ -89,7 +90,7 @@ impl<R: Runtime> MetadataService<R> {
         for frame in batch {
             session.begin();
             let began_ns = self.runtime.now_ns();
-            if let Err(rejection) = check(session, Kind::from_number(frame.header.kind)) {
+            if let Err(rejection) = check(&self.nodes, session, Kind::from_number(frame.header.kind)) {
                 let response = Err(rejection);
                 if is_denial(&response) {
                     self.denials
@@ -227,8 +228,14 @@ impl<R: Runtime> MetadataService<R> {
 }
 
 /// A metadata server serves nothing that depends on a user's permissions, so roles suffice.
-fn check(session: &Session, kind: Option<Kind>) -> Result<(), Rejection> {
+fn check(nodes: &Nodes, session: &Session, kind: Option<Kind>) -> Result<(), Rejection> {
     session.check(kind)?;
+    if let Some(node) = session.principal.node
+        && nodes.is_gone(node)
+        && !is_open_to_removed_nodes(kind)
+    {
+        return Err(ControlError::Removed(node).into());
+    }
     match kind.filter(|&kind| !admits(kind, session.principal)) {
         Some(kind) => Err(Rejection::new(Cause::Forbidden, role_denial(session, kind))),
         None => Ok(()),

@@ -1,4 +1,4 @@
-//! Keeps a node that started empty unready while partitions lack a replica that it could supply.
+//! Keeps a node that started empty unready while any partition that has a quorum lacks a full replica.
 //!
 //! Its first shard polls the catalogue's leader, which decides (`control::health::rebuild`). The first answer that
 //! nothing is missing is final, so later faults of other nodes do not affect this node's readiness.
@@ -8,7 +8,9 @@ use crate::transport::refusal_code;
 use evenkeel_control::{HEARTBEAT_INTERVAL, REGISTER_PAUSE};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId};
-use evenkeel_wire::message::{AskRebuild, ClusterState, DescribeCluster, NodeState, RebuildState};
+use evenkeel_wire::message::{
+    AskRebuild, AskVersions, ClusterState, DescribeCluster, NodeState, RebuildState, Versions,
+};
 use evenkeel_wire::{Kind, RefusalCode, decode};
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,6 +21,8 @@ const HEARTBEAT_WAIT_MS: u64 = 1_500;
 /// A group needs its former members for up to a second after a change. The catalogue's leader checks that only for this
 /// node's own replicas, and release 0.2.0 not at all, so a node that had to wait adds this delay.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
+/// The request version of the first release whose leader waits for missing replicas in all zones.
+const ALL_ZONES_SINCE_VERSION: u16 = 9;
 
 /// The progress of a node that started empty, as its host sees it.
 pub struct Rebuild {
@@ -31,7 +35,7 @@ pub struct Rebuild {
 impl Rebuild {
     /// `is_resumed` if the node has restarted since it was empty. `on_complete` is called once, before the node is ready.
     pub fn new(is_resumed: bool, on_complete: impl Fn() + Send + Sync + 'static) -> Rebuild {
-        let reason = "the catalogue's leader has not yet confirmed that no partition needs a replica from it";
+        let reason = "the catalogue's leader has not yet confirmed that no partition lacks a replica";
         Rebuild {
             is_resumed,
             reason: Mutex::new(Some(reason.to_owned())),
@@ -39,7 +43,7 @@ impl Rebuild {
         }
     }
 
-    /// Checks that the node has supplied the missing replicas.
+    /// Checks that the missing replicas have been rebuilt.
     ///
     /// # Errors
     /// What it waits for.
@@ -112,7 +116,7 @@ impl<'a, D: Disk, R: Runtime> RebuildPoller<'a, D, R> {
                 *self.rebuild.reason() = None;
                 if self.waited_ns.is_some() {
                     let node = self.context.identity.place.node.0;
-                    tracing::info!(node, "no partition needs a replica from this node any more");
+                    tracing::info!(node, "no partition lacks a replica any more");
                 }
             }
             Some(Verdict::Undecided | Verdict::Complete) | None => {}
@@ -129,20 +133,31 @@ impl<'a, D: Disk, R: Runtime> RebuildPoller<'a, D, R> {
         let RebuildState { awaited, running } = decode::<RebuildState>(&reply).ok()?.into();
         self.seen.extend(running);
         Some(match awaited {
+            None if self.leader_ignores_other_zones().await? => self.ask_summary(&request).await?,
             None => Verdict::Complete,
             Some(_) if request.uptime_ms < HEARTBEAT_WAIT_MS => Verdict::Undecided,
-            Some(id) => Verdict::Wait(format!("partition {id} still lacks a replica that it can supply")),
+            Some(id) => Verdict::Wait(format!("partition {id} still lacks a replica")),
         })
     }
 
-    /// Decides from the cluster's summary, if the leader does not know the request. Machines are often replaced in order
-    /// to upgrade them, so that case must be safe too.
+    /// Decides from the cluster's summary, if the leader does not know the request.
     async fn ask_earlier_release(&mut self, request: &AskRebuild) -> Option<Verdict> {
-        let context = self.context;
-        let reply = context.call_leader(&mut self.leader, &DescribeCluster {}, Kind::ClusterState).await?;
-        if refusal_code(&context.call_shard(self.leader?, request).await?) != Some(RefusalCode::Unsupported) {
-            return None;
-        }
+        let verdict = self.ask_summary(request).await?;
+        let reply = self.context.call_shard(self.leader?, request).await?;
+        (refusal_code(&reply) == Some(RefusalCode::Unsupported)).then_some(verdict)
+    }
+
+    /// Whether the leader runs release 0.3.0, which waits only for the replicas that this node could supply.
+    async fn leader_ignores_other_zones(&self) -> Option<bool> {
+        let reply = self.context.call_shard(self.leader?, &AskVersions {}).await?;
+        Some(u16::from(decode::<Versions>(&reply).ok()?.requests.highest) < ALL_ZONES_SINCE_VERSION)
+    }
+
+    /// Decides from the cluster's summary, which every release has. Machines are often replaced in order to upgrade them, so
+    /// that must be safe too.
+    async fn ask_summary(&mut self, request: &AskRebuild) -> Option<Verdict> {
+        let reply =
+            self.context.call_leader(&mut self.leader, &DescribeCluster {}, Kind::ClusterState).await?;
         let state = ClusterState::from(decode::<ClusterState>(&reply).ok()?);
         Some(if may_lack_replicas(&state, request) {
             Verdict::Wait("partitions may still lack replicas".to_owned())
@@ -156,7 +171,7 @@ impl<'a, D: Disk, R: Runtime> RebuildPoller<'a, D, R> {
     }
 }
 
-/// Whether any partition with a quorum may lack a replica. The summary does not say in which zones.
+/// Whether any partition with a quorum may lack a replica.
 fn may_lack_replicas(state: &ClusterState, request: &AskRebuild) -> bool {
     let is_doubtful = |node: &NodeState| match node.life {
         _ if node.copies == 0 || node.address.id == request.node => false,

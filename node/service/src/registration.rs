@@ -8,6 +8,7 @@ mod root_key;
 use crate::control_host::ControlHost;
 use crate::enrollment::member::record_name;
 use crate::transport::host_port;
+use evenkeel_control::ControlError;
 use evenkeel_control::registration::{self, Registration, RegistrationError};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{ShardAddr, ShardId};
@@ -22,9 +23,11 @@ pub async fn register<D: Disk, R: Runtime>(host: &ControlHost<D, R>) -> Result<(
     if host.context.identity.place.shard != ShardId(0) {
         return Ok(());
     }
-    let node = host.context.identity.nodes.get(host.context.identity.place.node);
+    let id = host.context.identity.place.node;
+    // A checked configuration lists the node itself, so only its removal can have dropped the address.
+    let removed = || RegistrationError::removed(ControlError::Removed(id).to_string());
     let message = RegisterNode {
-        node: node.expect("a checked configuration lists the node itself"),
+        node: host.context.identity.nodes.get(id).ok_or_else(removed)?,
         store: host.context.identity.store,
         replaces: host.context.identity.replaces,
     };
@@ -104,9 +107,7 @@ fn read(frame: Frame) -> Registration {
 /// Classifies a rejection: only some are permanent.
 fn refused(code: u16, reason: String) -> Registration {
     match RefusalCode::from_number(code) {
-        Some(RefusalCode::NodeRemoved) => {
-            Registration::Refused(RegistrationError { reason, is_removed: true })
-        }
+        Some(RefusalCode::NodeRemoved) => Registration::Refused(RegistrationError::removed(reason)),
         Some(RefusalCode::Forbidden | RefusalCode::Invalid) => {
             Registration::Refused(RegistrationError { reason, is_removed: false })
         }

@@ -26,6 +26,8 @@ pub struct Principal {
     pub is_admin: bool,
     /// It is a dedicated metadata server.
     pub is_metadata: bool,
+    /// It is a console, and has no other role.
+    pub is_console: bool,
     /// It is an application, an operator's tool or a metadata server.
     pub is_client: bool,
     /// The node that the certificate names; 0 if all nodes share it.
@@ -141,6 +143,7 @@ impl Session {
             (_, Principal { is_node: true, node, .. }) => format!("node {}", node.unwrap_or_default()),
             (_, Principal { is_router: true, .. }) => "router".to_owned(),
             (_, Principal { is_metadata: true, .. }) => "metadata server".to_owned(),
+            (_, Principal { is_console: true, .. }) => "console".to_owned(),
             _ => "unbound client".to_owned(),
         }
     }

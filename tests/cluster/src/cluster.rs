@@ -72,6 +72,17 @@ async fn start_all(program: &Path, data: &Path) -> Vec<Process> {
     vec![one, two, three, Process::start(program, "router", data.join("router.toml")).await]
 }
 
+/// Issues a console's certificate in the directory of `evenkeel dev`, and returns its client configuration.
+pub async fn console_file(data: &Path) -> PathBuf {
+    let certificates = data.join("certs").display().to_string();
+    crate::binary::printed(&["certs", "console", "--dir", &certificates]).await;
+    let file = data.join("as-console.toml");
+    let text = std::fs::read_to_string(data.join("client.toml")).expect("`dev` wrote it");
+    std::fs::write(&file, text.replace("certs/admin.", "certs/console/console."))
+        .expect("a file of the test");
+    file
+}
+
 pub fn read_toml(file: &Path) -> Table {
     let text = std::fs::read_to_string(file).expect("dev has written it");
     text.parse().unwrap_or_else(|error| panic!("{}: {error}", file.display()))

@@ -13,6 +13,7 @@ use evenkeel_client_core::expression::{Condition, Update as Program};
 use evenkeel_client_core::{
     Client, ClientConfig, CreateTable, Error, KeyType, KeyValue, TransactionFailure, encode_key,
 };
+use evenkeel_cluster_tests::cluster::console_file;
 use evenkeel_cluster_tests::http::access_key;
 use evenkeel_cluster_tests::processes::{KeptDown, pid, signal};
 use evenkeel_cluster_tests::{Dev, HANG_TIMEOUT, binary, data_directory, native, until};
@@ -119,6 +120,10 @@ async fn a_detour_has_the_permissions_of_its_sender() {
     let delete = detour(&request(&Delete { partition, generation, options: WriteOptions::default(), key }));
     until!(is_denied(&reader.call(&delete).await));
     assert!(!is_denied(&admin.call(&delete).await));
+    let console = Peer::connect(&console_file(dev.client_file().parent().unwrap()).await).await;
+    assert!(
+        decode::<Refusal>(&console.call(&get).await).unwrap().message.contains("cannot pass the request on")
+    );
     let adopt = detour(&request(&AdoptFormats {}));
     until!(
         decode::<Refusal>(&admin.call(&adopt).await).unwrap().message.contains("needs a direct connection")

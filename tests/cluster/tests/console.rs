@@ -2,8 +2,10 @@
 
 use evenkeel_authentication::AccessKey;
 use evenkeel_client_core::{Client, Reporter, ReporterKind, Tally, Windows, now_s};
+use evenkeel_cluster_tests::cluster::console_file;
 use evenkeel_cluster_tests::http::{access_key, followed};
-use evenkeel_cluster_tests::{Answer, Dev, Http, Wait, native, until};
+use evenkeel_cluster_tests::processes::ChildGuard;
+use evenkeel_cluster_tests::{Answer, Dev, Http, Wait, binary, native, until};
 use http_body_util::Full;
 use hyper::{Method, Request};
 use serde_json::{Value, json};
@@ -11,16 +13,32 @@ use std::sync::Mutex;
 
 const CONSOLE: &str = "console:     http://";
 
-struct Console(String);
+/// Its address, and its process unless it is part of `dev`.
+struct Console {
+    address: String,
+    _process: Option<ChildGuard>,
+}
 
 impl Console {
     async fn of(dev: &Dev) -> Console {
-        Console(dev.printed_after(CONSOLE).await)
+        Console { address: dev.printed_after(CONSOLE).await, _process: None }
+    }
+
+    /// Starts a console that has only a console's certificate.
+    async fn with_own_certificate(dev: &Dev) -> Console {
+        let file = console_file(dev.client_file().parent().expect("it is in a directory")).await;
+        let mut command = binary::command(&["console", "--console-port", "0", "--cluster"]);
+        let mut process = ChildGuard::spawn(command.arg(file));
+        let line = process.first_line();
+        let (_, address) = line.trim().split_once("http://").unwrap_or_else(|| panic!("{line:?}"));
+        let console = Console { address: address.to_owned(), _process: Some(process) };
+        until!(console.fetch(Method::GET, "/data/cluster", "localhost").await.status == 200);
+        console
     }
 
     /// Asks as a browser that wants to reach this host.
     async fn fetch(&self, method: Method, path: &str, host: &str) -> Answer {
-        let mut http = Http::connect(&self.0).await.expect("the console takes connections");
+        let mut http = Http::connect(&self.address).await.expect("the console takes connections");
         let request = Request::builder().method(method).uri(path).header("host", host).body(Full::default());
         http.request(request.expect("a well-formed request")).await.expect("an answer")
     }
@@ -33,7 +51,7 @@ impl Console {
         if let Some(key) = key {
             request = request.header("x-evenkeel-credentials", format!("{}:{}:", key.id, *key.secret));
         }
-        let mut http = Http::connect(&self.0).await.expect("the console takes connections");
+        let mut http = Http::connect(&self.address).await.expect("the console takes connections");
         http.request(request.body(Full::default()).expect("a well-formed request")).await.expect("a response")
     }
 
@@ -53,11 +71,11 @@ async fn follow_a_write(dev: &Dev, client: &Client) {
 
 #[tokio::test]
 async fn each_panel_has_its_data_and_only_browsers_of_this_machine_get_them() {
-    let dev = Dev::temporary(&["--console-port", "0"]);
+    let dev = Dev::temporary(&[]);
     dev.http().await.create_table("voyages", &[("ship", "S")]).await;
     let client = native::connect(&dev.client_file()).await;
     follow_a_write(&dev, &client).await;
-    let console = Console::of(&dev).await;
+    let console = Console::with_own_certificate(&dev).await;
 
     let cluster = console.get("/data/cluster").await;
     assert_eq!(cluster["nodes"].as_array().map(Vec::len), Some(3), "{cluster}");
@@ -96,8 +114,8 @@ async fn each_panel_has_its_data_and_only_browsers_of_this_machine_get_them() {
 
 #[tokio::test]
 async fn only_the_availability_panel_lacks_data_until_it_is_recorded() {
-    let dev = Dev::temporary(&["--console-port", "0"]);
-    let console = Console::of(&dev).await;
+    let dev = Dev::temporary(&[]);
+    let console = Console::with_own_certificate(&dev).await;
     let path = "/data/availability?hours=1";
     let answer = console.fetch(Method::GET, path, "localhost").await;
     assert!(answer.status == 502 && answer.text().contains("run `evenkeel canary`"), "{}", answer.text());
@@ -121,8 +139,8 @@ async fn only_the_availability_panel_lacks_data_until_it_is_recorded() {
 
 #[tokio::test]
 async fn the_live_view_shows_the_writes_of_routers_and_of_native_clients() {
-    let dev = Dev::temporary(&["--console-port", "0"]);
-    let (console, mut http) = (Console::of(&dev).await, dev.http().await);
+    let dev = Dev::temporary(&[]);
+    let (console, mut http) = (Console::with_own_certificate(&dev).await, dev.http().await);
     let client = native::connect(&dev.client_file()).await;
     for table in ["routed", "native"] {
         http.create_table(table, &[("ship", "S")]).await;
@@ -147,6 +165,29 @@ async fn the_live_view_shows_the_writes_of_routers_and_of_native_clients() {
         assert_eq!(console.fetch(Method::GET, path, "localhost").await.status, 400, "{path}");
     }
     client.close().await;
+    dev.stop();
+}
+
+#[tokio::test]
+async fn a_consoles_certificate_reads_the_status_but_no_items_or_users() {
+    let dev = Dev::temporary(&[]);
+    dev.http().await.create_table("voyages", &[("ship", "S")]).await;
+    let file = console_file(dev.client_file().parent().expect("it is in a directory")).await;
+    let file = file.display().to_string();
+    let run = async |line: &str| {
+        binary::run(&line.split(' ').chain(["--cluster", &file]).collect::<Vec<_>>()).await
+    };
+    until!(output = run("status --check").await, output.status.success());
+    for line in ["node list", "node versions", "table list", "partition list"] {
+        let output = run(line).await;
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && !printed.contains("denied"), "{line}: {output:?}");
+    }
+    for line in ["scan voyages", "get voyages Aurora", "table delete voyages", "user list", "node drain 1"] {
+        let output = run(line).await;
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains("access denied for console"), "{line}: {error}");
+    }
     dev.stop();
 }
 

@@ -1,7 +1,9 @@
 //! Nodes as operators see them: `evenkeel status`, `node list`, `node drain` and `node remove`; and a node that joins,
 //! is drained, switched off and removed.
 
-use evenkeel_cluster_tests::processes::ChildGuard;
+use evenkeel_client_core::{Cause, Error};
+use evenkeel_cluster_tests::cluster::read_toml;
+use evenkeel_cluster_tests::processes::{ChildGuard, signal};
 use evenkeel_cluster_tests::{Dev, binary, block_until, data_directory, free_port, native, until};
 use serde_json::{Value, json};
 use std::fs;
@@ -132,8 +134,8 @@ fn write_fourth(data: &Path) -> PathBuf {
     path
 }
 
-#[test]
-fn a_node_joins_through_any_peer_and_is_removed_once_drained() {
+#[tokio::test]
+async fn a_node_joins_through_any_peer_and_is_locked_out_once_it_is_removed() {
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let file = write_fourth(directory.path());
@@ -144,8 +146,23 @@ fn a_node_joins_through_any_peer_and_is_removed_once_drained() {
 
     let drained = dev.json_of(&["node", "drain", "4", "--wait"]);
     assert_eq!((&drained["life"], &drained["copies"]), (&json!("draining"), &json!(0)));
-    drop(fourth);
+    dev.http().await.create_table("berths", &[("k", "S")]).await;
+    let mut client_file = read_toml(&dev.client_file());
+    client_file["tls"]["certificate"] = "certs/node-4.pem".into();
+    client_file["tls"]["key"] = "certs/node-4.key".into();
+    let path = directory.path().join("fourth.toml");
+    fs::write(&path, client_file.to_string()).expect("a file of the test");
+    let items = native::connect(&path).await.items("berths");
+    items.put(&json!({ "k": "a" })).await.expect("a member's certificate writes");
+
+    signal("STOP", fourth.id());
     assert_eq!(dev.json_of(&["node", "remove", "4"])["life"], "gone");
+    let is_denied =
+        |error: &Option<Error>| error.as_ref().is_some_and(|error| error.cause() == Some(Cause::NodeRemoved));
+    until!(error = items.put(&json!({ "k": "a" })).await.err(), is_denied(&error));
+    until!(error = items.query("a").await.err(), is_denied(&error));
+    signal("CONT", fourth.id());
+    assert_eq!(fourth.until_exit().code(), Some(3), "it was only paused");
     assert_eq!(dev.json_of(&["node", "list"]).as_array().map(Vec::len), Some(3));
     let mut removed = start_fourth();
     let status = removed.until_exit().code();

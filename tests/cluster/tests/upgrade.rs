@@ -6,7 +6,8 @@
 
 use evenkeel_client_core::{Distance, Error, KeyType, TableDefinition, VectorIndex};
 use evenkeel_cluster_tests::applications::{Applications, TABLE};
-use evenkeel_cluster_tests::{Cluster, binary, data_directory};
+use evenkeel_cluster_tests::cluster::{change_file, console_file, node_file};
+use evenkeel_cluster_tests::{Cluster, binary, data_directory, until};
 use evenkeel_model::compact::Format;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -212,10 +213,62 @@ impl Upgraded {
     }
 }
 
+fn former() -> PathBuf {
+    std::env::var_os("EVENKEEL_FORMER").expect("`cargo xtask long upgrade` sets EVENKEEL_FORMER").into()
+}
+
+/// Runs a command of this release. Returns its error message if it fails.
+async fn command(line: &str, cluster: &Path) -> Result<(), String> {
+    let words = line.split(' ').chain(["--cluster"]).map(OsStr::new);
+    let done = output(binary::evenkeel(), &words.chain([cluster.as_os_str()]).collect::<Vec<_>>()).await;
+    if done.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&done.stderr).into_owned()) }
+}
+
+#[tokio::test]
+async fn shard_counts_stay_fixed_and_a_console_works_until_the_upgrade_is_finalized() {
+    let (former, directory) = (former(), data_directory());
+    let data = directory.path();
+    let mut cluster = Cluster::start(&former, data, |_| ()).await;
+    let (console, file) = (console_file(data).await, node_file(data, 3));
+    let until_healthy =
+        async || drop(until!(checked = command("status --check", &console).await, checked.is_ok()));
+    until_healthy().await;
+
+    let set_shards =
+        |count: i64| change_file(&file, |config| config["cluster"]["nodes"][2]["shards"] = count.into());
+    let (machines, package) = (data.join("machines.toml"), file.display());
+    let list = format!(
+        "reach = ['sh', '-c']\ncommands.node_config = '{} config show {package} --output json'\n\
+         machines = [{{ host = 'db3', zone = 'c', node = 3, units = ['evenkeel-node'] }}]\n",
+        former.display()
+    );
+    // The other commands must not reach this machine's own packages and services.
+    let stubs =
+        ["bring", "install", "restart", "ready", "status"].map(|name| format!("commands.{name} = 'false'\n"));
+    std::fs::write(&machines, list + &stubs.concat()).expect("a file of the test");
+    set_shards(2);
+    let rollout = format!("rollout {package} --rollback-to {package} --machines {}", machines.display());
+    let error = command(&rollout, data).await.expect_err("it would add a shard");
+    assert!(error.contains("no machine was changed: db3: the shard count of node 3 is 1"), "{error}");
+    set_shards(1);
+
+    for at in 0..cluster.process_count() {
+        cluster.stop(at).await;
+        cluster.respawn(at, binary::evenkeel()).await;
+        until_healthy().await;
+        command("rollout --check-shards 1", data).await.expect("the count stays");
+        let error = command("rollout --check-shards 2", data).await.expect_err("it can roll back");
+        assert!(error.contains("can roll back to 0.3.0"), "{error}");
+    }
+    let error = command("user list", &console).await.expect_err("it is no longer a router");
+    assert!(error.contains("access denied for console"), "{error}");
+    command("rollout --finish", data).await.expect("all processes are upgraded");
+    command("rollout --check-shards 2", data).await.expect("it cannot roll back");
+}
+
 #[tokio::test]
 async fn a_cluster_upgrades_and_rolls_back_under_load_until_finalized() {
-    let former = std::env::var_os("EVENKEEL_FORMER").map(PathBuf::from);
-    let former = former.expect("`cargo xtask long upgrade` sets EVENKEEL_FORMER");
+    let former = former();
     let minutes = std::env::var("EVENKEEL_MINUTES").map_or(0, |text| text.parse().expect("a number"));
     let (present, directory) = (binary::evenkeel(), data_directory());
     let cluster = Cluster::start(&former, directory.path(), |_| ()).await;

@@ -3,6 +3,7 @@
 //! The other runs derive a node's id from its position. Here the cluster assigns it, and every start has a new address.
 
 pub mod retirement;
+pub mod rotation;
 mod site;
 
 use crate::replicas::Local;
@@ -174,6 +175,11 @@ impl Schedule {
     }
 
     async fn write_all(&self, round: u64) -> Checked {
+        self.write_keys(round).await?;
+        self.until_healed().await
+    }
+
+    async fn write_keys(&self, round: u64) -> Checked {
         for number in 0..KEYS {
             self.until("a write", async || {
                 let ((process, group), key, item) =
@@ -186,7 +192,7 @@ impl Schedule {
             })
             .await?;
         }
-        self.until_healed().await
+        Ok(())
     }
 
     async fn read_all(&self, round: u64) -> Checked {

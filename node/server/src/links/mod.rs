@@ -22,7 +22,7 @@ mod versions;
 use crate::peers::Peers;
 pub use active::LinkCounts;
 use active::{ActiveLink, add};
-use evenkeel_control::{CallError, Nodes};
+use evenkeel_control::{CallError, ControlError, Nodes};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
 use evenkeel_link::message::{self, Join, Joined};
@@ -152,6 +152,9 @@ impl Links {
         mut deliver: impl FnMut(ShardAddr, CoreMessage),
     ) {
         let Some(link) = self.joined.borrow().get(&connection.id()).cloned() else { return };
+        if self.nodes.is_gone(link.to.node) {
+            return connection.close(CloseCode::Unwanted, "the peer was removed from the cluster");
+        }
         if frame.header.kind == Kind::NoRoom as u16 {
             return self.record_busy(link.to);
         }
@@ -187,6 +190,10 @@ impl Links {
         {
             let message = format!("the peer's certificate was not issued for node {}", from.node);
             return Err(Refusal::new(Cause::Forbidden, message));
+        }
+        // The service has checked only the certificate, and a shared one names no node.
+        if self.nodes.is_gone(from.node) {
+            return Err(Refusal::new(Cause::NodeRemoved, ControlError::Removed(from.node).to_string()));
         }
         let wanted = ShardAddr::from(&join.wanted);
         if wanted != self.own || from == self.own {

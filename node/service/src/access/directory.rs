@@ -6,12 +6,14 @@ use evenkeel_metadata::Map;
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::pairing::Pairings;
 use evenkeel_model::catalogue::{
-    Permissions, SecurityRow, SecurityRows, TableRow, UserRow, security_prefix, tables_prefix, users_prefix,
+    Permissions, SecurityRow, SecurityRows, TableRow, UserRow, removed_nodes, security_prefix, tables_prefix,
+    users_prefix,
 };
-use evenkeel_model::{ItemView, KeySchema, TableId};
+use evenkeel_model::{ItemView, KeySchema, NodeId, TableId};
 use evenkeel_policy::Policies;
 use rustc_hash::FxHashMap;
 use std::cell::{Ref, RefCell};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
@@ -29,6 +31,7 @@ pub struct Snapshot {
     pub(crate) users: FxHashMap<String, Permissions>,
     pub(crate) tables: FxHashMap<TableId, Arc<KnownTable>>,
     pub(crate) ledger: Option<TableId>,
+    pub(crate) removed_nodes: BTreeSet<NodeId>,
     /// The tables by the hashes of their rows, so that the next snapshot decodes only changed ones.
     decoded: FxHashMap<u128, Arc<KnownTable>>,
 }
@@ -81,6 +84,7 @@ impl Snapshot {
             runtime.yield_if_due().await;
         }
         let security = SecurityRows::from_iter(settings);
+        next.removed_nodes = removed_nodes(map.nodes());
         next.audited = Selection::new(&security);
         next.pairings = security.pairings().clone();
         next.is_enforced = security.is_enforced();

@@ -1,5 +1,6 @@
 //! The roles that satisfy each kind's access rule.
 
+use super::console;
 use crate::session::{Principal, Session};
 use evenkeel_model::PartitionId;
 use evenkeel_model::catalogue::split_table_security_name;
@@ -13,12 +14,14 @@ const CANARY: (&str, [&str; 2]) = ("canary", ["read:evenkeel-canary", "write:eve
 /// Whether these roles suffice for a kind.
 #[inline]
 pub(crate) fn admits(kind: Kind, principal: Principal) -> bool {
-    let Principal { is_admin, is_router, is_node, is_metadata, .. } = principal;
+    let Principal { is_admin, is_router, is_node, is_metadata, is_console, .. } = principal;
     match kind.rule() {
         Rule::Anyone => true,
         Rule::Items => is_router || is_admin || is_node,
         Rule::Tables | Rule::Router => is_router || is_admin,
-        Rule::Monitor => is_router || is_admin || is_node || is_metadata,
+        Rule::Monitor => {
+            is_router || is_admin || is_node || is_metadata || is_console && console::monitors(kind)
+        }
         Rule::RouterOnly => is_router,
         Rule::RouterOrNode => is_router || is_node,
         Rule::Admin => is_admin,

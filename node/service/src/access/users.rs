@@ -24,7 +24,7 @@ use evenkeel_wire::table_command::{TableAction, TableCommand};
 use evenkeel_wire::{Frame, Kind, decode};
 
 /// Finds the table of a local partition.
-type TableOf<'a> = &'a dyn Fn(PartitionId, Generation) -> Option<TableId>;
+pub(super) type TableOf<'a> = &'a dyn Fn(PartitionId, Generation) -> Option<TableId>;
 type Decision = Result<Grant, Denial>;
 
 /// What a partition holds.
@@ -103,7 +103,7 @@ impl<'a> User<'a> {
             ItemKind::Range => {
                 let range = decode::<wire::Range>(frame)?;
                 match target!(range) {
-                    Target::Catalogue if is_listing(range) => Ok(Grant::Full),
+                    Target::Catalogue if is_listing(range, list_of) => Ok(Grant::Full),
                     Target::Index(table, index) => self.read_index(range, table, index),
                     target => self.on_table(range_action(range), &[Read], target),
                 }
@@ -429,7 +429,7 @@ pub(super) fn is_listable(key: &[u8]) -> bool {
 }
 
 /// Whether a range stays within one such list, or is the one-row read by which clients find the leader.
-fn is_listing(range: &ArchivedRange<'_>) -> bool {
+pub(super) fn is_listing(range: &ArchivedRange<'_>, list_of: fn(&[u8]) -> Option<Vec<u8>>) -> bool {
     let end = list_of(&range.lower).and_then(|prefix| successor(&prefix));
     match range.upper.as_deref() {
         Some(upper) => end.is_some_and(|end| upper <= end.as_slice()),

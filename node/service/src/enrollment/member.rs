@@ -5,7 +5,7 @@ use crate::control_host::ControlHost;
 use crate::node_rows::{node_rows, read_node_rows};
 use crate::response::{Response, reply};
 use crate::session::check_cluster;
-use evenkeel_control::REGISTER_PAUSE;
+use evenkeel_control::{ControlError, REGISTER_PAUSE};
 use evenkeel_host::join::all;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{ShardAddr, ShardId};
@@ -30,7 +30,7 @@ pub(crate) async fn describe<D: Disk, R: Runtime>(context: &ShardContext<D, R>, 
         registered.extend(page.as_ref().and_then(read_node_rows).iter().flatten().map(|row| row.id));
     }
     let membership = Membership {
-        own: own(context),
+        own: own(context).ok_or(ControlError::Removed(context.identity.place.node))?,
         is_formed: true,
         initial_members: context.node.initial_members.clone(),
         nodes: nodes.all(),
@@ -40,9 +40,10 @@ pub(crate) async fn describe<D: Disk, R: Runtime>(context: &ShardContext<D, R>, 
     Ok(reply(&frame.header, &membership))
 }
 
-fn own<D: Disk, R: Runtime>(context: &ShardContext<D, R>) -> NamedNode {
-    let address = context.identity.nodes.get(context.identity.place.node).expect("a node knows itself");
-    NamedNode { name: context.node.name.clone().unwrap_or_default(), nonce: 0, address }
+/// This node's name and address, unless it was removed.
+fn own<D: Disk, R: Runtime>(context: &ShardContext<D, R>) -> Option<NamedNode> {
+    let address = context.identity.nodes.get(context.identity.place.node)?;
+    Some(NamedNode { name: context.node.name.clone().unwrap_or_default(), nonce: 0, address })
 }
 
 pub(crate) async fn enroll<D: Disk, R: Runtime>(host: &ControlHost<D, R>, frame: &Frame) -> Response {
@@ -92,7 +93,10 @@ pub(crate) async fn record_name<D: Disk, R: Runtime>(context: &ShardContext<D, R
 
 /// Records the name of a node that got its id from its configuration.
 pub(crate) async fn record_own_name<D: Disk, R: Runtime>(context: &ShardContext<D, R>) {
-    if context.identity.place.shard == ShardId(0) && context.node.name.is_some() {
-        record_name(context, &own(context)).await;
+    if context.identity.place.shard == ShardId(0)
+        && context.node.name.is_some()
+        && let Some(own) = own(context)
+    {
+        record_name(context, &own).await;
     }
 }

@@ -1,5 +1,6 @@
 //! The combined heartbeats or quota requests of another node's shards.
 
+use crate::access::require_member;
 use crate::control_host::ControlHost;
 use crate::response::{Rejection, Response, reply};
 use crate::service::Service;
@@ -20,7 +21,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 Some(Kind::HealthReport) => {
                     health_report(&self.control, session, &request, &mut map_sent).await
                 }
-                Some(Kind::TakeShares) => self.quotas.take_shares(&request),
+                kind @ Some(Kind::TakeShares) => require_member(&self.context, session, kind)
+                    .and_then(|()| self.quotas.take_shares(&request)),
                 _ => Err(Rejection::new(Cause::Unsupported, "this request cannot be batched")),
             };
             let response = result.unwrap_or_else(|rejection| rejection.reply(&request.header));

@@ -9,8 +9,8 @@ use crate::node_rows::{node_rows, read_node_rows};
 use evenkeel_control::registration::RegistrationError;
 use evenkeel_control::{REGISTER_PAUSE, REGISTER_REMINDER, REGISTER_TIMEOUT};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::catalogue::NodeRow;
-use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId};
+use evenkeel_model::catalogue::{NodeRow, removed_nodes};
+use evenkeel_model::{NodeId, ShardAddr, ShardId};
 use evenkeel_wire::message::{AskKeyProof, KeyProof, is_encrypted_store};
 use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
 
@@ -50,9 +50,10 @@ async fn attempt<D: Disk, R: Runtime>(
     if rows.iter().any(|row| row.id == own) {
         return Ok(Ok(()));
     }
+    let removed = removed_nodes(&rows);
     let has_key = |row: &&NodeRow| {
         is_encrypted_store(row.store)
-            && row.life != NodeStatus::Gone
+            && !removed.contains(&row.id)
             && context.identity.replaces != Some(row.id)
     };
     let others: Vec<NodeId> = if rows.is_empty() {

@@ -4,6 +4,7 @@ use super::peer::{Peer, is_denied, request};
 use super::{USERS, client_file, issue, prepare};
 use bytes::Bytes;
 use evenkeel_client_core::{KeyValue, ReturnContent, encode_key};
+use evenkeel_cluster_tests::cluster::console_file;
 use evenkeel_cluster_tests::{Dev, until};
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::{self, security_prefix, table_key, tables_prefix, user_key, users_prefix};
@@ -15,22 +16,27 @@ use evenkeel_wire::tagged::{Tag, Tagged};
 use evenkeel_wire::{HEADER_BYTES, Kind, Message, frame};
 
 /// `ghost` is a user that does not exist.
-const EVERYONE: &str = "admin router node metadata all reader writer manager other ghost unbound";
+const EVERYONE: &str = "admin router node metadata console all reader writer manager other ghost unbound";
 const SERVERS: &str = "admin router node";
 const READERS: &str = "admin router node all reader";
 const WRITERS: &str = "admin router node all writer";
 const VIEWERS: &str = "admin router node all reader writer manager";
+const DESCRIBERS: &str = "admin router node console all reader writer manager";
 const MANAGERS: &str = "admin router all manager";
 
 /// The kinds whose rule does not depend on their body.
-const BY_ROLE: [(&str, &str); 10] = [
+const BY_ROLE: [(&str, &str); 11] = [
     (EVERYONE, "Hello LookUps AskMetadata ReadRevocations AskCatchUp Detour LocateNode"),
     ("admin router node all reader writer manager other", "KeepTrace"),
     ("admin router all reader writer manager other", "MakeLedger"),
     (
+        "admin router node metadata console",
+        "AskPeerTrust PartitionState DescribeCluster DescribeHealth AskArchive AskHeat AskVersions FindTrace AskSlowest \
+         ReadSamples AskEncryption AskMembership DescribeWaits",
+    ),
+    (
         "admin router node metadata",
-        "AskPeerTrust PingRegion Watch CompareMaps AskLed PartitionState DescribeCluster DescribeHealth AskArchive AskSettings AskHeat \
-         AskClock AskVersions FindTrace AskSlowest ReadSamples AskEncryption AppendAudit AskMembership AskRuns DescribeWaits",
+        "PingRegion Watch CompareMaps AskLed AskSettings AskClock AppendAudit AskRuns",
     ),
     ("admin router", "RestoreTable CreateTableWithPolicy WithIndexSettings"),
     ("router", "RecordSample OnBehalf ForwardCall TakeCall FinishCall ReadSteps RecordStep"),
@@ -125,7 +131,7 @@ fn item_cases(route @ (partition, generation): Route, key: &[u8]) -> Vec<Case> {
         (WRITERS, request(&finish)),
         (SERVERS, request(&wire::CancelWrite { partition, generation, options, key })),
         (VIEWERS, request(&wire::AskFeed { partition, generation })),
-        (VIEWERS, request(&wire::PartitionStatistics { partition, generation })),
+        (DESCRIBERS, request(&wire::PartitionStatistics { partition, generation })),
         (
             "admin router node all reader writer",
             request(&wire::WeighCollection { partition, generation, key }),
@@ -154,10 +160,11 @@ fn internal_cases(index: Route, ledger: Route, key: &[u8]) -> Vec<Case> {
     let get = |key: &[u8]| request(&wire::Get { partition, generation, consistent: true, key });
     let list = |prefix: &[u8]| request(&range(catalogue, prefix, successor(prefix).as_deref()));
     let mut cases = vec![
-        (VIEWERS, get(&table_key("orders"))),
+        (DESCRIBERS, get(&table_key("orders"))),
         (SERVERS, get(&user_key("all"))),
         (SERVERS, request(&wire::GetTogether { partition, generation, keys: vec![user_key("all")] })),
-        ("admin router node metadata all reader writer manager other", list(&tables_prefix())),
+        ("admin router node metadata console all reader writer manager other", list(&tables_prefix())),
+        ("admin router node metadata console", list(&security_prefix())),
         (READERS, request(&range(index, &[], None))),
         (READERS, request(&search(index))),
         (SERVERS, request(&search(ledger))),
@@ -165,7 +172,7 @@ fn internal_cases(index: Route, ledger: Route, key: &[u8]) -> Vec<Case> {
         (SERVERS, request(&prepare(ledger, key, true))),
         ("admin router", request(&wire::DeleteTable { name: "orders:none".to_owned() })),
     ];
-    let lists = [list(&users_prefix()), list(&security_prefix()), list(&[])];
+    let lists = [list(&users_prefix()), list(&[])];
     cases.extend(lists.map(|list| ("admin router node metadata", list)));
     cases.extend(writes(catalogue, &user_key("none"), WriteOptions::default()).map(|write| ("", write)));
     cases.extend(writes(index, key, WriteOptions::default()).map(|write| (SERVERS, write)));
@@ -223,7 +230,7 @@ fn management_cases() -> Vec<Case> {
         (MANAGERS, request(&wire::DeleteTable { name: name() })),
         (MANAGERS, request(&wire::ChangeRecovery { table: name(), change: Some(wire::RecoveryChange::Off) })),
         ("admin router all reader", request(&wire::CutTable { table: name(), time: None })),
-        ("admin router all reader writer manager", request(&wire::AskRestore { table: name() })),
+        ("admin router console all reader writer manager", request(&wire::AskRestore { table: name() })),
         ("admin router", setting("table/1/none")),
         ("admin", setting("user/all/none")),
         ("admin router", canary("read:evenkeel-canary write:evenkeel-canary")),
@@ -235,6 +242,7 @@ fn management_cases() -> Vec<Case> {
 pub async fn run(dev: &Dev) {
     let mut files = vec![("node", client_file(dev, "node-9")), ("unbound", issue(dev, None).await)];
     files.extend(["admin", "router", "metadata"].map(|role| (role, client_file(dev, role))));
+    files.push(("console", console_file(dev.client_file().parent().unwrap()).await));
     for user in USERS.map(|(user, _)| user).into_iter().chain(["ghost"]) {
         files.push((user, issue(dev, Some(user)).await));
     }

@@ -22,7 +22,7 @@ use evenkeel_storage::Engine;
 use evenkeel_wire::message::{NamedNode, NodeAddress};
 use evenkeel_wire::{Frame, Message};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -54,6 +54,8 @@ pub struct Site {
     settings: Settings,
     /// A machine that is out of service.
     pub absent: Cell<Option<usize>>,
+    /// The machines that were launched and not yet terminated.
+    pub launched: RefCell<BTreeSet<usize>>,
     /// A zone whose nodes reach only each other.
     pub isolated: Cell<Option<usize>>,
     last_port: Cell<u16>,
@@ -98,6 +100,7 @@ impl Site {
             zones,
             settings,
             absent: Cell::new(None),
+            launched: RefCell::new((0..machines).collect()),
             isolated: Cell::new(None),
             last_port: Cell::new(0),
             owners: RefCell::default(),
@@ -107,8 +110,10 @@ impl Site {
 
     /// The machines in service.
     pub fn machines(&self) -> std::vec::IntoIter<usize> {
-        Vec::from_iter((0..self.volumes.len()).filter(|&machine| Some(machine) != self.absent.get()))
-            .into_iter()
+        Vec::from_iter(
+            self.launched.borrow().iter().copied().filter(|&machine| Some(machine) != self.absent.get()),
+        )
+        .into_iter()
     }
 
     pub fn below(&self, end: u64) -> u64 {

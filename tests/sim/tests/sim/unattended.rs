@@ -2,11 +2,11 @@
 
 use evenkeel_control::mutants::{
     ID_FOLLOWS_NAME, NEEDED_NODE_RETIRED, READY_BEFORE_REBUILD, READY_BEFORE_SETTLED,
-    REPLACED_WITHOUT_QUORUM, UNREACHABLE_ZONE_RETIRED,
+    READY_DESPITE_OTHER_ZONES, REPLACED_WITHOUT_QUORUM, UNREACHABLE_ZONE_RETIRED,
 };
 use evenkeel_host::memory::seeds;
 use evenkeel_node_service::mutants::INITIAL_MEMBER_BY_NAME;
-use evenkeel_sim::unattended::{retirement, run};
+use evenkeel_sim::unattended::{retirement, rotation, run};
 
 #[test]
 fn empty_nodes_replace_themselves_only_with_a_quorum() {
@@ -44,4 +44,16 @@ fn unsafe_removals_are_caught() {
         let mut found = (first_seed..240).step_by(12).filter_map(|seed| retirement::run(seed, mutant).err());
         assert!(found.any(|found| found.contains(violation)), "{mutant:?}");
     }
+}
+
+#[test]
+fn thirty_replacements_in_both_orders_lose_nothing_and_leave_no_address_behind() {
+    let failures: Vec<String> = seeds(1).filter_map(|seed| rotation::run(seed, 30, &[]).err()).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn a_successor_that_ignores_other_zones_is_caught() {
+    let found = rotation::run(0, 3, &[READY_DESPITE_OTHER_ZONES]);
+    assert!(found.as_ref().is_err_and(|found| found.contains("is ready, but")), "{found:?}");
 }
