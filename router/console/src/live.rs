@@ -104,7 +104,9 @@ impl Live {
         let start = |node: NodeAddress| {
             self.start(Task::Node(node.id), read(reader.clone(), node, self.collected.clone(), self.started))
         };
-        let tasks: Vec<_> = reader.nodes().into_iter().filter_map(start).chain(other).collect();
+        let nodes = reader.nodes();
+        lock(&self.collected).errors.retain(|id, _| nodes.iter().any(|node| node.id.0 == *id));
+        let tasks: Vec<_> = nodes.into_iter().filter_map(start).chain(other).collect();
         let all = async {
             for task in tasks {
                 let _ = task.await;

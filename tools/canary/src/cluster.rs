@@ -13,13 +13,18 @@ pub fn provides(metric: &str) -> bool {
 
 const COMPLETE: &str = "evenkeel_metadata_complete";
 
-/// Converts cluster state to samples. `state` is `None` if the cluster is unreachable; `silent` is the number of
-/// missing canaries, if known.
-pub fn samples(state: Option<&ClusterState>, servers: &[MetadataReport], silent: Option<usize>) -> Samples {
+/// Converts cluster state to samples. `state` is `None` if the cluster is unreachable, and `servers` if their state is
+/// unknown. `silent` is the number of missing canaries, if known.
+pub fn samples(
+    state: Option<&ClusterState>,
+    servers: Option<&[MetadataReport]>,
+    silent: Option<usize>,
+) -> Samples {
     let mut samples = Samples::default();
-    let whole =
-        servers.iter().filter(|server| server.state.as_ref().is_ok_and(|state| state.is_whole)).count();
-    samples.add(COMPLETE, &[], whole as f64);
+    if let Some(servers) = servers {
+        let is_complete = |server: &&MetadataReport| server.state.as_ref().is_ok_and(|state| state.is_whole);
+        samples.add(COMPLETE, &[], servers.iter().filter(is_complete).count() as f64);
+    }
     if let Some(silent) = silent {
         samples.add(SILENT.name, &[], silent as f64);
     }
@@ -122,7 +127,7 @@ pub mod tests {
             server: MetadataServer { address: "db1:7101".to_owned(), place: None },
             state: Ok(MetadataState { is_whole, ..MetadataState::default() }),
         };
-        let seen = samples(Some(&degraded), &[report(true), report(false)], Some(1));
+        let seen = samples(Some(&degraded), Some(&[report(true), report(false)]), Some(1));
         let up = |instance| seen.sum("up", &[("job", "evenkeel"), ("instance", instance)]);
         assert_eq!((seen.sum("up", &[]), up("node 1 on db1"), up("node 3 on db3")), (1.0, 1.0, 0.0));
         type ClusterMetrics = (&'static str, &'static [(&'static str, &'static str)], f64);
@@ -138,7 +143,8 @@ pub mod tests {
             assert!(seen.has(metric) && provides(metric), "{metric}");
             assert_eq!(seen.sum(metric, labels), value, "{metric}");
         }
-        let nothing = samples(None, &[], None);
+        let nothing = samples(None, None, None);
+        assert!(!nothing.has(COMPLETE), "a timeout is not zero");
         assert!(nothing.has("evenkeel_cluster_nodes") && nothing.sum("evenkeel_cluster_nodes", &[]) == 0.0);
         assert!(!nothing.has("up") && !nothing.has("evenkeel_cluster_partitions"));
     }

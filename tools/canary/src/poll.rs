@@ -45,7 +45,8 @@ struct Poller {
 struct ClusterReport {
     /// `None` if the cluster is unreachable.
     state: Option<ClusterState>,
-    servers: Vec<MetadataReport>,
+    /// `None` after a timeout, which says nothing about them.
+    servers: Option<Vec<MetadataReport>>,
     heartbeats: Option<Vec<Heartbeat>>,
     incidents: Option<Vec<Incident>>,
 }
@@ -151,7 +152,7 @@ async fn ask(client: &Client, own: Option<Heartbeat>) -> ClusterReport {
         heartbeats: heartbeats.ok(),
         incidents: incidents.ok(),
         state: state.ok(),
-        servers: servers.ok().and_then(Result::ok).unwrap_or_default(),
+        servers: servers.ok().map(Result::unwrap_or_default),
     }
 }
 
@@ -180,7 +181,7 @@ impl Poller {
             .register_gauge(Vec::new())
             .set(status.state.as_ref().map_or(0, ClusterState::without_quorum) as f64);
 
-        let of_cluster = cluster::samples(status.state.as_ref(), &status.servers, silent);
+        let of_cluster = cluster::samples(status.state.as_ref(), status.servers.as_deref(), silent);
         self.evaluator.take(now_s, of_cluster, true);
         // Where canaries scrape their routers, this would raise each alarm twice.
         if settings.alarms.watch.is_empty()
@@ -376,7 +377,7 @@ mod tests {
             for now_s in (0..4).map(|poll| began_s + 30 * poll) {
                 let heartbeats = NAMES.map(|name| heartbeat(name, now_s));
                 let is_elected = state.is_none() || is_elected(own, &heartbeats, now_s);
-                evaluator.take(now_s, cluster::samples(state, &[], None), true);
+                evaluator.take(now_s, cluster::samples(state, Some(&[]), None), true);
                 evaluator.take(now_s, Samples::parse(if own == "db3" { at_db3 } else { "" }), false);
                 let due = notified.due(
                     now_s,
@@ -425,7 +426,7 @@ mod tests {
         let (place, name) = (HEARTBEATS.to_owned(), "db1".to_owned());
         let own = Heartbeat { place, name, at_s: 7, zone: None, has_webhook: false };
         let status = ask(&client, Some(own.clone())).await;
-        assert_eq!((status.heartbeats, status.servers.len()), (Some(vec![own]), 1));
+        assert_eq!((status.heartbeats, status.servers.map(|all| all.len())), (Some(vec![own]), Some(1)));
     }
 
     #[tokio::test]

@@ -4,9 +4,8 @@ use crate::cluster::ClusterArguments;
 use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, eprint, print, print_json};
 use clap::Args;
-use evenkeel_client_core::{Client, FoundTrace, SlowRecord, SlowRequest, TracePart};
+use evenkeel_client_core::{SlowRecord, SlowRequest, TracePart};
 use evenkeel_console::json_view;
-use evenkeel_model::{NodeId, NodeStatus};
 use serde_json::Value;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -73,7 +72,9 @@ fn show(request: &str, cluster: &ClusterArguments) -> Result<(), CommandError> {
     let mut parts = Vec::new();
     cluster.ask(async |client| {
         let found = client.find_trace(request).await?;
-        report_unreachable(client, &found).await;
+        for (id, reason) in &found.silent {
+            eprint(format_args!("cannot fetch traces from node {id}: {reason}"));
+        }
         parts = found.parts;
         Ok(())
     })?;
@@ -87,19 +88,6 @@ fn show(request: &str, cluster: &ClusterArguments) -> Result<(), CommandError> {
         Output::Json => print_json(&Value::Array(parts.iter().map(json_view::part).collect()))?,
     }
     Ok(())
-}
-
-/// Reports nodes that did not respond, except removed ones.
-async fn report_unreachable(client: &Client, found: &FoundTrace) {
-    if found.silent.is_empty() {
-        return;
-    }
-    let known = client.cluster_state().await.map(|state| state.nodes).unwrap_or_default();
-    let is_gone =
-        |id: NodeId| known.iter().any(|node| node.address.id == id && node.life == NodeStatus::Gone);
-    for (id, reason) in found.silent.iter().filter(|(id, _)| !is_gone(*id)) {
-        eprint(format_args!("cannot fetch traces from node {id}: {reason}"));
-    }
 }
 
 /// One line per step. Times are relative to the request's arrival at each process.

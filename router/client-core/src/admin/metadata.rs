@@ -2,7 +2,9 @@
 
 use crate::client::Client;
 use crate::erased::{AnyMessage, BoxFuture};
+use crate::limits::CONNECT_HEAD_START;
 use crate::transport::exchange::call_once;
+use crate::transport::race::first;
 use evenkeel_caller::{Error, Target, Transport};
 use evenkeel_model::ShardId;
 use evenkeel_wire::message::{
@@ -21,20 +23,23 @@ pub struct MetadataReport {
 }
 
 impl Client {
-    /// Fetches the state of every metadata server listed by a node.
+    /// Fetches the state of every metadata server listed by a node. Connected nodes are asked first, and an
+    /// unresponsive one does not block the next.
     pub async fn metadata_servers(&self) -> Result<Vec<MetadataReport>, Error> {
-        let mut reason = "no node is known".to_owned();
-        let nodes = self.inner().links.dialer().nodes();
+        let inner = self.inner();
+        let nodes = inner.links.dialer().nodes();
         let mut cores: Vec<Target> = nodes.iter().filter_map(|node| Target::of(node, ShardId(0))).collect();
-        cores.sort_by_key(|core| !self.inner().is_usable(core));
-        for core in &cores {
-            match self.metadata_state(&at(core)).await {
-                Ok(state) => return self.metadata_reports(state.servers).await,
-                Err(refused) => reason = refused,
+        cores.sort_by_cached_key(|core| (!inner.links.is_up(core), !inner.is_usable(core)));
+        let calls = cores.into_iter().map(|core| async move { self.metadata_state(&at(&core)).await });
+        match first(calls.collect(), CONNECT_HEAD_START).await {
+            Ok(state) => self.metadata_reports(state.servers).await,
+            Err(mut failures) => {
+                let reason = failures.pop().unwrap_or_else(|| "no node is known".to_owned());
+                Err(Error::unavailable(format!(
+                    "cannot get the metadata server list from any node: {reason}"
+                )))
             }
         }
-        let message = format!("cannot get the metadata server list from any node: {reason}");
-        Err(Error::unavailable(message))
     }
 
     /// Fetches the state of every shard, metadata server or not. Each includes its count of item requests.

@@ -3,6 +3,7 @@
 use crate::client::{Client, dialer, random};
 use crate::config::ClientConfig;
 use crate::routing::router_seed;
+use crate::transport::connection::Connection;
 use crate::transport::exchange::call_once;
 use crate::transport::links::Links;
 use evenkeel_caller::{Error, Target, join_all, lock};
@@ -73,7 +74,8 @@ impl SampleReader {
         Ok(SampleReader { links, seeds: config.seeds.clone() })
     }
 
-    /// Learns the current nodes from the seeds, and from one known node in case the seeds are gone.
+    /// Learns the current nodes from the seeds, and from one known node in case the seeds are gone. Forgets those
+    /// that none of them lists.
     pub async fn discover(&self) {
         let (dialer, nodes) = (self.links.dialer(), self.nodes());
         let known = nodes.get(random() as usize % nodes.len().max(1));
@@ -81,9 +83,16 @@ impl SampleReader {
             known.and_then(|node| Target::of(node, ShardId(0))).map(|target| target.address.to_string());
         let greet = |seed: String| async move {
             let addresses = router_seed::nodes(&seed, &dialer.tls).await.unwrap_or_default();
-            join_all(addresses.iter().map(|address| dialer.dial(address)).collect()).await;
+            join_all(addresses.iter().map(|address| dialer.dial(address)).collect()).await
         };
-        join_all(self.seeds.iter().cloned().chain(known).map(greet).collect()).await;
+        let connections = join_all(self.seeds.iter().cloned().chain(known).map(greet).collect()).await;
+        let handshakes = connections.iter().flatten().flatten().map(Connection::handshake);
+        // A node that does not know the catalogue's location has just started, and may know few others.
+        let informed = handshakes.filter(|handshake| !handshake.catalogue.is_empty());
+        let listed: Vec<NodeAddress> = informed.flat_map(|handshake| handshake.nodes.clone()).collect();
+        if !listed.is_empty() {
+            self.links.retain_nodes(&listed);
+        }
     }
 
     /// The nodes discovered so far.

@@ -44,7 +44,7 @@ impl Inner {
         let Some(route) = self.holders.route() else { return Vec::new() };
         let (mut targets, leader) = (route.replicas.targets().to_vec(), route.replicas.first().place);
         targets.sort_by_key(|target| target.place != leader);
-        // The list keeps removed nodes, and the newest are the least likely to be among them.
+        // An earlier release lists removed nodes, and the newest are the least likely to be among them.
         for node in self.links.dialer().nodes().iter().rev() {
             let in_region = targets.iter().filter(|target| *target.zone == *node.zone).count();
             if in_region < PROBED_NODES_PER_REGION

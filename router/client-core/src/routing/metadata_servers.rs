@@ -7,7 +7,9 @@
 //! In a stretched cluster, other regions' servers are used only while none in the client's region is healthy.
 
 use crate::client::Inner;
-use crate::limits::{CONNECT_TIMEOUT, NODES_ASKED_MAX, SERVERS_ASKED_EVERY, SERVERS_PAUSE};
+use crate::limits::{
+    CONNECT_TIMEOUT, NODES_ASKED_MAX, NODES_REFRESH_INTERVAL, SERVERS_ASKED_EVERY, SERVERS_PAUSE,
+};
 use crate::routing::balancer::Balancer;
 use crate::transport::exchange::call_once;
 use crate::transport::links::{Link, Links};
@@ -295,9 +297,10 @@ impl Inner {
     }
 }
 
-/// Refreshes the server list periodically, and sooner if no server responds. Stops with the client.
+/// Refreshes the lists of servers and nodes periodically, and sooner if no server responds. Stops with the client.
 pub(crate) async fn run_discovery(inner: Arc<Inner>) {
     let (servers, mut early) = (&inner.lookups.servers, 0..EARLY_REFRESHES);
+    let mut nodes_refreshed = Instant::now();
     loop {
         sleep(SERVERS_PAUSE).await;
         if early.next().is_none() || !servers.may_grow() {
@@ -306,6 +309,10 @@ pub(crate) async fn run_discovery(inner: Arc<Inner>) {
         }
         // The cluster may be upgraded or rolled back at any time.
         let leader = inner.find_leader(Instant::now() + CONNECT_TIMEOUT).await;
+        if leader.is_ok() && nodes_refreshed.elapsed() >= NODES_REFRESH_INTERVAL {
+            inner.refresh_nodes().await;
+            nodes_refreshed = Instant::now();
+        }
         inner.find_servers(leader.ok().and_then(|leader| leader.version)).await;
     }
 }

@@ -26,6 +26,15 @@ impl Inner {
         })
     }
 
+    /// Replaces the known nodes with those of the catalogue's leader, so that removed ones are no longer contacted.
+    pub(crate) async fn refresh_nodes(&self) {
+        let Some(route) = self.holders.route() else { return };
+        let leader = self.links.link(route.replicas.first());
+        if let Some(nodes) = self.links.dialer().current_nodes(&leader).await {
+            self.links.retain_nodes(&nodes);
+        }
+    }
+
     /// Tries the nodes that a seed resolves to.
     async fn query_seed(&self, seed: String) -> Result<Replicas, Vec<SeedFailure>> {
         let nodes = router_seed::nodes(&seed, &self.config.tls).await.map_err(|failure| vec![failure])?;

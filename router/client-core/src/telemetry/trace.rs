@@ -190,7 +190,7 @@ impl Client {
         wanted: Kind,
     ) -> Result<Responses, Error> {
         let (inner, mut calls) = (self.inner(), JoinSet::new());
-        let listed = inner.listed_nodes(self.deadline()).await;
+        let listed = inner.current_nodes(self.deadline()).await;
         for node in listed.unwrap_or_else(|_| inner.links.dialer().nodes()) {
             let Some(target) = Target::of(&node, ShardId(0)) else { continue };
             let (client, request) = (self.clone(), request.clone());

@@ -9,6 +9,7 @@ use crate::limits::{
 use crate::tls::SERVER_NAME;
 use crate::transport::addresses::host_and_port;
 use crate::transport::endpoint::{Endpoint, Lane, SharedConnection, UNNEEDED};
+use crate::transport::exchange::call_once;
 use crate::transport::identity::ClientTls;
 use crate::transport::links::Link;
 use crate::transport::pending::{ConnectionLost, InlineRequest, Waiter};
@@ -17,7 +18,7 @@ use bytes::Bytes;
 use evenkeel_caller::{Cause, Counters, LaneChoice, RequestWriter, SeedFailure, Target, lock};
 use evenkeel_congestion::DnsCache;
 use evenkeel_model::compact::Format;
-use evenkeel_model::{ClusterId, ShardAddr};
+use evenkeel_model::{ClusterId, NodeId, ShardAddr};
 use evenkeel_trust::Trust;
 use evenkeel_wire::frame::COMPACT_ITEMS_SINCE_VERSION;
 use evenkeel_wire::message::{
@@ -27,6 +28,7 @@ use evenkeel_wire::refusal::phrase::OTHER_CLUSTER;
 use evenkeel_wire::{Frame, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, decode, encode};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, IdleTimeout, MtuDiscoveryConfig, VarInt};
+use std::collections::HashSet;
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
@@ -182,6 +184,29 @@ impl Dialer {
         self.tls.addresses.save(&nodes);
     }
 
+    /// Forgets the nodes that a current list omits. Handshakes only add nodes, because a server that has just started
+    /// knows few.
+    pub(crate) fn retain_nodes(&self, current: &[NodeAddress]) {
+        let ids: HashSet<NodeId> = current.iter().map(|node| node.id).collect();
+        lock(&self.nodes).retain(|node| ids.contains(&node.id));
+        self.learn(current);
+    }
+
+    /// Repeats a connection's handshake, and returns the nodes that its server knows now.
+    pub(crate) async fn current_nodes(&self, link: &Arc<Link>) -> Option<Vec<NodeAddress>> {
+        let frame = call_once(link, &self.hello(), Kind::Welcome).await.ok()?;
+        Some(Handshake::from(decode::<Welcome>(&frame).ok()?).nodes)
+    }
+
+    fn hello(&self) -> Hello {
+        Hello {
+            cluster: self.cluster,
+            version_min: PROTOCOL_VERSION_MIN,
+            version_max: PROTOCOL_VERSION,
+            incarnation: self.incarnation,
+        }
+    }
+
     pub(crate) fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
@@ -329,13 +354,7 @@ impl Dialer {
         line: &Arc<SharedConnection>,
         address: SocketAddr,
     ) -> Result<Handshake, ConnectFailure> {
-        let hello = Hello {
-            cluster: self.cluster,
-            version_min: PROTOCOL_VERSION_MIN,
-            version_max: PROTOCOL_VERSION,
-            incarnation: self.incarnation,
-        };
-        let answer = first_request(line, hello).await?;
+        let answer = first_request(line, self.hello()).await?;
         if answer.header.kind == Kind::Refusal as u16 {
             let refusal = Refusal::read(&answer).map_err(ConnectFailure::new)?;
             let reason = format!("the node refused: {}", refusal.message).into();

@@ -8,10 +8,10 @@ use crate::tls::{METADATA_SERVER_NAME, SERVER_NAME};
 use crate::transport::connection::{ConnectFailure, Connection, Dialer};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use evenkeel_caller::{Target, lock};
-use evenkeel_model::ShardAddr;
+use evenkeel_model::{NodeId, ShardAddr};
 use evenkeel_wire::decode;
-use evenkeel_wire::message::{LocateNode, NodeLocation};
-use rustc_hash::FxHashMap;
+use evenkeel_wire::message::{LocateNode, NodeAddress, NodeLocation};
+use rustc_hash::{FxHashMap, FxHashSet};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -76,6 +76,11 @@ impl Links {
         any_up(&self.table.load(), random)
     }
 
+    /// Whether there is a connection to a shard.
+    pub(crate) fn is_up(&self, target: &Target) -> bool {
+        self.table.load().get(&target.place).is_some_and(|link| link.is_up())
+    }
+
     /// See [`Link::is_suspected`]. A shard with a new address is not suspected.
     pub(crate) fn is_suspected(&self, target: &Target) -> bool {
         let table = self.table.load();
@@ -111,6 +116,17 @@ impl Links {
             reads_avoided_until_us: AtomicU64::new(0),
             connecting: Mutex::default(),
         })
+    }
+
+    /// Forgets the addresses and lost connections of the nodes that a current list omits.
+    pub(crate) fn retain_nodes(&self, current: &[NodeAddress]) {
+        self.dialer.retain_nodes(current);
+        let ids: FxHashSet<NodeId> = current.iter().map(|node| node.id).collect();
+        self.table.rcu(|table| {
+            let mut table = LinkTable::clone(table);
+            table.retain(|place, link| ids.contains(&place.node) || link.is_up());
+            table
+        });
     }
 
     /// Keeps a connection that was made without a link.
