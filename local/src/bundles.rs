@@ -15,8 +15,10 @@ pub use replacement::{has_role, overwrite};
 use crate::ca::{AuthorityError, CertificateAuthority, Identity, Owner, Validity};
 use crate::certificates::{CA_FILE, IdentityFiles, files};
 use evenkeel_driver::{create_dir, write_file};
+use evenkeel_model::NodeId;
 use evenkeel_process::Certificate;
 use evenkeel_process::certificate::UnusableCertificate;
+use evenkeel_quic::node_name;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
@@ -132,12 +134,20 @@ impl Bundles {
     }
 
     /// Renews a machine's certificates for their existing keys and returns the rewritten files. Skips certificates from
-    /// other CAs.
-    pub fn renew(&self, machine: &str, term: Validity) -> Result<Vec<PathBuf>, BundleError> {
+    /// other CAs, and those of the `removed` nodes.
+    pub fn renew(
+        &self,
+        machine: &str,
+        term: Validity,
+        removed: &[NodeId],
+    ) -> Result<Vec<PathBuf>, BundleError> {
         let bundle = self.bundle(machine)?;
         let ca = bundle.join(CA_FILE);
         let mut renewed = Vec::new();
         for (path, certificate) in self.signed(&bundle)? {
+            if named_node(&certificate, removed).is_some() {
+                continue;
+            }
             let certificate = self.authority.renew(&certificate, term);
             write(&path, &self.chained(certificate.map_err(ca_error(&self.directory))?), 0o644)?;
             renewed.push(path);
@@ -145,6 +155,12 @@ impl Bundles {
         write(&ca, self.authority.certificates(), 0o644)?;
         renewed.insert(0, ca);
         Ok(renewed)
+    }
+
+    /// The one of these nodes whose certificate a machine has.
+    pub fn node_of(&self, machine: &str, nodes: &[NodeId]) -> Result<Option<NodeId>, BundleError> {
+        let signed = self.signed(&self.bundle(machine)?)?;
+        Ok(signed.iter().find_map(|(_, certificate)| named_node(certificate, nodes)))
     }
 
     /// The files in a directory whose first certificate was issued by this CA.
@@ -175,6 +191,10 @@ pub fn find(path: &Path) -> Result<Vec<(PathBuf, Certificate)>, BundleError> {
         found.extend(read(&path)?.into_iter().map(|certificate| (path.clone(), certificate)));
     }
     Ok(found)
+}
+
+fn named_node(certificate: &Certificate, nodes: &[NodeId]) -> Option<NodeId> {
+    nodes.iter().copied().find(|&node| certificate.names.contains(&node_name(node)))
 }
 
 fn is_pem(path: &Path) -> bool {
@@ -223,7 +243,6 @@ fn ca_error(directory: &Path) -> impl FnOnce(AuthorityError) -> BundleError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_model::NodeId;
 
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).unwrap().permissions().mode() & 0o777
@@ -267,12 +286,17 @@ mod tests {
         let of_others = rcgen::generate_simple_self_signed(vec!["db.example.com".to_owned()]).unwrap();
         fs::write(&external, of_others.cert.pem()).unwrap();
         let old = read_cert(&node.certificate);
-        let renewed = bundles.renew("alpha", Validity::Days(20)).unwrap();
+        let without_removed = bundles.renew("alpha", Validity::Days(20), &[NodeId(1)]).unwrap();
+        assert_eq!(
+            (without_removed, read_cert(&node.certificate).ends_s),
+            (vec![node.ca.clone()], old.ends_s)
+        );
+        let renewed = bundles.renew("alpha", Validity::Days(20), &[NodeId(11)]).unwrap();
         assert_eq!(renewed, [node.ca.clone(), node.certificate.clone()]);
         assert!(read_cert(&node.certificate).ends_s > old.ends_s);
         assert_eq!(read_cert(&node.certificate).public_key, old.public_key);
         assert_eq!(fs::read_to_string(&external).unwrap(), of_others.cert.pem());
-        assert!(matches!(bundles.renew("gamma", Validity::Days(20)), Err(BundleError::File { .. })));
+        assert!(matches!(bundles.renew("gamma", Validity::Days(20), &[]), Err(BundleError::File { .. })));
     }
 
     #[test]

@@ -73,6 +73,13 @@ enum CertsCommand {
         #[command(flatten)]
         wanted: CertificateOptions,
     },
+    /// Issue a certificate that can only monitor, for `evenkeel console`: console.pem and console.key.
+    ///
+    /// Nodes of 0.3.0 give it a router's access.
+    Console {
+        #[command(flatten)]
+        wanted: CertificateOptions,
+    },
     /// Issue an administrator's certificate, for operator commands: admin.pem and admin.key.
     ///
     /// A client.toml in the machine's directory is switched to it.
@@ -94,6 +101,8 @@ enum CertsCommand {
         wanted: CertificateOptions,
     },
     /// Renew certificates, keeping their private keys. Copy them to the machines; running processes reload them.
+    ///
+    /// Skips the certificates of removed nodes, if the cluster of this directory can be reached.
     Renew {
         /// Machines to renew [default: all].
         #[arg(value_name = "MACHINE")]
@@ -148,6 +157,9 @@ pub fn run(arguments: &CertsArguments) -> Result<(), CommandError> {
         }
         CertsCommand::Metadata { wanted } => {
             add(&Bundles::open(directory)?, wanted, "metadata", &[Owner::Metadata])
+        }
+        CertsCommand::Console { wanted } => {
+            add(&Bundles::open(directory)?, wanted, "console", &[Owner::Console])
         }
         CertsCommand::Admin { wanted } => clients::add_admin(&Bundles::open(directory)?, wanted),
         CertsCommand::Client { user, cluster, wanted } => {
@@ -209,8 +221,15 @@ fn warn_of_expiry(bundles: &Bundles, days: u32) {
 fn renew(directory: &Path, machines: &[String], days: u32) -> Result<(), CommandError> {
     let bundles = Bundles::open(directory)?;
     let machines = if machines.is_empty() { bundles.machines()? } else { machines.to_vec() };
+    let removed = crate::cluster::removed_nodes(directory);
     for machine in &machines {
-        let renewed = bundles.renew(machine, Validity::Days(days))?;
+        if let Some(node) = bundles.node_of(machine, &removed)? {
+            eprint(format_args!(
+                "skipping the certificate of node {node} on {machine}: that node was removed. If the machine has left too, \
+                 see \"A machine that has left\" in docs/security.md"
+            ));
+        }
+        let renewed = bundles.renew(machine, Validity::Days(days), &removed)?;
         print(&renewed.iter().map(|path| format!("{}\n", path.display())).collect::<String>())?;
     }
     eprint(if machines.is_empty() {

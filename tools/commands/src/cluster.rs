@@ -6,12 +6,15 @@ use crate::signals::waiting_runtime;
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use evenkeel_client_core::{Client, ClientConfig};
-use evenkeel_model::ClusterId;
+use evenkeel_model::{ClusterId, NodeId, NodeStatus};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::time::Duration;
 
 /// The file that `evenkeel dev` writes in its data directory.
 pub const FILE: &str = "client.toml";
+/// How long a command that also works without a running cluster waits for it.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads the path of a client's configuration, or of the directory in which `evenkeel dev` has written one.
 pub fn client_file() -> impl TypedValueParser<Value = PathBuf> {
@@ -69,6 +72,31 @@ impl ClusterArguments {
             done
         })
     }
+}
+
+/// The client configuration that `init` or `dev` has written for the cluster of this CA directory.
+pub fn file_of_ca(directory: &Path) -> Option<PathBuf> {
+    ["operator", ".."].into_iter().map(|name| directory.join(name).join(FILE)).find(|path| path.exists())
+}
+
+/// Runs a closure with a connected client. Returns `None` if the cluster cannot be reached soon.
+pub fn ask_if_reachable<T>(file: &Path, question: impl AsyncFnOnce(&Client) -> T) -> Option<T> {
+    let config = ClientConfig::from_file(file).ok()?.for_operator();
+    waiting_runtime().ok()?.block_on(async {
+        let client = tokio::time::timeout(OPTIONAL_TIMEOUT, Client::connect(config)).await.ok()?.ok()?;
+        let answer = question(&client).await;
+        client.close().await;
+        Some(answer)
+    })
+}
+
+/// The removed and replaced nodes of this CA directory's cluster; none if it cannot be reached.
+pub fn removed_nodes(directory: &Path) -> Vec<NodeId> {
+    let read = async |client: &Client| client.within(OPTIONAL_TIMEOUT).cluster_state().await;
+    let Some(Ok(state)) = file_of_ca(directory).and_then(|file| ask_if_reachable(&file, read)) else {
+        return Vec::new();
+    };
+    state.nodes.iter().filter(|node| node.life == NodeStatus::Gone).map(|node| node.address.id).collect()
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ mod encryption;
 mod settings;
 mod steps;
 
+use crate::cluster::removed_nodes;
 use crate::encryption::RootKeyOptions;
 use crate::error::{CommandError, failure};
 use crate::output::print;
@@ -118,6 +119,12 @@ fn parse_http_name(text: &str) -> Result<String, &'static str> {
 }
 
 pub fn run(arguments: &InitArguments) -> Result<(), CommandError> {
+    let removed = if arguments.add { removed_nodes(&arguments.directory) } else { Vec::new() };
+    generate(arguments, &removed)
+}
+
+/// Writes the files. They omit the `removed` nodes, for which every new process would otherwise wait.
+fn generate(arguments: &InitArguments, removed: &[NodeId]) -> Result<(), CommandError> {
     let (directory, file) = (arguments.directory.as_path(), arguments.directory.join(CLUSTER_FILE));
     let before = if arguments.add {
         read(&file)?
@@ -142,7 +149,7 @@ pub fn run(arguments: &InitArguments) -> Result<(), CommandError> {
         list.write(directory, &before, &hosts)?;
         return Ok(print(&steps::canaries(&hosts, directory))?);
     }
-    let cluster = extended(&before, arguments)?;
+    let cluster = extended(&before, arguments, removed)?;
     let added = cluster.since(&before);
     let root_key = arguments.root_key.requested(arguments.encrypt);
     root_key.iter().try_for_each(|requested| encryption::check(requested, directory))?;
@@ -167,8 +174,12 @@ pub fn run(arguments: &InitArguments) -> Result<(), CommandError> {
     Ok(print(&(settings.notes + &steps::list(&cluster, &added, directory, !arguments.add)))?)
 }
 
-/// The cluster with the requested machines added.
-fn extended(before: &Cluster, arguments: &InitArguments) -> Result<Cluster, CommandError> {
+/// The cluster with the requested machines added, and without the `removed` nodes.
+fn extended(
+    before: &Cluster,
+    arguments: &InitArguments,
+    removed: &[NodeId],
+) -> Result<Cluster, CommandError> {
     let mut cluster = before.clone();
     let is_first = before.machines.is_empty();
     let are_together = arguments.routers.is_empty() && (is_first || before.has_routers_beside_nodes());
@@ -178,6 +189,7 @@ fn extended(before: &Cluster, arguments: &InitArguments) -> Result<Cluster, Comm
         }
         cluster.forget_node(lost)?;
     }
+    cluster.forget_nodes(removed);
     let model = before.nodes().max_by_key(|(_, node)| (Some(node.id) == arguments.replaces, node.id));
     let cores = arguments.cores_per_node.or(model.and_then(|(_, node)| node.shards));
     for (host, zone) in &arguments.machines {
@@ -312,9 +324,13 @@ mod tests {
     }
 
     fn init(directory: &Path, words: &[&str]) -> Result<(), String> {
+        init_without(&[], directory, words)
+    }
+
+    fn init_without(removed: &[NodeId], directory: &Path, words: &[&str]) -> Result<(), String> {
         let words = ["init", "--dir", directory.to_str().unwrap()].into_iter().chain(words.iter().copied());
         let command = Command::try_parse_from(words).map_err(|error| error.to_string())?;
-        run(&command.arguments).map_err(|error| error.to_string())
+        generate(&command.arguments, removed).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -560,6 +576,18 @@ mod tests {
         let error = init(&directory, &["--add", "--metadata", "m1"]).unwrap_err();
         assert_eq!(error, "m1 has a metadata server already");
         assert!(init(&directory, &["--add"]).unwrap_err().contains("HOST[=ZONE]"));
+    }
+
+    #[test]
+    fn added_machines_list_no_removed_node() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().join("cluster");
+        init(&directory, &["db1=a", "db2=b", "db3=c", "db4=a"]).unwrap();
+        init_without(&[NodeId(1), NodeId(2)], &directory, &["db5=b", "--add", "--replaces", "2"]).unwrap();
+        let node = NodeConfig::load(&directory.join("db5/node.toml")).unwrap();
+        assert_eq!(Vec::from_iter(node.cluster.nodes.iter().map(|entry| entry.id)), [3, 4, 5]);
+        let operator = ClientConfig::from_file(&directory.join("operator/client.toml")).unwrap();
+        assert_eq!(operator.seeds, ["db3:7101", "db4:7101", "db5:7101"]);
     }
 
     #[test]

@@ -1,20 +1,16 @@
 //! Certificates of applications and administrators.
 
 use super::{CertificateOptions, add};
+use crate::cluster::{ask_if_reachable, file_of_ca};
 use crate::error::CommandError;
 use crate::output::eprint;
 use crate::security::require_upgraded;
-use crate::signals::waiting_runtime;
-use evenkeel_client_core::{Client, ClientConfig, ClientFile, Error, TlsFiles};
+use evenkeel_client_core::{ClientFile, Error, TlsFiles};
 use evenkeel_local::bundles::{BundleError, Bundles};
 use evenkeel_local::ca::Owner;
 use evenkeel_model::catalogue::is_user_name;
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
-
-/// Certificates can be issued without a running cluster, so the check gives up soon.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub fn parse_user(name: &str) -> Result<String, &'static str> {
     let rule = "a user name must have 1 to 64 characters from a-z, A-Z, 0-9, +, =, comma, ., @, _ and -";
@@ -48,11 +44,7 @@ pub fn add_client(
         );
         return Ok(());
     };
-    // The layouts of `init` and `dev`.
-    let found = ["operator/client.toml", "../client.toml"]
-        .map(|name| directory.join(name))
-        .into_iter()
-        .find(|path| path.exists());
+    let found = file_of_ca(directory);
     let cluster = cluster.or(found.as_deref());
     match cluster.and_then(|cluster| has_user(cluster, user)) {
         Some(Ok(true)) => {}
@@ -83,11 +75,8 @@ fn application_file(cluster: &Path) -> Option<String> {
 
 /// Whether an upgraded cluster has this user; `None` if it cannot be reached.
 fn has_user(cluster: &Path, user: &str) -> Option<Result<bool, Error>> {
-    let config = ClientConfig::from_file(cluster).ok()?.for_operator();
-    waiting_runtime().ok()?.block_on(async {
-        let client = tokio::time::timeout(CHECK_TIMEOUT, Client::connect(config)).await.ok()?.ok()?;
-        let users = require_upgraded(&client).await.and(client.users().await);
-        client.close().await;
-        Some(users.map(|users| users.iter().any(|known| known.name == user)))
+    ask_if_reachable(cluster, async |client| {
+        let users = require_upgraded(client).await.and(client.users().await);
+        users.map(|users| users.iter().any(|known| known.name == user))
     })
 }

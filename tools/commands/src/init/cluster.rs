@@ -1,6 +1,7 @@
 //! A cluster's topology, and the configuration it implies for each process. Does no I/O.
 
 use crate::error::{CommandError, failure};
+use evenkeel_model::NodeId;
 use evenkeel_node::config::DataDirectories;
 use evenkeel_process::config::{AUTO, in_url};
 use serde::{Deserialize, Serialize};
@@ -147,15 +148,19 @@ impl Cluster {
 
     /// Removes a permanently lost node.
     pub fn forget_node(&mut self, node: u32) -> Result<(), CommandError> {
-        let is_lost = |machine: &&mut Machine| machine.node.is_some_and(|known| known.id == node);
-        let machine = self
-            .machines
-            .iter_mut()
-            .find(is_lost)
-            .ok_or_else(|| failure!("the cluster has no node {node}"))?;
-        machine.node = None;
-        self.machines.retain(Machine::has_any);
+        if self.nodes().all(|(_, known)| known.id != node) {
+            return Err(failure!("the cluster has no node {node}"));
+        }
+        self.forget_nodes(&[NodeId(node)]);
         Ok(())
+    }
+
+    /// Removes these nodes, as far as they are listed. Their machines keep their other roles.
+    pub fn forget_nodes(&mut self, nodes: &[NodeId]) {
+        for machine in &mut self.machines {
+            machine.node.take_if(|node| nodes.contains(&NodeId(node.id)));
+        }
+        self.machines.retain(Machine::has_any);
     }
 
     pub fn has_router(&self, host: &str) -> bool {
