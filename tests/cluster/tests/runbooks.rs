@@ -100,7 +100,7 @@ impl Traffic {
 #[test]
 fn every_leaked_secret_is_retired_under_traffic() {
     // That of a Vault token needs a Vault, so tests/cluster/vault/check.py runs it.
-    assert_eq!(PAGE.matches("\n### ").count(), 8, "every runbook is tested");
+    assert_eq!(PAGE.matches("\n### ").count(), 9, "every runbook is tested");
     let (address, bucket) = bucket::start("OLD");
     let mut site = Site::start(address);
     site.run("evenkeel table create orders --partition-key id; cp evenkeel-cluster/ca.pem sdk.pem");
@@ -136,11 +136,13 @@ fn every_leaked_secret_is_retired_under_traffic() {
     regain_access(&site);
     cut_off_a_node(&site);
     native.finish();
+    site.run(runbook::<1>("A machine that has left")[0]);
+    block_until!(value = site.metric("node", "evenkeel_revoked_certificates{"), value == 8);
 
     // Without a quorum, only the disk knows the list.
     HOSTS.into_iter().for_each(|host| site.stop(host, "node"));
     site.spawn("db1", "node");
-    block_until!(value = site.metric("node", "evenkeel_revoked_certificates{"), value == 7);
+    block_until!(value = site.metric("node", "evenkeel_revoked_certificates{"), value == 8);
     block_until!(value = site.metric("node", "evenkeel_revocation_list_age_seconds{"), value > 1);
 }
 

@@ -1,27 +1,19 @@
 //! Nodes that share one file and get their ids from the cluster, and a router that starts before them.
 
+mod rotation;
+
 use evenkeel_authentication::AccessKey;
 use evenkeel_cluster_tests::http::{create_table, now_s, signed};
-use evenkeel_cluster_tests::processes::{ChildGuard, signal};
+use evenkeel_cluster_tests::processes::ChildGuard;
 use evenkeel_cluster_tests::{Http, binary, data_directory, free_port, stopped_cluster, until};
 use hyper::Request;
 use serde_json::{Value, json};
-use std::cell::Cell;
 use std::fs;
-use std::hash::{BuildHasher, RandomState};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 use tempfile::TempDir;
 
 const TOKEN: &str = "0123456789abcdef";
 const KEY_ID: &str = "DECLAREDACCESSKEY";
-const UNTHROTTLED: (&str, &str) = ("EVENKEEL__ADMISSION__THROTTLE", "false");
-/// The shortest grace period and the slowest snapshots that a node accepts.
-const SLOW_REBUILDS: [(&str, &str); 3] = [
-    UNTHROTTLED,
-    ("EVENKEEL__CLUSTER__REPLACE_AFTER_SECONDS", "10"),
-    ("EVENKEEL__STORAGE__SNAPSHOT_BYTES_PER_SECOND", "1000000"),
-];
 
 struct Site {
     directory: TempDir,
@@ -100,34 +92,6 @@ impl Site {
 
     async fn until_reports(&self, index: usize, text: &str) {
         until!(found = get(self.ports[index] + 1, "/readyz", TOKEN).await, found.1.contains(text));
-    }
-
-    /// Stops a node for good, and returns once its successor is ready. That has a new name, address and directory.
-    async fn replace(&self, index: usize, mut node: ChildGuard, seeds: &mut [u16; 4]) -> ChildGuard {
-        signal("TERM", node.id());
-        until!(node.try_wait().expect("it is our child").is_some());
-        seeds[index] = free_port();
-        let (name, admin) = (format!("next{index}"), seeds[index] + 1);
-        let [own, listen] = [seeds[index], admin].map(|port| format!("127.0.0.1:{port}"));
-        let seeds = Vec::from_iter(seeds[1..].iter().map(|port| format!("127.0.0.1:{port}"))).join(",");
-        let identity = [
-            ("EVENKEEL__NODE__NAME", name.as_str()),
-            ("EVENKEEL__NODE__DATA", name.as_str()),
-            ("EVENKEEL__NODE__ADVERTISE", own.as_str()),
-            ("EVENKEEL__ADMIN__LISTEN", listen.as_str()),
-            ("EVENKEEL__CLUSTER__SEEDS", seeds.as_str()),
-        ];
-        let variables = [&identity[..], &SLOW_REBUILDS[..]].concat();
-        let mut node = self.start_with(index, &variables);
-        if index == 2 {
-            // A restart must not end its wait.
-            until!(found = get(admin, "/readyz", TOKEN).await, found.1.contains("still lacks a replica"));
-            assert_eq!(get(admin, "/livez", TOKEN).await.0, 200);
-            drop(node);
-            node = self.start_with(index, &variables);
-        }
-        until!(found = get(admin, "/readyz", TOKEN).await, found.0 == 200);
-        node
     }
 
     fn declare_user(&self, secret: &str) -> AccessKey {
@@ -236,74 +200,6 @@ async fn a_cluster_starts_in_any_order_and_replaces_wiped_nodes_only_with_a_quor
     site.rename("old3", "db1");
     let mut replaced = site.start_with(1, &[("EVENKEEL__NODE__ZONE", "db3")]);
     assert_eq!(replaced.until_exit().code(), Some(3), "a replaced volume cannot return");
-}
-
-#[tokio::test]
-async fn machines_replaced_in_turn_as_soon_as_each_is_ready_fail_no_request_and_lose_nothing() {
-    // With two shards per node, their snapshots take four seconds.
-    const LARGE_ITEMS: usize = 80;
-    let site = Site::new();
-    let _router = site.start_with(0, &[UNTHROTTLED]);
-    let nodes = [1, 2, 3].map(|index| site.start_with(index, &SLOW_REBUILDS));
-    site.run("bootstrap --cluster . --nodes 3");
-    let key = site.declare_user("the only secret key");
-    for port in site.ports {
-        until!(get(port + 1, "/readyz", TOKEN).await.0 == 200);
-    }
-    site.call(&key, "CreateTable", &create_table("orders", &[("pk", "S")])).await;
-    let table = json!({ "TableName": "orders" });
-    until!(
-        found = site.call(&key, "DescribeTable", &table).await,
-        found.1["Table"]["TableStatus"] == "ACTIVE"
-    );
-
-    let random = RandomState::new();
-    let item = |number: usize| {
-        let words = 0..if number < LARGE_ITEMS { 6_250 } else { 1 };
-        let text: String = words.map(|word| format!("{:016x}", random.hash_one((number, word)))).collect();
-        json!({ "pk": { "S": number.to_string() }, "text": { "S": text } })
-    };
-    let put = async |number: usize| {
-        site.call(&key, "PutItem", &json!({ "TableName": "orders", "Item": item(number) })).await
-    };
-    let check = async |number: usize| {
-        let item = item(number);
-        let read = json!({ "TableName": "orders", "Key": { "pk": item["pk"] }, "ConsistentRead": true });
-        let response = site.call(&key, "GetItem", &read).await;
-        assert!(response.1["Item"] == item, "item {number}: {:.300}", response.1.to_string());
-    };
-    for number in 0..LARGE_ITEMS {
-        // A small node may reject this burst.
-        until!(response = put(number).await, response.0 == 200);
-    }
-
-    let is_replaced = Cell::new(false);
-    let load = async {
-        let mut count = LARGE_ITEMS;
-        while !is_replaced.get() {
-            let (status, body) = put(count).await;
-            assert_eq!(status, 200, "item {count}: {body}");
-            check(count).await;
-            count += 1;
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        count
-    };
-    let orchestrator = async {
-        let (mut seeds, mut successors) = (site.ports, Vec::new());
-        for (index, node) in (1..).zip(nodes) {
-            successors.push(site.replace(index, node, &mut seeds).await);
-        }
-        is_replaced.set(true);
-        successors
-    };
-    let (count, mut successors) = tokio::join!(load, orchestrator);
-    // The last successor is needed only if another node stops.
-    signal("TERM", successors[0].id());
-    successors[0].until_exit();
-    for number in 0..count {
-        check(number).await;
-    }
 }
 
 #[tokio::test]

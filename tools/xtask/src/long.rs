@@ -103,6 +103,8 @@ enum Part {
     Guide,
     /// From the newest release to this commit and back, one process after the other, under load
     Upgrade,
+    /// Thirty machines replaced in both orders under load, trusting only /readyz, beside a canary
+    Replacements,
     /// A game day on five machines in three zones; a zone is lost
     Gameday,
     /// New versions zone by zone: a good one, and broken ones that must roll back
@@ -177,6 +179,10 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
     match arguments.part {
         Part::Crash => {
             let line = "cargo test --profile quick -p evenkeel-cluster-tests --test exclusive crash:: -- --nocapture";
+            on_program(Call::new(line).with("EVENKEEL_LONG", 1))
+        }
+        Part::Replacements => {
+            let line = "cargo test --workspace --test cluster unattended::rotation:: -- --nocapture";
             on_program(Call::new(line).with("EVENKEEL_LONG", 1))
         }
         Part::Limits => {
