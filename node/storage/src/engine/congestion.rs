@@ -78,6 +78,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             .then(|| room.next_multiple_of((max / ROOM_STEP_PART).next_power_of_two()))
     }
 
+    /// The bytes that all memtables may take.
+    pub fn memtable_budget(&self) -> u64 {
+        self.inner.state.partitions.borrow().bytes_max()
+    }
+
     /// Resolves once `has_room` holds. It is checked now, and whenever the memtables or the WAL may have more room.
     pub async fn until_room(&self, has_room: impl FnMut() -> bool) {
         self.inner.state.waiters.until(has_room).await;

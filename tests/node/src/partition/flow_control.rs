@@ -1,6 +1,6 @@
 //! Leaders pace their writers for the followers that their quorum needs.
 
-use super::world::{GENERATION, ID, World, descriptor, item, place};
+use super::world::{GENERATION, ID, Tuning, World, descriptor, item, place};
 use crate::harness::SECOND;
 use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::PartitionId;
@@ -25,11 +25,7 @@ fn cluster(leaders: [usize; 3], slow: &[usize], mutants: &'static [Mutant]) -> W
         (0..3).for_each(|core| world.create_of(id, core, descriptor(core).into()));
     }
     for (id, leader) in GROUPS.into_iter().zip(leaders) {
-        let replicas = [0, 1, 2].map(|core| world.shard(core).serving(id, GENERATION).unwrap());
-        assert!(world.until(10 * SECOND, |_| {
-            replicas.iter().for_each(|replica| _ = replica.pass_lead(descriptor(leader).member));
-            replicas[leader].serves()
-        }));
+        lead(&mut world, id, leader);
     }
     for &core in slow {
         let (disk, runtime) = (world.disk(core).clone(), world.runtime.clone());
@@ -43,6 +39,14 @@ fn cluster(leaders: [usize; 3], slow: &[usize], mutants: &'static [Mutant]) -> W
         });
     }
     world
+}
+
+fn lead(world: &mut World, id: PartitionId, leader: usize) {
+    let replicas = [0, 1, 2].map(|core| world.shard(core).serving(id, GENERATION).unwrap());
+    assert!(world.until(10 * SECOND, |_| {
+        replicas.iter().for_each(|replica| _ = replica.pass_lead(descriptor(leader).member));
+        replicas[leader].serves()
+    }));
 }
 
 /// A link delivers reports in order, but this network delays each by up to 100 us. An older report would then stand
@@ -203,18 +207,21 @@ fn a_writer_resumes_when_the_reports_are_lifted() {
 }
 
 #[test]
-fn a_writer_waits_for_one_follower_at_most_four_times_the_pause_of_the_other() {
-    let mut world = cluster([0; 3], &[], &[]);
-    world.pass(SECOND);
-    let paused_ns = world.runtime.now_ns();
-    report_room(&world, Some(0));
-    world.pass(10 * MILLISECOND);
-    report_room(&world, None);
-    let now_ns = world.runtime.now_ns();
-    report_room_of(&world, 1, Some(0));
-    let resumed_ns = wait_for_room(&world);
-    world.pass(SECOND);
-    assert_eq!(resumed_ns.get(), Some(now_ns + 4 * (now_ns - paused_ns)));
+fn a_follower_counts_as_saturated_for_a_flush_cycle_of_the_memtables() {
+    let small: Tuning = |engine, _| engine.table_bytes_max = 1 << 20;
+    let large: Tuning = |engine, _| engine.table_bytes_max = 256 << 20;
+    for (tuning, pause_seconds, waits) in
+        [(small, 4, true), (small, 6, false), (large, 30, true), (large, 34, false)]
+    {
+        let mut world = World::tuned(1, 1 << 20, None, tuning);
+        lead(&mut world, ID, 0);
+        world.pass(SECOND);
+        report_room_of(&world, 2, Some(0));
+        report_room_of(&world, 2, None);
+        world.pass(pause_seconds * SECOND);
+        report_room_of(&world, 1, Some(0));
+        assert_eq!(world.partition(0).is_congested(DEMAND), waits, "after {pause_seconds} s");
+    }
 }
 
 #[test]

@@ -5,8 +5,7 @@
 //! same follower.
 //!
 //! One slow follower is left behind. But two followers of similar speed fill up in turn, and the quorum soon needs the
-//! one that it has just left behind. So if both have been full lately, the leader waits for each, as long as it keeps up
-//! and its pauses are not much longer than the other's.
+//! one that it has just left behind. So if both have been full lately, the leader waits for each, as long as it keeps up.
 //!
 //! Reports only delay new writes. Replication and flushes never wait for them, so leaders cannot deadlock.
 
@@ -29,15 +28,13 @@ const DRAIN_WAIT_MAX: Duration = Duration::from_millis(10);
 const REPORT_TTL_NS: u64 = 600_000_000;
 /// An unchanged report is repeated after this long.
 const REPEAT_NS: u64 = REPORT_TTL_NS / 3;
-/// A follower counts as saturated for this long after it had no room.
-const SATURATED_NS: u64 = 5_000_000_000;
+/// A follower counts as saturated for at least this long after it had no room.
+const SATURATED_NS_MIN: u64 = 5_000_000_000;
+/// It also does for as long as a flush of all memtables takes at this low rate. A saturated follower has room for part of
+/// each flush cycle. If it were forgotten then, the other would be left to use up its memory, and would pause far longer.
+const SLOW_FLUSH_BYTES_PER_SECOND: u64 = 8 << 20;
 /// The longest wait for a follower that the quorum can do without.
-const GRACE_NS_MAX: u64 = 1_000_000_000;
-/// That wait is also at most this many times the other follower's pause. While the quorum did without a follower, it may
-/// have used up its memory, and its throttle then pauses for far longer than writers are used to.
-const GRACE_PAUSES: u64 = 4;
-/// With each pause of a follower, its longest recent one fades by 1/N.
-const PAUSE_DECAY_PART: u64 = 8;
+const GRACE_NS: u64 = 1_000_000_000;
 /// A report of no room is lifted no sooner than this. That bounds the rate of reports while room comes and goes, and
 /// keeps the two apart on a network with jitter: in the wrong order, they would stop the leader until the first expires.
 const HOLD_NS: u64 = 200_000;
@@ -74,21 +71,10 @@ struct Follower {
     /// The leader's chosen slot at that time.
     chosen: Slot,
     saturated_until: Time,
+    /// When this entry is dropped.
+    expires_at: Time,
     /// When it last had room and was not behind.
     kept_up_at: Time,
-    /// Since when it has had no room.
-    full_since: Option<Time>,
-    /// The longest of its recent times without room.
-    pause_ns: u64,
-}
-
-impl Follower {
-    /// Until when the leader waits for this follower, although the quorum could do without it.
-    fn grace_end(&self, followers: &[Follower]) -> Time {
-        let others = followers.iter().filter(|other| other.id != self.id);
-        let grace_ns = others.map(|other| other.pause_ns * GRACE_PAUSES).max().unwrap_or(GRACE_NS_MAX);
-        self.kept_up_at.after(grace_ns.min(GRACE_NS_MAX))
-    }
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
@@ -198,18 +184,14 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let mut followers = group.room.received.borrow_mut();
         let before = followers.iter().position(|one| one.id == id).map(|at| followers.swap_remove(at));
         let is_full = room_bytes == Some(0);
+        // The leader's budget stands for the follower's.
+        let cycle = Duration::from_secs(self.engine().memtable_budget() / SLOW_FLUSH_BYTES_PER_SECOND);
+        let expires_at = now.after(SATURATED_NS_MIN.max(cycle.as_nanos() as u64));
         let saturated_until = match &before {
-            _ if is_full => now.after(SATURATED_NS),
+            _ if is_full => expires_at,
             Some(before) => before.saturated_until,
             None => now,
         };
-        let mut full_since = before.as_ref().and_then(|before| before.full_since);
-        let mut pause_ns = before.as_ref().map_or(0, |before| before.pause_ns);
-        if is_full {
-            full_since.get_or_insert(now);
-        } else if let Some(since) = full_since.take() {
-            pause_ns = (now.0 - since.0).max(pause_ns - pause_ns / PAUSE_DECAY_PART);
-        }
         // A report precedes the acknowledgement of its entries, so the previous report's slot is the measure.
         let behind = before.filter(|before| is_full || progress.matched < before.chosen);
         let (kept_up_at, chosen) =
@@ -220,9 +202,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             reported_at: now,
             chosen,
             saturated_until,
+            expires_at,
             kept_up_at,
-            full_since,
-            pause_ns,
         });
         if !is_full {
             self.engine().wake_waiters();
@@ -238,7 +219,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
         let now = self.hub().now();
         let ends = followers.iter().flat_map(|one| {
-            [one.reported_at.after(REPORT_TTL_NS), one.grace_end(&followers), one.saturated_until]
+            [one.reported_at.after(REPORT_TTL_NS), one.kept_up_at.after(GRACE_NS), one.saturated_until]
         });
         if let Some(end) = ends.filter(|&end| now < end).min() {
             self.engine().wake_waiters_at(end.0);
@@ -256,7 +237,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     fn needs_full_follower(self, group: &Group) -> bool {
         let (now, environment) = (self.hub().now(), self.partition.environment(&group.places));
         let (members, mut followers) = (group.replica.configuration(), group.room.received.borrow_mut());
-        followers.retain(|one| members.contains(one.id) && now < one.reported_at.after(SATURATED_NS));
+        followers.retain(|one| members.contains(one.id) && now < one.expires_at);
         let disks = self.hub().peers.full_disks.borrow();
         let has_full_disk =
             |id: MemberId| group.places.core(id).is_some_and(|core| disks.is_full(Some(core)));
@@ -277,7 +258,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let is_saturated = |one: &Follower| is_full(one) || now < one.saturated_until;
         let is_needed = |one: &Follower| {
             !has_quorum_without(&is_full)
-                || now < one.grace_end(&followers) && !has_quorum_without(&is_saturated)
+                || now < one.kept_up_at.after(GRACE_NS) && !has_quorum_without(&is_saturated)
                 || self.mutant_enabled(mutants::PACED_BY_ANY_FOLLOWER)
         };
         group.leads()
