@@ -409,6 +409,7 @@ mod tests {
                 "python",
                 "oracle",
                 "upgrade",
+                "replacements",
                 "kubernetes",
                 "console",
                 "archive",
