@@ -291,10 +291,15 @@ fn start(config: &CoreConfig) -> Result<(Rc<Reactor>, Option<LocalExecutor>), Co
     }
     // Before pinning, so that the I/O threads may run on other CPUs.
     let reactor = Reactor::portable().map_err(|error| start_error(config, error))?;
-    if let Placement::Fixed(cpu) = config.placement {
-        system::pin_thread(cpu).map_err(|error| start_error(config, error))?;
-    }
+    pin(config)?;
     Ok((reactor, None))
+}
+
+fn pin(config: &CoreConfig) -> Result<(), CoreError> {
+    match config.placement {
+        Placement::Unbound => Ok(()),
+        Placement::Fixed(cpu) => system::pin_thread(cpu).map_err(|error| start_error(config, error)),
+    }
 }
 
 fn start_error(config: &CoreConfig, error: io::Error) -> CoreError {
@@ -308,12 +313,11 @@ fn start_io_uring(config: &CoreConfig) -> Result<(Rc<Reactor>, LocalExecutor), C
     }
     let refused = |source| CoreError::Ring { guards: machine::guards(), limits, source };
     let reactor = with_retry(Reactor::io_uring, is_out_of_memory).map_err(refused)?;
-    let placement = match config.placement {
-        Placement::Unbound => glommio::Placement::Unbound,
-        Placement::Fixed(cpu) => glommio::Placement::Fixed(cpu),
-    };
+    // glommio's own pinning panics on a topology that it cannot parse, such as the package id -1 of some ARM machines.
+    // Pinning comes first, so that the executor's memory is on the CPU's NUMA node.
+    pin(config)?;
     let make = || {
-        LocalExecutorBuilder::new(placement.clone())
+        LocalExecutorBuilder::new(glommio::Placement::Unbound)
             .name(&config.name)
             .io_memory(EXECUTOR_MEMORY_BYTES)
             .ring_depth(EXECUTOR_RING_ENTRIES)

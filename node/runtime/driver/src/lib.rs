@@ -5,7 +5,7 @@
 //! production those are glommio and io_uring; the portable backend ([`IoBackend`]) has a small executor, epoll and a
 //! thread pool. The API is safe even if misused: the reactor owns each buffer until its operation completes.
 //!
-//! Only glommio's tasks, run queue and thread placement are used. Its timers and IO would never complete,
+//! Only glommio's tasks and run queue are used. Its timers and IO would never complete,
 //! because the core sleeps in its own ring.
 //!
 //! This crate does not interpret the data it stores or sends.

@@ -192,6 +192,9 @@ pub fn is_clock_synchronised() -> Option<bool> {
 
 /// The CPU's timestamp counter, if invariant. It keeps running while a VM and its clocks are paused. Falls back to
 /// nanoseconds on the clock that excludes suspend.
+///
+/// aarch64 has no such counter. The only one that Linux lets a process read, `CNTVCT_EL0`, is the source of the kernel's
+/// clocks, so a hypervisor that hides a pause from them hides it from the counter too.
 pub fn ticks() -> u64 {
     #[cfg(target_arch = "x86_64")]
     if has_invariant_tsc() {
