@@ -3,6 +3,7 @@
 #
 #   image.sh WORK base [ROOT]                 gets the base image: pulls it, or makes it of the Debian root directory ROOT
 #   image.sh WORK build PACKAGE NAME ARCHIVE  writes the image NAME to ARCHIVE, which `docker load` reads
+#   image.sh WORK push NAME ARCHIVE...        pushes one ARCHIVE per architecture as the single image NAME; needs buildah
 #
 # WORK is a directory for buildah's images, so that the user's own stay as they are.
 set -Eeuo pipefail
@@ -54,8 +55,28 @@ build() {
     rm "$work/image.tar"
 }
 
+push() {
+    local name=$1 list archive image duplicate
+    [ $# -ge 2 ] || fail "usage: image.sh WORK push NAME ARCHIVE..."
+    mkdir -p "$work"
+    # A new name, so that the list cannot hold images of an earlier run.
+    list=$(images manifest create "list-$(date +%s%N)")
+    for archive in "${@:2}"; do
+        # Debian 12's buildah cannot read a compressed archive.
+        gzip --decompress <"$archive" >"$work/image.tar"
+        image=$(images pull --quiet "docker-archive:$work/image.tar")
+        rm "$work/image.tar"
+        images manifest add "$list" "$image"
+    done
+    duplicate=$(images manifest inspect "$list" | sed -n 's/.*"architecture": "\(.*\)".*/\1/p' | sort | uniq --repeated)
+    [ -z "$duplicate" ] || fail "two archives are for $duplicate; give one per architecture"
+    # Docker's format keeps the health check.
+    images manifest push --all --format v2s2 "$list" "docker://$name"
+}
+
 case $step in
     base) get_base "${3:-}" ;;
     build) build "${@:3}" ;;
+    push) push "${@:3}" ;;
     *) fail "unknown step $step" ;;
 esac

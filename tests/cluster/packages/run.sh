@@ -238,6 +238,13 @@ is_refused_without_io_uring() {
     grep -q io_uring "$work/refused"
 }
 
+# The registry is only unpacked, because installing it would start a service on all addresses.
+publishes() {
+    (cd "$work" && apt-get download docker-registry) &&
+        dpkg-deb --extract "$work"/docker-registry_*.deb "$work/registry" &&
+        PATH=$work/registry/usr/bin:$PATH python3 "$here/publishing.py"
+}
+
 services=(evenkeel-node evenkeel-metadata evenkeel-router evenkeel-canary)
 boot
 check "the package needs no other one" on dpkg --install /evenkeel.deb
@@ -270,6 +277,7 @@ check "requiring io_uring there fails with the reason" is_refused_without_io_uri
 check "the default command is healthy and reachable from outside" \
     bash "$here/published.sh" "$debian" "$(dirname "$package")" "$work/container" "$work/usual.json"
 check "with a mounted configuration the default command is a node" runs_a_node_if_configured
+check "releases are merged and published, to registries on loopback" publishes
 
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ]
