@@ -117,6 +117,8 @@ enum Part {
     Archive,
     /// Metrics of every kind of process, the rules and the dashboard, checked by promtool and Prometheus
     Prometheus,
+    /// An aarch64 build under QEMU: the demo, the tests of formats and SIMD kernels, and data written on x86-64
+    Arm,
 }
 
 /// Runs one part and prints how many tests ran.
@@ -229,6 +231,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
         Part::Rollout => vec![Call::new("bash tests/cluster/rollout/run.sh")],
         Part::Console => on_program(Call::new("bash tests/cluster/console/run.sh")),
         Part::Prometheus => on_program(Call::new("bash tests/cluster/prometheus/run.sh")),
+        Part::Arm => on_program(Call::new("bash tests/cluster/arm/run.sh")),
         Part::Archive => {
             let call = Call::new("bash tests/cluster/archive/run.sh");
             on_program(match arguments.only {
@@ -413,7 +416,8 @@ mod tests {
                 "kubernetes",
                 "console",
                 "archive",
-                "prometheus"
+                "prometheus",
+                "arm"
             ]
         );
     }
