@@ -120,28 +120,18 @@ pub(crate) fn require_member<D: Disk, R: Runtime>(
     session: &Session,
     kind: Option<Kind>,
 ) -> Result<(), Rejection> {
-    match removed_peer(context, session) {
-        Some(node) if !is_open_to_removed_nodes(kind) => {
-            context.counts.denied.update(|count| count + 1);
+    reject_removed(removed_peer(context, session), kind)
+        .inspect_err(|_| context.counts.denied.update(|count| count + 1))
+}
+
+/// Rejects a request if its sender is a `removed` node, unless that node needs it to learn of its removal.
+pub(crate) fn reject_removed(removed: Option<NodeId>, kind: Option<Kind>) -> Result<(), Rejection> {
+    match removed {
+        Some(node) if !kind.is_some_and(Kind::is_open_to_removed_nodes) => {
             Err(ControlError::Removed(node).into())
         }
         _ => Ok(()),
     }
-}
-
-/// Whether a removed node needs this request to find the catalogue's leader, which then tells it to stop.
-pub(crate) fn is_open_to_removed_nodes(kind: Option<Kind>) -> bool {
-    matches!(
-        kind,
-        Some(
-            Kind::Hello
-                | Kind::AskMembership
-                | Kind::RegisterNode
-                | Kind::ShardReport
-                | Kind::HealthReport
-                | Kind::RequestBatch
-        )
-    )
 }
 
 /// Records a denial and returns its response.

@@ -1,6 +1,6 @@
 //! The service of a dedicated metadata server, which has a partition map and no disk.
 
-use crate::access::is_open_to_removed_nodes;
+use crate::access::reject_removed;
 use crate::access::rules::{admits, role_denial};
 use crate::audit::{is_denial, request_event, revoked_event, with_outcome};
 use crate::limits::DRAIN_TIMEOUT;
@@ -11,7 +11,7 @@ use crate::session::{Channel, Session, detach};
 use crate::transport::Transport;
 use evenkeel_audit::Queue;
 use evenkeel_control::metadata::MapUpdater;
-use evenkeel_control::{ControlError, DropGuard, Nodes};
+use evenkeel_control::{DropGuard, Nodes};
 use evenkeel_host::{Disk, Histogram, Runtime};
 use evenkeel_model::catalogue::{SecurityRow, SecurityRows, security_prefix};
 use evenkeel_model::{ClusterId, ShardAddr, ShardId};
@@ -230,12 +230,7 @@ impl<R: Runtime> MetadataService<R> {
 /// A metadata server serves nothing that depends on a user's permissions, so roles suffice.
 fn check(nodes: &Nodes, session: &Session, kind: Option<Kind>) -> Result<(), Rejection> {
     session.check(kind)?;
-    if let Some(node) = session.principal.node
-        && nodes.is_gone(node)
-        && !is_open_to_removed_nodes(kind)
-    {
-        return Err(ControlError::Removed(node).into());
-    }
+    reject_removed(session.principal.node.filter(|&node| nodes.is_gone(node)), kind)?;
     match kind.filter(|&kind| !admits(kind, session.principal)) {
         Some(kind) => Err(Rejection::new(Cause::Forbidden, role_denial(session, kind))),
         None => Ok(()),

@@ -38,6 +38,8 @@ struct Properties {
     one_way: bool,
     /// Its handler reads [tagged fields](crate::tagged).
     tagged: bool,
+    /// A removed node may still send it, to find the catalogue's leader and be told to stop.
+    open_to_removed: bool,
 }
 
 /// Implements [`Message`] for types that are named after their kind.
@@ -134,7 +136,8 @@ macro_rules! kinds {
             }
 
             const fn properties(self) -> Properties {
-                const NONE: Properties = Properties { timed: false, one_way: false, tagged: false };
+                const NONE: Properties =
+                    Properties { timed: false, one_way: false, tagged: false, open_to_removed: false };
                 match self {
                     $(Kind::$name => Properties { $($property: true,)* ..NONE },)*
                 }
@@ -226,7 +229,7 @@ kinds! {
     }
     /// Reports to the control plane, or queries it.
     requests Control(ControlKind) {
-        ShardReport = 0x0050, Node;
+        ShardReport = 0x0050, Node, open_to_removed;
         DescribeCluster = 0x0052, Monitor;
         ShardWishes = 0x0053, Node;
         DescribeHealth = 0x005D, Monitor;
@@ -239,12 +242,12 @@ kinds! {
     }
     /// Runs or monitors the cluster. It needs no user's permission, and only its denial is audited.
     requests Cluster(ClusterKind) {
-        Hello = 0x0001, Anyone;
+        Hello = 0x0001, Anyone, open_to_removed;
         Ping = 0x0009, Anyone, one_way;
         PartitionState = 0x000A, Monitor;
         CreatePartition<'_> = 0x0020, Node;
         DropPartition = 0x0021, Node;
-        RegisterNode = 0x0022, Node;
+        RegisterNode = 0x0022, Node, open_to_removed;
         ReplaceMember = 0x0023, Node;
         Rejoin = 0x0024, Node;
         GrowGroup = 0x0030, Node;
@@ -254,14 +257,14 @@ kinds! {
         ArchiveUpTo = 0x0054, Node;
         BeginWithContent<'_> = 0x0055, Node;
         AskArchive = 0x0056, Monitor;
-        HealthReport = 0x005C, Node;
+        HealthReport = 0x005C, Node, open_to_removed;
         RenewSettings = 0x0060, Node;
         AskSettings = 0x0061, Monitor;
         TakeShares = 0x0062, RouterOrNode;
         AskHeat = 0x0063, Monitor;
         RenewDuties<'_> = 0x0064, Node;
         AskClock = 0x0065, Monitor;
-        RequestBatch = 0x0066, Node;
+        RequestBatch = 0x0066, Node, open_to_removed;
         AskVersions = 0x0070, Monitor;
         FindTrace = 0x0082, Monitor;
         AskSlowest = 0x0083, Monitor;
@@ -292,7 +295,7 @@ kinds! {
         FinishCall = 0x0243, RouterOnly;
         LocateNode = 0x0272, Anyone;
         ComparePerformance = 0x0273, Node;
-        AskMembership = 0x0290, Monitor;
+        AskMembership = 0x0290, Monitor, open_to_removed;
         Enroll = 0x0292, Node;
         AskRuns = 0x02A0, Monitor;
     }
@@ -416,6 +419,11 @@ impl Kind {
     pub const COUNTED: [Kind; select(false).1] = *select(false).0.first_chunk().expect("a subset");
     /// The requests with a latency histogram.
     pub const TIMED: [Kind; select(true).1] = *select(true).0.first_chunk().expect("a subset");
+
+    /// Whether the certificate of a removed node is accepted for this request.
+    pub const fn is_open_to_removed_nodes(self) -> bool {
+        self.properties().open_to_removed
+    }
 
     pub(crate) const fn accepts_fields(self) -> bool {
         self.properties().tagged
