@@ -78,8 +78,6 @@ pub const LOOKUPS_AT_ONCE_MAX: usize = 256;
 pub const LOOKUPS_WAITING_MAX: usize = 1 << 18;
 /// Refresh interval of the metadata server list.
 pub const SERVERS_ASKED_EVERY: Duration = Duration::from_secs(10);
-/// How often a client replaces its list of nodes. All clients ask the catalogue's leader, and the list can be long.
-pub const NODES_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum interval between refreshes, even if no server responds.
 pub const SERVERS_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum nodes tried per refresh.

@@ -85,6 +85,16 @@ impl CatalogueReplicas {
         route
     }
 
+    /// Records the replicas that the leader of this route lists.
+    pub(crate) fn replace_followers(&self, route: &Route, leader: &Target, mut replicas: Vec<Target>) {
+        replicas.retain(|replica| replica.place != leader.place);
+        replicas.insert(0, leader.clone());
+        let known = route.replicas.targets();
+        if replicas.iter().any(|replica| !known.contains(replica)) {
+            self.keep(Replicas::new(replicas));
+        }
+    }
+
     /// Records the leader reached through this route and hint.
     pub(crate) fn lead(&self, route: &Route, leader: &Target, hint: &Hint) {
         route.replicas.prefer(leader);

@@ -7,9 +7,7 @@
 //! In a stretched cluster, other regions' servers are used only while none in the client's region is healthy.
 
 use crate::client::Inner;
-use crate::limits::{
-    CONNECT_TIMEOUT, NODES_ASKED_MAX, NODES_REFRESH_INTERVAL, SERVERS_ASKED_EVERY, SERVERS_PAUSE,
-};
+use crate::limits::{CONNECT_TIMEOUT, NODES_ASKED_MAX, SERVERS_ASKED_EVERY, SERVERS_PAUSE};
 use crate::routing::balancer::Balancer;
 use crate::transport::exchange::call_once;
 use crate::transport::links::{Link, Links};
@@ -309,7 +307,7 @@ pub(crate) async fn run_discovery(inner: Arc<Inner>) {
         }
         // The cluster may be upgraded or rolled back at any time.
         let leader = inner.find_leader(Instant::now() + CONNECT_TIMEOUT).await;
-        if leader.is_ok() && nodes_refreshed.elapsed() >= NODES_REFRESH_INTERVAL {
+        if leader.is_ok() && nodes_refreshed.elapsed() >= inner.nodes_refresh_interval() {
             inner.refresh_nodes().await;
             nodes_refreshed = Instant::now();
         }

@@ -2,13 +2,17 @@
 
 use crate::client::Inner;
 use crate::erased::BoxFuture;
-use crate::limits::CONNECT_HEAD_START;
+use crate::limits::{CONNECT_HEAD_START, SERVERS_ASKED_EVERY};
 use crate::routing::router_seed;
 use crate::transport::connection::ConnectFailure;
 use crate::transport::race::first;
 use evenkeel_caller::{Error, Replicas, SeedFailure, Target};
 use evenkeel_model::ShardId;
 use evenkeel_wire::message::NodeAddress;
+use std::time::Duration;
+
+/// On average, a client fetches at most this many nodes per refresh of the metadata servers.
+const NODES_PER_REFRESH: usize = 64;
 
 impl Inner {
     /// Tries the seeds, then previously known nodes, and returns the catalogue's replicas. An unresponsive node does
@@ -26,13 +30,23 @@ impl Inner {
         })
     }
 
-    /// Replaces the known nodes with those of the catalogue's leader, so that removed ones are no longer contacted.
+    /// A small cluster can have all its machines replaced within minutes, and a client that misses that cannot find it
+    /// again. In a large one the list is long, and all clients ask the catalogue's leader for it.
+    pub(crate) fn nodes_refresh_interval(&self) -> Duration {
+        let count = self.links.dialer().nodes().len();
+        SERVERS_ASKED_EVERY * count.div_ceil(NODES_PER_REFRESH) as u32
+    }
+
+    /// Replaces the known nodes and catalogue replicas with those that the catalogue's leader lists. Otherwise the
+    /// client would wait for removed nodes when that leader fails.
     pub(crate) async fn refresh_nodes(&self) {
         let Some(route) = self.holders.route() else { return };
-        let leader = self.links.link(route.replicas.first());
-        if let Some(nodes) = self.links.dialer().current_nodes(&leader).await {
-            self.links.retain_nodes(&nodes);
-        }
+        let leader = route.replicas.first();
+        let Some(handshake) = self.links.dialer().repeat_handshake(&self.links.link(leader)).await else {
+            return;
+        };
+        self.links.retain_nodes(&handshake.nodes);
+        self.holders.replace_followers(&route, leader, handshake.catalogue_targets());
     }
 
     /// Tries the nodes that a seed resolves to.
@@ -53,9 +67,7 @@ impl Inner {
     async fn handshake_replicas(&self, address: &str) -> Result<Replicas, ConnectFailure> {
         let connection = self.links.dialer().dial(address).await?;
         let handshake = connection.handshake().clone();
-        let places = handshake.catalogue.iter();
-        let holders: Vec<Target> =
-            places.filter_map(|&place| Target::find(&handshake.nodes, place)).collect();
+        let holders = handshake.catalogue_targets();
         if holders.is_empty() {
             return Err(ConnectFailure::new("it knows no catalogue node"));
         }

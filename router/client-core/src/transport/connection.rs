@@ -53,6 +53,13 @@ pub(crate) struct Handshake {
     pub(crate) catalogue: Vec<ShardAddr>,
 }
 
+impl Handshake {
+    /// The addresses of the catalogue's replicas.
+    pub(crate) fn catalogue_targets(&self) -> Vec<Target> {
+        self.catalogue.iter().filter_map(|&place| Target::find(&self.nodes, place)).collect()
+    }
+}
+
 impl From<&ArchivedWelcome> for Handshake {
     fn from(welcome: &ArchivedWelcome) -> Handshake {
         Handshake {
@@ -192,10 +199,10 @@ impl Dialer {
         self.learn(current);
     }
 
-    /// Repeats a connection's handshake, and returns the nodes that its server knows now.
-    pub(crate) async fn current_nodes(&self, link: &Arc<Link>) -> Option<Vec<NodeAddress>> {
+    /// Repeats a connection's handshake, to learn what its server knows now.
+    pub(crate) async fn repeat_handshake(&self, link: &Arc<Link>) -> Option<Handshake> {
         let frame = call_once(link, &self.hello(), Kind::Welcome).await.ok()?;
-        Some(Handshake::from(decode::<Welcome>(&frame).ok()?).nodes)
+        Some(Handshake::from(decode::<Welcome>(&frame).ok()?))
     }
 
     fn hello(&self) -> Hello {

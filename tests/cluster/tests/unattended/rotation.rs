@@ -7,7 +7,7 @@ use evenkeel_client_core::ClientConfig;
 use evenkeel_client_core::health::probe;
 use evenkeel_cluster_tests::http::create_table;
 use evenkeel_cluster_tests::processes::{ChildGuard, signal};
-use evenkeel_cluster_tests::{free_port, until};
+use evenkeel_cluster_tests::{free_port, native, until};
 use serde_json::json;
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -230,6 +230,7 @@ async fn machines_replaced_in_either_order_fail_no_request_lose_nothing_and_are_
         until!(response = put(number).await, response.0 == 200);
     }
 
+    let idle_client = native::connect(&site.directory.path().join("client.toml")).await;
     let canary = is_long.then(|| start_canary(&site));
     if is_long {
         group.print_times().await;
@@ -263,6 +264,10 @@ async fn machines_replaced_in_either_order_fail_no_request_lose_nothing_and_are_
         site.run(&format!("node remove {name} --cluster ."));
     }
     group.until_as_new().await;
+    idle_client.list_tables(None, 1).await.expect("it has followed the cluster without any request");
+    // The router saves the nodes that its client knows, newest first.
+    let file = site.directory.path().join("certs/all/router.seeds");
+    until!(saved = fs::read_to_string(&file).expect("it exists"), saved.lines().rev().eq(group.seeds()));
     if let Some((_process, port)) = &canary {
         group.print_times().await;
         tokio::time::sleep(ALARM_DELAY).await;
