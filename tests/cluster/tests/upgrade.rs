@@ -7,7 +7,8 @@
 use evenkeel_client_core::{Distance, Error, KeyType, TableDefinition, VectorIndex};
 use evenkeel_cluster_tests::applications::{Applications, TABLE};
 use evenkeel_cluster_tests::cluster::{change_file, console_file, node_file};
-use evenkeel_cluster_tests::{Cluster, binary, data_directory, until};
+use evenkeel_cluster_tests::processes::ChildGuard;
+use evenkeel_cluster_tests::{Cluster, binary, data_directory, free_port, until};
 use evenkeel_model::compact::Format;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -197,6 +198,10 @@ impl Upgraded {
         self.cluster.stop(0).await;
         let data = &self.cluster.data;
         let (own, copy) = (data.join("node-1"), data.join("copy-of-node-1"));
+        // A node may stop while it preallocates a WAL segment. That file has no records, and every release deletes it.
+        let unfinished = ["-name", "segment-*.log.tmp", "-delete"].map(OsStr::new);
+        let deleted = output("find".as_ref(), &[&[own.as_os_str()], &unfinished[..]].concat()).await;
+        assert!(deleted.status.success(), "{deleted:?}");
         let copied = output("cp".as_ref(), &["-a".as_ref(), own.as_ref(), copy.as_ref()]).await;
         assert!(copied.status.success(), "{copied:?}");
         let config = copy.join("node.toml");
@@ -264,6 +269,48 @@ async fn shard_counts_stay_fixed_and_a_console_works_until_the_upgrade_is_finali
     assert!(error.contains("access denied for console"), "{error}");
     command("rollout --finish", data).await.expect("all processes are upgraded");
     command("rollout --check-shards 2", data).await.expect("it cannot roll back");
+}
+
+/// Starts this release as an empty fourth node in the first node's zone, and returns the URL of its `/readyz`.
+fn start_fourth_node(data: &Path) -> (ChildGuard, String) {
+    let file = node_file(data, 4);
+    std::fs::create_dir(data.join("node-4")).expect("a directory of the test");
+    let text = std::fs::read_to_string(node_file(data, 1)).expect("`dev` wrote it");
+    std::fs::write(&file, text.replace("certs/node-1.", "certs/node-4.")).expect("a file of the test");
+    let port = free_port();
+    change_file(&file, |config| {
+        config["node"]["id"] = 4.into();
+        let nodes = config["cluster"]["nodes"].as_array_mut().expect("a list");
+        let mut own = nodes[0].clone();
+        own["id"] = 4.into();
+        own["port"] = port.into();
+        nodes.push(own);
+    });
+    let admin = format!("127.0.0.1:{}", port + 1);
+    let mut command = binary::command(&["node", "--config", file.to_str().expect("text")]);
+    (ChildGuard::spawn(command.env("EVENKEEL__ADMIN__LISTEN", &admin)), format!("http://{admin}/readyz"))
+}
+
+#[tokio::test]
+async fn a_new_node_under_the_former_leader_waits_for_replicas_of_other_zones() {
+    let former = former();
+    let directory = data_directory();
+    let mut cluster = Cluster::start(&former, directory.path(), |_| ()).await;
+    cluster.until_synced().await;
+    cluster.kill(2).await;
+    let (_node, url) = start_fourth_node(directory.path());
+    let readiness = async || {
+        let request = hyper::Request::get(&url).body(Default::default()).expect("it is valid");
+        let response = evenkeel_http::fetch(request, 1 << 16).await.ok()?;
+        Some((response.status().is_success(), String::from_utf8_lossy(response.body()).into_owned()))
+    };
+    let waiting = until!(
+        found = readiness().await,
+        found.as_ref().is_some_and(|(is_ready, reason)| *is_ready || reason.contains("still lack"))
+    );
+    assert!(matches!(waiting, Some((false, _))), "{waiting:?}");
+    cluster.respawn(2, &former).await;
+    until!(found = readiness().await, matches!(found, Some((true, _))));
 }
 
 #[tokio::test]
