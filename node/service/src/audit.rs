@@ -216,8 +216,12 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
         access: Option<(ItemAccess, Arc<str>)>,
         response: &Response,
     ) {
-        if is_denial(response) || response.is_err() && removed_peer(&self.context, session).is_some() {
+        if is_denial(response) {
             self.queue.push(with_outcome(self.event(session, frame), response));
+        } else if response.is_err() && removed_peer(&self.context, session).is_some() {
+            let mut event = self.event(session, frame);
+            event.set_error(Outcome::Denied, "NodeRemoved", None);
+            self.queue.push(event);
         } else if let Some((access, table)) =
             access.or_else(|| self.audited_access(session, frame)).filter(|_| !is_repeated(response))
         {

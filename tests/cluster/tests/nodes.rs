@@ -161,6 +161,7 @@ async fn a_node_joins_through_any_peer_and_is_locked_out_once_it_is_removed() {
         |error: &Option<Error>| error.as_ref().is_some_and(|error| error.cause() == Some(Cause::NodeRemoved));
     until!(error = items.put(&json!({ "k": "a" })).await.err(), is_denied(&error));
     until!(error = items.query("a").await.err(), is_denied(&error));
+    until!(text = dev.text_of(&["audit", "show", "--outcome", "denied"]), text.contains("(node 4)"));
     signal("CONT", fourth.id());
     assert_eq!(fourth.until_exit().code(), Some(3), "it was only paused");
     assert_eq!(dev.json_of(&["node", "list"]).as_array().map(Vec::len), Some(3));
