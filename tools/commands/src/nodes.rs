@@ -1,7 +1,7 @@
 //! `evenkeel node list`, `drain` and `remove`: the nodes of a cluster, and how they leave it.
 
 use crate::cluster::ClusterArguments;
-use crate::error::CommandError;
+use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, eprint, print, print_json, size, span};
 use crate::versions;
 use clap::Subcommand;
@@ -42,7 +42,7 @@ pub enum NodesCommand {
         /// Drain even without a destination. The replicas move once a suitable node is up.
         #[arg(long, conflicts_with = "cancel")]
         force: bool,
-        /// Wait until the drain finishes or is cancelled.
+        /// Wait until the drain finishes. Fails if it is cancelled meanwhile.
         #[arg(long)]
         wait: bool,
         /// Cancel the drain: the node keeps its replicas and accepts new ones.
@@ -87,7 +87,8 @@ pub fn run(command: &NodesCommand) -> Result<(), CommandError> {
                 return Err(error.into());
             }
             let state = if *wait { until_empty(client, &ids).await? } else { client.cluster_state().await? };
-            print_changed(&state, &ids, cluster.output)
+            print_changed(&state, &ids, cluster.output)?;
+            if *wait { require_drained(&state, &ids) } else { Ok(()) }
         }),
         NodesCommand::Remove { node, cluster } => cluster.ask(async |client| {
             let node = resolve(client, node).await?;
@@ -156,6 +157,15 @@ async fn until_empty(client: &Client, ids: &[NodeId]) -> Result<ClusterState, Co
             Err(error) => return Err(error.into()),
         }
         tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+    }
+}
+
+/// Termination hooks stop a machine once `--wait` has succeeded, so a cancelled drain must fail.
+fn require_drained(state: &ClusterState, ids: &[NodeId]) -> Result<(), CommandError> {
+    let mut nodes = ids.iter().filter_map(|&id| find(state, id));
+    match nodes.find(|node| node.copies > 0 && node.life != NodeStatus::Gone) {
+        Some(node) => Err(failure!("the drain of node {} was cancelled; do not stop it", node.address.id)),
+        None => Ok(()),
     }
 }
 
@@ -322,6 +332,18 @@ pub mod tests {
         assert_eq!(lines.len(), 4, "{text}");
         assert!(lines[1].starts_with("1     a     10.0.0.1:7101  2       up       3 min  7"), "{text}");
         assert!(lines[2].contains("gone") && lines[3].contains("drained"), "{text}");
+    }
+
+    #[test]
+    fn waiting_for_a_cancelled_drain_fails() {
+        let state = state(vec![
+            node(1, "a", NodeStatus::Draining, 0),
+            node(2, "b", NodeStatus::Gone, 2),
+            node(3, "c", NodeStatus::Up, 4),
+        ]);
+        require_drained(&state, &[NodeId(1), NodeId(2)]).unwrap();
+        let error = require_drained(&state, &[NodeId(1), NodeId(3)]).unwrap_err();
+        assert_eq!(error.to_string(), "the drain of node 3 was cancelled; do not stop it");
     }
 
     #[test]
