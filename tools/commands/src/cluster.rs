@@ -93,7 +93,11 @@ pub fn ask_if_reachable<T>(file: &Path, question: impl AsyncFnOnce(&Client) -> T
 /// The removed and replaced nodes of this CA directory's cluster; none if it cannot be reached.
 pub fn removed_nodes(directory: &Path) -> Vec<NodeId> {
     let read = async |client: &Client| client.within(OPTIONAL_TIMEOUT).cluster_state().await;
-    let Some(Ok(state)) = file_of_ca(directory).and_then(|file| ask_if_reachable(&file, read)) else {
+    let Some(file) = file_of_ca(directory) else { return Vec::new() };
+    let Some(Ok(state)) = ask_if_reachable(&file, read) else {
+        crate::output::eprint(
+            "the cluster does not respond, so nodes that it has removed are treated as members",
+        );
         return Vec::new();
     };
     state.nodes.iter().filter(|node| node.life == NodeStatus::Gone).map(|node| node.address.id).collect()

@@ -139,7 +139,10 @@ fn generate(arguments: &InitArguments, removed: &[NodeId]) -> Result<(), Command
     before.data.check()?;
     let list = canaries::List::read(directory)?;
     let mut settings = if arguments.add {
-        Settings::inherit(directory, &before)?
+        // A node that is only now being replaced still counts: it may be the only one.
+        let mut current = before.clone();
+        current.forget_nodes(removed, &[]);
+        Settings::inherit(directory, &current)?
     } else {
         Settings::new(&arguments.archive)?.with_admin_tls(arguments.admin_tls)
     };
@@ -171,7 +174,20 @@ fn generate(arguments: &InitArguments, removed: &[NodeId]) -> Result<(), Command
     list.write(directory, &cluster, &hosts)?;
     let text = toml::to_string(&cluster).map_err(malformed(&file))?;
     fs::write(&file, text).map_err(file_error(&file))?;
-    Ok(print(&(settings.notes + &steps::list(&cluster, &added, directory, !arguments.add)))?)
+    let notes = settings.notes + &departure_notes(&before, &cluster);
+    Ok(print(&(notes + &steps::list(&cluster, &added, directory, !arguments.add)))?)
+}
+
+/// Comment lines about the machines that have left with their nodes.
+fn departure_notes(before: &Cluster, cluster: &Cluster) -> String {
+    let has_left = |machine: &&Machine| cluster.machines.iter().all(|other| other.host != machine.host);
+    let note = |Machine { host, .. }: &Machine| {
+        format!(
+            "# The new files omit {host}, whose node has left. If it stays as a router or metadata server, add it \
+             again.\n"
+        )
+    };
+    before.machines.iter().filter(has_left).map(note).collect()
 }
 
 /// The cluster with the requested machines added, and without the `removed` nodes.
@@ -187,9 +203,14 @@ fn extended(
         if arguments.machines.len() != 1 {
             return Err(failure!("exactly one machine can replace node {lost}; add the others separately"));
         }
-        cluster.forget_node(lost)?;
+        if before.nodes().all(|(_, node)| node.id != lost) {
+            return Err(failure!("the cluster has no node {lost}"));
+        }
     }
-    cluster.forget_nodes(removed);
+    let named = arguments.machines.iter().chain(&arguments.routers).chain(&arguments.metadata);
+    let reused: Vec<&str> = named.map(|(host, _)| host.as_str()).collect();
+    cluster.forget_nodes(removed, &reused);
+    cluster.forget_nodes(arguments.replaces.map(NodeId).as_slice(), &reused);
     let model = before.nodes().max_by_key(|(_, node)| (Some(node.id) == arguments.replaces, node.id));
     let cores = arguments.cores_per_node.or(model.and_then(|(_, node)| node.shards));
     for (host, zone) in &arguments.machines {
@@ -236,6 +257,13 @@ impl Files<'_> {
     fn write_machine(&self, machine: &Machine, joins: Option<Option<u32>>) -> Result<(), CommandError> {
         let (host, term) = (machine.host.as_str(), Validity::Days(CERTIFICATE_DAYS));
         let directory = self.directory.join(host);
+        // A machine that has left with its node may return, and still has its other certificates.
+        let add_unless_kept = |owner: &Owner| {
+            if joins.is_some() && self.bundles.has(host, owner)? {
+                return Ok(());
+            }
+            self.bundles.add(host, owner, term).map(drop)
+        };
         if let Some(node) = machine.node {
             // Discard the identity of a lost node that ran here.
             for former in ["node.pem", "node.key"].map(|name| directory.join(name)) {
@@ -251,7 +279,7 @@ impl Files<'_> {
             self.settings.write(&directory.join("node.toml"), evenkeel_node::KEYS, config)?;
         }
         if machine.has_metadata {
-            self.bundles.add(host, &Owner::Metadata, term)?;
+            add_unless_kept(&Owner::Metadata)?;
             let config = self.cluster.metadata_file(machine);
             self.settings.write(&directory.join("metadata.toml"), metadata::KEYS, config)?;
         }
@@ -262,7 +290,7 @@ impl Files<'_> {
             self.bundles.add(host, &https, term)?;
         }
         if machine.has_router {
-            self.bundles.add(host, &Owner::Router, term)?;
+            add_unless_kept(&Owner::Router)?;
             let (from, to) = (self.directory.join(OPERATOR).join(KEY_FILE), directory.join(KEY_FILE));
             fs::copy(&from, &to).map_err(file_error(&from))?;
             let config = self.cluster.router_file(machine);
@@ -588,6 +616,28 @@ mod tests {
         assert_eq!(Vec::from_iter(node.cluster.nodes.iter().map(|entry| entry.id)), [3, 4, 5]);
         let operator = ClientConfig::from_file(&directory.join("operator/client.toml")).unwrap();
         assert_eq!(operator.seeds, ["db3:7101", "db4:7101", "db5:7101"]);
+        let canary = fs::read_to_string(directory.join("db5/canary.toml")).unwrap();
+        assert!(canary.contains("//db3:8000") && !canary.contains("//db1:") && !canary.contains("//db2:"));
+        assert_eq!(
+            init(&directory, &["db6", "--add", "--replaces", "2"]).unwrap_err(),
+            "the cluster has no node 2"
+        );
+        init(&directory, &["db1=a", "--add"]).expect("a machine may return");
+    }
+
+    #[test]
+    fn added_machines_inherit_nothing_from_removed_ones() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().join("cluster");
+        init(&directory, &["db1=a", "db2=b", "db3=c"]).unwrap();
+        for (host, seconds) in [("db1", 600), ("db2", 600), ("db3", 900)] {
+            let file = directory.join(host).join("node.toml");
+            let section = format!("\n[cluster]\nreplace_after_seconds = {seconds}\n");
+            fs::write(&file, fs::read_to_string(&file).unwrap().replace("\n[cluster]\n", &section)).unwrap();
+        }
+        init_without(&[NodeId(1), NodeId(2)], &directory, &["db4=a", "--add"]).unwrap();
+        let text = fs::read_to_string(directory.join("db4/node.toml")).unwrap();
+        assert!(text.contains("\nreplace_after_seconds = 900\n"), "{text}");
     }
 
     #[test]

@@ -146,21 +146,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Removes a permanently lost node.
-    pub fn forget_node(&mut self, node: u32) -> Result<(), CommandError> {
-        if self.nodes().all(|(_, known)| known.id != node) {
-            return Err(failure!("the cluster has no node {node}"));
-        }
-        self.forget_nodes(&[NodeId(node)]);
-        Ok(())
-    }
-
-    /// Removes these nodes, as far as they are listed. Their machines keep their other roles.
-    pub fn forget_nodes(&mut self, nodes: &[NodeId]) {
-        for machine in &mut self.machines {
-            machine.node.take_if(|node| nodes.contains(&NodeId(node.id)));
-        }
-        self.machines.retain(Machine::has_any);
+    /// Removes these nodes, as far as they are listed. Their machines leave with them, unless they are `reused`.
+    pub fn forget_nodes(&mut self, nodes: &[NodeId], reused: &[&str]) {
+        self.machines.retain_mut(|machine| {
+            let has_lost_node = machine.node.take_if(|node| nodes.contains(&NodeId(node.id))).is_some();
+            let stays = !has_lost_node || reused.contains(&machine.host.as_str());
+            stays && machine.has_any()
+        });
     }
 
     pub fn has_router(&self, host: &str) -> bool {
@@ -343,8 +335,7 @@ mod tests {
             after.add_node("db2", "b", Some(2)).unwrap_err().to_string(),
             "db2 already has a node; if node 2 is permanently lost, use `--add --replaces 2`"
         );
-        assert_eq!(after.forget_node(9).unwrap_err().to_string(), "the cluster has no node 9");
-        after.forget_node(2).unwrap();
+        after.forget_nodes(&[NodeId(2)], &["db2"]);
         after.add_node("db2", "b", Some(4)).unwrap();
         let fresh = Node { id: 4, shards: Some(4) };
         let more = after.since(&before);
