@@ -51,7 +51,7 @@ def eventually(check, seconds=180):
 
 
 def objects(kind, selector=""):
-    items = json.loads(run(f"kubectl get {kind} -o json --selector={selector}"))["items"]
+    items = json.loads(run(f"kubectl get {kind} -o json", f"--selector={selector}"))["items"]
     return {item["metadata"]["name"]: item for item in items}
 
 

@@ -6,6 +6,7 @@
 mod api;
 mod expand;
 mod objects;
+mod ownership;
 mod prune;
 
 use super::driver::{Driver, until};
@@ -118,8 +119,8 @@ impl Kubernetes {
     async fn restore_template(&self, set: &str, revision: &Value) -> Result<(), String> {
         let before = self.api.get(Kind::StatefulSet, set).await?;
         self.api.patch(Kind::StatefulSet, set, &revision["data"]).await?;
-        // Return the fields to their managers, or Helm's next server-side apply fails with a conflict.
-        let managers = json!({ "metadata": { "managedFields": before["metadata"]["managedFields"] } });
+        let after = self.api.get(Kind::StatefulSet, set).await?;
+        let managers = json!({ "metadata": { "managedFields": ownership::return_fields(&before, &after) } });
         self.api.patch(Kind::StatefulSet, set, &managers).await
     }
 }

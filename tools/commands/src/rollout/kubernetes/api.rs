@@ -1,6 +1,7 @@
 //! A client of the Kubernetes API, with the service account and namespace of the pod that it runs in.
 
 use super::objects::{items, name};
+use super::ownership::MANAGER;
 use crate::rollout::driver::until;
 use evenkeel_http::fetch_trusting;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
@@ -64,7 +65,7 @@ impl Api {
 
     /// Applies a strategic merge patch.
     pub async fn patch(&self, kind: Kind, name: &str, patch: &Value) -> Result<(), String> {
-        let path = format!("/{name}?fieldManager=evenkeel");
+        let path = format!("/{name}?fieldManager={MANAGER}");
         self.call(Method::PATCH, kind, &path, &patch.to_string()).await.map(drop)
     }
 

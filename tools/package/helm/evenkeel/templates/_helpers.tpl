@@ -127,7 +127,10 @@ metadata:
     {{- with $own.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
     evenkeel/restart: {{ toJson $values.restart | quote }}
     {{- range $files }}
-    {{- if not (include "evenkeel.isConfidential" .text) }}
+    {{- if include "evenkeel.isConfidential" .text }}
+    {{- /* If it were omitted, a client-side apply could leave the text of 0.3.0 that a rollback has restored. */}}
+    evenkeel/{{ .annotation }}: "# in a Secret"
+    {{- else }}
     evenkeel/{{ .annotation }}: |
       {{- .text | nindent 6 }}
     {{- end }}
