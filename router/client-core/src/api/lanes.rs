@@ -152,7 +152,9 @@ impl Writer {
             | Error::Conflict { .. }
             | Error::TableInUse { .. } => true,
             Error::OutcomeUnknown { .. } | Error::Expired { .. } | Error::Unavailable { .. } => {
-                let silent_ms = self.now_ms() - self.last_acknowledged_ms.load(Ordering::Relaxed);
+                // Another thread may record a later acknowledgement between the two reads.
+                let silent_ms =
+                    self.now_ms().saturating_sub(self.last_acknowledged_ms.load(Ordering::Relaxed));
                 Duration::from_millis(silent_ms) < STALL_TIMEOUT
             }
             _ => false,
