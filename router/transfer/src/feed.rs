@@ -21,6 +21,7 @@ pub const READER_STACK_BYTES: usize = 16 * 1024 * 1024;
 const REASON_BYTES_MAX: usize = 1024;
 const INVALID_ITEM_ADVICE: &str =
     "`evenkeel import --allow-invalid-items` loads this item, but the API cannot write it back";
+const UNLISTED: &str = "this item is listed under no table, unlike the others in its file";
 
 pub trait Sink {
     /// Receives a record's change or error. Breaks to stop reading.
@@ -42,6 +43,8 @@ pub struct Feed {
     pub decimal_mark: Option<DecimalMark>,
     /// Accept items that nodes can store but the API rejects, as an export may contain them.
     pub allows_invalid_items: bool,
+    /// The sources are `batch-write-item` files, and other feeds read their requests for other tables.
+    pub shares_batches: bool,
     pub table: String,
     pub schema: KeySchema,
     pub index_keys: Vec<KeyAttribute>,
@@ -77,6 +80,7 @@ impl Feed {
             columns: Vec::new(),
             decimal_mark: None,
             allows_invalid_items: false,
+            shares_batches: false,
             table: table.name.clone(),
             schema: table.schema.clone(),
             index_keys: local.chain(global).cloned().collect(),
@@ -140,6 +144,13 @@ impl Feed {
             records.next_record(&self.schema).map_err(|error| failed(Some(records.line()), error))?
         {
             found += 1;
+            if self.shares_batches {
+                match records.table() {
+                    Some(table) if !table.is_empty() && table != self.table => continue,
+                    Some(_) => {}
+                    None => record.change = record.change.and(Err(UNLISTED.to_owned())),
+                }
+            }
             if !self.allows_invalid_items
                 && let Some(error) = record.change.as_ref().ok().and_then(|change| change.validate().err())
             {

@@ -72,6 +72,14 @@ impl Source {
         }
     }
 
+    /// Opens it as text, which is UTF-8 unless it has a byte order mark.
+    ///
+    /// # Errors
+    /// Those of [`open`].
+    pub fn text(&self) -> io::Result<Text> {
+        open(self.open()?, None, |_| ())
+    }
+
     pub(crate) fn open(&self) -> io::Result<Box<dyn Read + Send>> {
         Ok(match self {
             Source::StandardInput => Box::new(io::stdin()),

@@ -15,7 +15,7 @@ use evenkeel_model::{KeyAttribute, KeySchema};
 use ion::{BinaryStream, TextStream, begins_ion};
 use json::Values;
 pub use record::{Record, Unreadable};
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io;
 use std::sync::Arc;
 
@@ -241,6 +241,22 @@ impl Records {
             }
         }
     }
+}
+
+/// The tables under which a `batch-write-item` file lists requests; none for any other text.
+///
+/// # Errors
+/// An I/O error.
+pub fn batch_tables(mut text: Text) -> io::Result<BTreeSet<String>> {
+    let mut tables = BTreeSet::new();
+    if !matches!(text.skip_while(|byte| byte.is_ascii_whitespace())?, Some(b'{' | b'[')) {
+        return Ok(tables);
+    }
+    let mut values = Values::new(text, "");
+    while values.next_value()?.is_some() {
+        tables.extend(values.table().filter(|table| !table.is_empty()).map(str::to_owned));
+    }
+    Ok(tables)
 }
 
 fn json_record(value: &json::Value<'_>, format: &mut Option<Format>, schema: &KeySchema) -> Record {

@@ -98,6 +98,7 @@ fn changes(folder: &Path) -> Vec<Change> {
         columns: Vec::new(),
         decimal_mark: None,
         allows_invalid_items: false,
+        shares_batches: false,
         table: String::new(),
         schema: schema(),
         index_keys: Vec::new(),

@@ -44,6 +44,7 @@ fn feed() -> Feed {
         columns: Vec::new(),
         decimal_mark: None,
         allows_invalid_items: false,
+        shares_batches: false,
         table: "orders".to_owned(),
         schema: KeySchema { partition: key("pk", KeyType::S), sort: Some(key("n", KeyType::N)) },
         index_keys: Vec::new(),

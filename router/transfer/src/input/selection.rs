@@ -90,6 +90,11 @@ pub async fn select<S: Storage>(storage: &S, prefix: &str) -> Result<Selection, 
     Ok(selection)
 }
 
+/// Whether a file or folder of this name shows that the folder around it holds an export.
+pub fn marks_export(name: &str) -> bool {
+    [FILES, SUMMARY, STARTED, EXPORTS].contains(&name)
+}
+
 /// The folder and the last part of a name.
 fn split(name: &str) -> (&str, &str) {
     name.split_at(name.rfind('/').map_or(0, |at| at + 1))
@@ -266,7 +271,7 @@ fn top_folder(listing: &Listing) -> String {
 }
 
 /// Whether a relative path is known to hold no items: Hadoop, Spark and file managers write these.
-fn is_metadata(path: &str) -> bool {
+pub fn is_metadata(path: &str) -> bool {
     const NAMES: [&str; 6] =
         ["_SUCCESS", "_temporary", "_spark_metadata", ".DS_Store", "__MACOSX", "Thumbs.db"];
     const PREFIXES: [&str; 4] = ["._", "_committed_", "_started_", ".spark-staging"];
