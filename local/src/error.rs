@@ -85,4 +85,7 @@ pub enum LocalError {
     Node(#[from] NodeError),
     #[error("router: {0}")]
     Router(String),
+    /// Tables or items could not be loaded at startup.
+    #[error("{0}")]
+    Seed(String),
 }

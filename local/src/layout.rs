@@ -454,6 +454,7 @@ fn router_config(config: &LocalConfig, saved: &StoredSettings, entries: &[NodeEn
     RouterConfig {
         commit: None,
         available_memory_bytes: None,
+        injector: None,
         log: LogFormat::Text,
         http: HttpSection {
             listen: config.http,
@@ -468,6 +469,7 @@ fn router_config(config: &LocalConfig, saved: &StoredSettings, entries: &[NodeEn
             accept_without_effect: config.accept_without_effect,
             trace_every: 0,
             slow_request_milliseconds: None,
+            allowed_origins: config.allowed_origins.clone(),
             tls: None,
         },
         // Tutorials create tables with 1 to 5 units.

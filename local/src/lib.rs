@@ -17,6 +17,7 @@
 //! DIR/root.key                   the root key, if the cluster is encrypted and none was given
 //! DIR/archive/                   the archive; empty until archiving is enabled
 //! DIR/buckets/                   the buckets of exports and imports, if any
+//! DIR/seeded.json                the tables that `evenkeel dev --seed` has loaded, if any
 //! DIR/node-1.pid, router.pid     process ids, when run as separate processes
 //! ```
 //!
@@ -43,7 +44,7 @@ mod threads;
 pub use client_keys::CLIENT_KEYS;
 pub use ephemeral::EphemeralDirectory;
 pub use error::LocalError;
-pub use layout::new_cluster_id;
+pub use layout::{new_cluster_id, router_file};
 pub use ports::reserve_port;
 pub use stretched::{Stretch, region_address};
 
@@ -54,8 +55,9 @@ use evenkeel_keys::EncryptionSection;
 use evenkeel_node::config::{NodeEntry, StorageSection};
 use evenkeel_node::memory_bytes;
 use evenkeel_process::MetricsRenderer;
-use evenkeel_router::config::AuthenticationMode;
-use layout::{CLIENT_FILE, HOST, KEY_FILE, StoredSettings, node_file, router_file};
+use evenkeel_router::config::{AuthenticationMode, WebOrigin};
+use evenkeel_router::injection::Injector;
+use layout::{CLIENT_FILE, HOST, KEY_FILE, StoredSettings, node_file};
 use processes::{Program, SupervisedProcess};
 use routers::Addresses;
 use startup_notice::{StartupNotice, await_catalogue};
@@ -97,6 +99,10 @@ pub struct LocalConfig {
     pub authentication: AuthenticationMode,
     /// Whether the router accepts settings that would protect data although they have no effect.
     pub accept_without_effect: bool,
+    /// The web origins whose requests the router accepts; `None` for all.
+    pub allowed_origins: Option<Vec<WebOrigin>>,
+    /// Errors on request. They are written to no file, so the routers must run in this process.
+    pub injector: Option<Arc<Injector>>,
     /// Total memory in MiB, for memtables, page caches and overhead.
     pub memory_mib: u32,
     /// How long a node may be down before its replicas are recreated elsewhere; `None` for the default.
@@ -160,6 +166,8 @@ impl LocalConfig {
             processes: false,
             authentication: AuthenticationMode::Off,
             accept_without_effect: false,
+            allowed_origins: None,
+            injector: None,
             memory_mib: memory_mib_default(),
             replace_after_seconds: None,
             throttle: false,
@@ -203,6 +211,7 @@ impl LocalCluster {
     /// # Errors
     /// See [`LocalError`]; what had been started is stopped again.
     pub fn start(mut config: LocalConfig) -> Result<LocalCluster, LocalError> {
+        assert!(config.injector.is_none() || !config.processes, "a router process injects no errors");
         layout::check_flags(&config)?;
         layout::reject_foreign(&config.data)?;
         let lock = layout::lock(&config.data)?;

@@ -79,6 +79,7 @@ fn start_one(config: &LocalConfig, file: &Path) -> Result<RouterHandle, LocalErr
     let mut router_config = RouterConfig::load_with(file, &config.overrides("router"))
         .map_err(|error| fault(error.to_string()))?;
     router_config.commit = config.commit;
+    router_config.injector.clone_from(&config.injector);
     // The budget is half of this. The rest of the process is counted with the nodes.
     router_config.available_memory_bytes = Some(2 * config.memory().router_bytes);
     evenkeel_router::start(router_config, config.metrics.clone()).map_err(|error| fault(error.to_string()))

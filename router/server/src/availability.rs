@@ -4,6 +4,7 @@
 //! cluster.
 
 use crate::consumption::{Consumption, TableCounts};
+use crate::injection::Fault;
 use crate::invocation::Attempts;
 use crate::latency::Latency;
 use crate::metric_table as metric;
@@ -39,6 +40,8 @@ pub struct RequestTarget {
     pub is_forwarded: Cell<bool>,
     /// Whether it was throttled, where the error kind does not show that.
     pub throttled: Cell<bool>,
+    /// The error that `evenkeel dev` injects into it.
+    pub injected: Cell<Option<Fault>>,
     /// The denials of single statements, which do not fail their batch.
     pub denials: RefCell<Vec<ApiError>>,
     /// The tables with data events, if there are any.

@@ -3,7 +3,9 @@
 
 mod archive;
 
+use crate::injection::Injector;
 use crate::keys::KEYS;
+pub use crate::origins::WebOrigin;
 pub use crate::sts::IssuerSection;
 pub use archive::ArchiveSection;
 use evenkeel_client_core::limits::CACHED_ROUTES_DEFAULT;
@@ -16,6 +18,7 @@ use evenkeel_process::{Changes, Overrides};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The limit if `workers` is omitted, so that an upgrade does not multiply the connections to nodes.
@@ -35,6 +38,9 @@ pub struct RouterConfig {
     /// The memory of the machine or cgroup, if known. Also set by the host process.
     #[serde(skip)]
     pub available_memory_bytes: Option<u64>,
+    /// Errors on request. This must never become a key: only `evenkeel dev` sets it, for the routers in its process.
+    #[serde(skip)]
+    pub injector: Option<Arc<Injector>>,
     #[serde(default)]
     pub log: LogFormat,
     pub http: HttpSection,
@@ -86,6 +92,9 @@ pub struct HttpSection {
     /// Item requests that take this long are retained; 0 retains none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow_request_milliseconds: Option<u32>,
+    /// The web origins whose requests are accepted; by default, all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allowed_origins: Option<Vec<WebOrigin>>,
     /// The API's certificate; without one, it serves plain HTTP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<HttpTlsSection>,
@@ -402,6 +411,8 @@ mod tests {
             ("key_file = \"users.key\"", "", "authentication.key_file"),
             ("key_file = \"users.key\"", "mode = \"maybe\"", "unknown variant `maybe`"),
             ("[tls]", "[tls]\ncolour = 1", "unknown field `colour`"),
+            ("[http]", "injector = \"500=1\"\n[http]", "unknown field `injector`"),
+            ("[admin]", "allowed_origins = [\"*\"]\n[admin]", "is not an origin"),
             ("127.0.0.1:8000\"", "127.0.0.1:8000\"\naccept_without_effect = 1", "expected a boolean"),
             ("[admin]", "[admission]\nthrottle = \"no\"\n[admin]", "expected a boolean"),
             ("[admin]", "[http.tls]\nkey = \"http.key\"\n[admin]", "missing field `certificate`"),

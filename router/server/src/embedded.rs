@@ -31,6 +31,7 @@ pub struct Request {
     operation: Operation,
     body: Bytes,
     consistent_index_reads: bool,
+    accept_without_effect: bool,
 }
 
 #[derive(Debug)]
@@ -42,7 +43,13 @@ pub struct Failure {
 impl Request {
     /// A request with a JSON body. With `consistent_index_reads`, a global index read waits for earlier writes.
     pub fn new(operation: Operation, body: Vec<u8>, consistent_index_reads: bool) -> Request {
-        Request { operation, body: body.into(), consistent_index_reads }
+        Request { operation, body: body.into(), consistent_index_reads, accept_without_effect: false }
+    }
+
+    /// Sets whether to accept data protection settings that have no effect, as a router can.
+    #[must_use]
+    pub fn accepting_without_effect(self, accept_without_effect: bool) -> Request {
+        Request { accept_without_effect, ..self }
     }
 
     /// Executes the request, and returns the response's JSON, which may be empty.
@@ -66,7 +73,7 @@ impl Request {
             host: "",
             body: &self.body,
             invocation: None,
-            accept_without_effect: false,
+            accept_without_effect: self.accept_without_effect,
             consistent_index_reads: self.consistent_index_reads,
             is_embedded: true,
             subject: &RequestTarget::default(),

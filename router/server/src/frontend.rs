@@ -11,10 +11,12 @@ use crate::counts::Counts;
 use crate::date::Date;
 use crate::encoding::decoded;
 use crate::head::Head;
+use crate::injection::Injector;
 use crate::invocation::{Attempts, Invocation};
 use crate::latency::Latency;
 use crate::memory::MemoryPool;
 use crate::operations::{self, Call};
+use crate::origins::{self, WebOrigin};
 use crate::readiness::Health;
 use crate::request_id::{RequestId, RequestIds};
 use crate::response::{AMZ_JSON, ApiResponse, JSON, Response, error_response, item_bytes_of, of_retry};
@@ -61,6 +63,9 @@ pub struct Frontend {
     pub archive: Option<Archive>,
     pub audit: Audit,
     pub issuers: Issuers,
+    /// `None` allows all.
+    pub allowed_origins: Option<Vec<WebOrigin>>,
+    pub injector: Option<Arc<Injector>>,
     pub is_secure: bool,
 }
 
@@ -85,8 +90,11 @@ impl Handler for Frontend {
         let traced = (head.method == Method::POST).then(|| self.tracer.begin(head, &id, began)).flatten();
         let request = Request { head, id, began, attempts: Attempts::of(head), traced };
         let has_host = has_one_host(head);
+        let is_allowed =
+            self.allowed_origins.as_ref().is_none_or(|allowed| origins::is_allowed(allowed, head));
         let mut response = match (head.method, content_type(head)) {
             _ if !has_host => self.bad_host(began, &id),
+            _ if !is_allowed => self.bad_origin(&content, began, &id),
             (&Method::POST, Some(content_type)) => {
                 self.operation(&request, content, content_type, peer, scratch).await
             }
@@ -105,7 +113,7 @@ impl Handler for Frontend {
             self.tracer.keep(&self.client, traced);
         }
         response.date = Some(self.date.text(*response.ready_at.get_or_insert_with(Instant::now)));
-        response.allows_origins |= head.has("origin");
+        response.allows_origins |= is_allowed && head.has("origin");
         response
     }
 
@@ -234,6 +242,10 @@ impl Frontend {
             .check(&self.client, SERVICE, head, body, self.origin(peer), self.date.second(received))
             .await?;
         traced.into_iter().for_each(TracedRequest::pass);
+        if let Some(fault) = self.injector.as_ref().and_then(|injector| injector.draw(operation)) {
+            fault.check_request(operation)?;
+            subject.injected.set(Some(fault));
+        }
         let decoded = decoded(head, body, &self.resources.memory.decompressed).await?;
         let body = decoded.as_ref().unwrap_or(body);
         let costly = match decoded {
@@ -315,6 +327,15 @@ impl Frontend {
         let status = StatusCode::BAD_REQUEST;
         self.counts.answered(None, status.as_u16(), Latency::of(began.elapsed()), (0, BODY.len()));
         plain_text(status, BODY.into(), id)
+    }
+
+    fn bad_origin(&self, content: &Content, began: Instant, id: &RequestId) -> Response {
+        const BODY: &str = "this origin is not allowed; add it to http.allowed_origins, or with `evenkeel dev \
+                            --allow-origin`\n";
+        let status = StatusCode::FORBIDDEN;
+        self.counts.answered(None, status.as_u16(), Latency::of(began.elapsed()), (0, BODY.len()));
+        // An unread body makes the connection unusable.
+        Response { closes: matches!(content, Content::Streaming(_)), ..plain_text(status, BODY.into(), id) }
     }
 
     /// The response to an unsupported method or content type.

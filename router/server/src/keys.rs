@@ -134,6 +134,13 @@ const HTTP: &[Key] = &[
          Defaults to 100; 0 retains none.",
     )
     .defaults_to("100"),
+    Key::optional(
+        "allowed_origins",
+        ValueKind::Texts,
+        "[\"https://app.example.com\"]",
+        "Web origins that may call the API. A request with another Origin header gets status 403. If \
+         omitted, all may.",
+    ),
 ];
 
 const HTTP_TLS: &[Key] = &[

@@ -9,6 +9,7 @@ mod control_retries;
 mod encryption;
 mod forwarding;
 mod index_checks;
+mod injected;
 mod items;
 mod partiql;
 mod policies;
@@ -127,6 +128,9 @@ impl Call<'_> {
             TableStatus::Active => {
                 self.subject.tables.borrow_mut().push(table.clone());
                 strong_tables::check_served(self, &table)?;
+                if let Some(fault) = self.subject.injected.get() {
+                    fault.check_table(self, &table)?;
+                }
                 Ok(OpenTable { client, table })
             }
             TableStatus::Creating | TableStatus::Deleting => Err(ApiError::table_not_found()),

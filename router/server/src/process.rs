@@ -167,6 +167,8 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
             mode: config.authentication.mode,
             key: key.clone(),
             issuers: issuers.clone(),
+            allowed_origins: config.http.allowed_origins.clone(),
+            injector: config.injector.clone(),
             waits,
             name: format!("router {}", reporter.name).into(),
             trace_every: config.http.trace_every,

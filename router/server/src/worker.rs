@@ -5,13 +5,14 @@ use crate::admin_access::UserSource;
 use crate::admission::Admission;
 use crate::archive::Archive;
 use crate::audit::{self, Audit};
-use crate::config::AuthenticationMode;
+use crate::config::{AuthenticationMode, WebOrigin};
 use crate::connection::{self, ConnectionSlots};
 use crate::consumption::{LabelledTables, SWEEP_INTERVAL};
 use crate::counts::{Counts, MetricsReporter};
 use crate::date::Date;
 use crate::frontend::Frontend;
 use crate::https::Https;
+use crate::injection::Injector;
 use crate::latency::watch_stalls;
 use crate::memory::MemoryBudget;
 use crate::metric_table::MEMORY;
@@ -83,6 +84,8 @@ pub struct Worker {
     pub key: Option<Arc<SealingKey>>,
     /// The OIDC issuers. The first worker fetches their keys.
     pub issuers: Issuers,
+    pub allowed_origins: Option<Vec<WebOrigin>>,
+    pub injector: Option<Arc<Injector>>,
     /// Whether it waits for an unreachable cluster.
     pub waits: bool,
     pub name: Arc<str>,
@@ -191,6 +194,8 @@ impl Worker {
             archive: self.archive,
             audit: Audit::default(),
             issuers: self.issuers,
+            allowed_origins: self.allowed_origins,
+            injector: self.injector,
             is_secure: self.https.is_some(),
         });
         spawn_background(report(

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Real clients against `evenkeel dev`, installed into a temporary directory: boto3, the AWS CLI, PynamoDB, Celery's results,
 # the document client of the JavaScript SDK and its reader of streams, ElectroDB, the sessions of connect-dynamodb, and the
-# SDK for Rust; and the native client, as it stands in the last commit.
+# SDK for Rust; the native client, as it stands in the last commit; and the manual's pytest suite.
 #
 #   tests/cluster/clients/run.sh [EVENKEEL]
 #
 # EVENKEEL is the binary to test, also taken from EVENKEEL_BINARY; without either the quick profile is built.
-# EVENKEEL_CLIENTS chooses clients: a list of boto3, botocore, aws-cli, pynamodb, celery, javascript, streams, electrodb, sessions, rust
-# and native.
+# EVENKEEL_CLIENTS chooses clients: a list of boto3, botocore, aws-cli, pynamodb, celery, javascript, streams, electrodb, sessions, rust,
+# native and pytest.
 # The last line is `N passed, M failed`. What cannot run says NOT RUN and exits 1.
 set -Eeuo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -46,13 +46,17 @@ if ! python3 -c 'import ensurepip, venv' >/dev/null 2>&1; then
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq python3-venv >/dev/null ||
         not_run "python3-venv cannot be installed"
 fi
-clients=${EVENKEEL_CLIENTS:-boto3 botocore aws-cli pynamodb celery javascript streams electrodb sessions rust native}
+clients=${EVENKEEL_CLIENTS:-boto3 botocore aws-cli pynamodb celery javascript streams electrodb sessions rust native pytest}
 python3 -m venv "$work/venv" || not_run "python3 -m venv failed"
 for client in $clients; do
     case $client in
         boto3 | botocore | pynamodb) package=$client ;;
         celery) package='celery[dynamodb]' ;;
         aws-cli) package=awscli ;;
+        pytest)
+            "$work/venv/bin/pip" install --quiet --disable-pip-version-check boto3 || not_run "boto3 cannot be installed"
+            package=pytest
+            ;;
         javascript | streams | electrodb | sessions)
             [ ! -d "$work/javascript" ] || continue
             command -v npm >/dev/null || not_run "npm is missing; on Debian: apt-get install nodejs npm (as root)"
@@ -124,6 +128,7 @@ for client in $clients; do
         pynamodb) command=("$work/venv/bin/python" "$here/pynamodb_models.py" "$endpoint") ;;
         celery) command=("$work/venv/bin/python" "$here/celery_results.py" "$endpoint") ;;
         aws-cli) command=(bash "$here/aws_cli.sh" "$work/venv/bin/aws" "$endpoint") ;;
+        pytest) command=(bash "$here/manual_pytest.sh" "$work/venv/bin/pytest" "$binary") ;;
         rust) command=("$work/rust/debug/sdk-client" "$endpoint") ;;
         javascript) command=(node "$work/javascript/document_client.mjs" "$endpoint") ;;
         streams | electrodb | sessions) command=(node "$work/javascript/$client.mjs" "$endpoint") ;;

@@ -8,6 +8,7 @@ pub mod listen;
 mod network;
 mod pairing;
 mod regions;
+mod seed;
 mod sidecars;
 mod stretched;
 
@@ -27,8 +28,10 @@ use evenkeel_local::{
 };
 use evenkeel_process::MetricsRenderer;
 use evenkeel_router::config::AuthenticationMode;
+use evenkeel_router::injection::{InjectionRule, Injector};
 use listen::{ListenArguments, connectable};
 use regions::RegionArguments;
+use seed::Seed;
 use sidecars::{SidecarArguments, Sidecars};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -55,6 +58,19 @@ pub struct DevArguments {
     /// Store the data in a new directory under $TMPDIR, and delete it on exit.
     #[arg(long, conflicts_with = "data")]
     ephemeral: bool,
+    /// Create tables and load items before serving, once per table and data directory; may be repeated. PATH is a file
+    /// or directory with CreateTable requests or DescribeTable output, and with items as `import` reads them. Name an
+    /// item file or its folder after the table, as in orders.csv, or give TABLE=PATH.
+    #[arg(long, value_name = "[TABLE=]PATH", conflicts_with = "demo")]
+    seed: Vec<PathBuf>,
+    /// Fail a share of requests, as in throttle=10%,PutItem,seed=7; may be repeated. KIND is throttle, 500, conflict or
+    /// unprocessed. Without operations, it applies to all on items. The same seed and requests give the same errors.
+    #[arg(
+        long,
+        value_name = "KIND=SHARE[,OPERATION...][,seed=N]",
+        conflicts_with_all = ["processes", "canary", "demo"]
+    )]
+    inject: Vec<InjectionRule>,
     #[command(flatten)]
     addresses: ListenArguments,
     /// First UDP port for native clients; each shard and metadata server takes one. With --listen 0.0.0.0 they listen on
@@ -168,6 +184,8 @@ impl DevArguments {
             processes: self.processes,
             authentication: self.authentication,
             accept_without_effect: self.accept_without_effect,
+            allowed_origins: self.addresses.allowed_origins(),
+            injector: (!self.inject.is_empty()).then(|| Arc::new(Injector::new(&self.inject))),
             memory_mib: self.memory_mib,
             replace_after_seconds: None,
             throttle: self.throttle,
@@ -200,7 +218,9 @@ pub fn run(arguments: &DevArguments) -> Result<(), CommandError> {
     }
     let (runtime, region_index) = (waiting_runtime().context(SETUP)?, arguments.regions.select(&mut config));
     let is_supervised = region_index.is_some();
+    let seed = Seed::read(&arguments.seed)?;
     if !is_supervised {
+        seed.warnings.iter().for_each(|text| eprint(format_args!("warning: {text}")));
         crate::build_info::warn_if_unoptimised();
         arguments.addresses.warning(arguments.authentication).into_iter().for_each(eprint);
         if !arguments.regions.regions.is_empty() && !arguments.regions.stretched {
@@ -231,6 +251,7 @@ pub fn run(arguments: &DevArguments) -> Result<(), CommandError> {
             let (is_paired, cancel) = (signals.has_input.clone(), config.cancel.clone());
             config.before_routers = Arc::new(move || regions::await_pairing(&is_paired, &cancel));
         }
+        seed.load_before_routers(&mut config);
         let cancel = config.cancel.clone();
         let mut cluster =
             match signals.while_starting(cancel, || LocalCluster::start(config)).await.context(SETUP)? {

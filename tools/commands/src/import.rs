@@ -7,7 +7,7 @@
 //! Invalid lines are reported and skipped. Losing the cluster or the table aborts the import. Only durably acknowledged
 //! items are reported as imported.
 
-mod lanes;
+pub mod lanes;
 mod report;
 
 use crate::cluster::client_file;

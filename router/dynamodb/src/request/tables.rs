@@ -86,6 +86,14 @@ impl CreateTable {
         CreateTable::parse_under("", body)
     }
 
+    /// Checks only the JSON types of a body's members, for a file. The API's errors have no position.
+    ///
+    /// # Errors
+    /// The first member that has the wrong type or is repeated.
+    pub fn check_types(text: &str) -> Result<(), serde_json::Error> {
+        serde_json::from_str::<CreateJson>(text).map(drop)
+    }
+
     /// Parses a table definition nested in another request. Errors prefix member names with `path`.
     ///
     /// # Errors

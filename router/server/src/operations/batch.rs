@@ -2,7 +2,7 @@
 
 use super::batch_retry::is_disk_full;
 use super::items::{collection_size, item_bytes, selection, send_write, wanted_for, write_capacity};
-use super::{Call, OpenTable, RESPONSE_BYTES, batch_retry, consistency, respond};
+use super::{Call, OpenTable, RESPONSE_BYTES, batch_retry, consistency, injected, respond};
 use crate::offload::{json_bytes, sized};
 use crate::response::{ApiResponse, api_error, caused_by, error_text, malformed};
 use evenkeel_client_core::{Change, Client, Error, KeyHint, StoredItem, WriteOptions};
@@ -134,7 +134,8 @@ async fn write_all(call: &Call<'_>) -> Result<ApiResponse, BatchError> {
     let ReadyBatch { tables, encoded, invalid } =
         request.with(move |request| encode_all(request, tables, is_retry)).await?;
     let capacity = request.capacity;
-    let mut items = Vec::with_capacity(encoded.iter().map(Vec::len).sum());
+    let count = encoded.iter().map(Vec::len).sum();
+    let mut items = Vec::with_capacity(count);
     for ((client, table), of_table) in clients.iter().zip(&tables).zip(&encoded) {
         for write in of_table {
             let options = WriteOptions {
@@ -142,7 +143,8 @@ async fn write_all(call: &Call<'_>) -> Result<ApiResponse, BatchError> {
                 attempt: writes.attempt(items.len()),
                 ..WriteOptions::default()
             };
-            items.push(ItemWrite { client, table, write, options });
+            let is_withheld = call.withholds(items.len(), count);
+            items.push(ItemWrite { client, table, write, options, is_withheld });
         }
     }
     let mut outcomes = all(items.iter().map(|item| item.send(call, invalid.is_some()))).await;
@@ -301,6 +303,8 @@ struct ItemWrite<'a> {
     table: &'a Arc<TableRow>,
     write: &'a EncodedWrite,
     options: WriteOptions<'a>,
+    /// Whether an injected fault leaves it unprocessed.
+    is_withheld: bool,
 }
 
 /// An item's consumed capacity, if it was written.
@@ -313,7 +317,15 @@ impl ItemWrite<'_> {
             let cancelled = Error::Conflict { message: "the write was cancelled".to_owned() };
             return Box::pin(self.cancel(cancelled)).await;
         }
-        let ItemWrite { client, table, write, options } = *self;
+        if self.is_withheld {
+            let throttled = injected::throttled(self.table);
+            return if call.is_batch_retry() {
+                Box::pin(self.cancel(throttled)).await
+            } else {
+                Err(throttled)
+            };
+        }
+        let ItemWrite { client, table, write, options, .. } = *self;
         let change = write.item.as_deref().map_or(Change::Delete, Change::Put);
         let written =
             send_write(call, client, table, (&write.key, change), self.new_bytes(), options).await?;
@@ -321,7 +333,7 @@ impl ItemWrite<'_> {
     }
 
     async fn cancel(&self, rejection: Error) -> ItemOutcome {
-        let ItemWrite { client, table, write, options } = *self;
+        let ItemWrite { client, table, write, options, .. } = *self;
         let written = batch_retry::cancel(client, table, &write.key, options, rejection).await?;
         Ok(self.capacity(written.old).await)
     }
@@ -425,7 +437,14 @@ async fn read_all(
     let read = |number: usize, round: usize| {
         let (at, key) = keys[number];
         let (OpenTable { client, table }, consistent) = (&tables[at].0, requests[at].consistent);
-        let reading = client.get_selected(table, key, consistency(consistent), &selections[at][round]);
+        let is_withheld = call.withholds(number, keys.len());
+        let selection = &selections[at][round];
+        let reading = async move {
+            if is_withheld {
+                return Err(injected::throttled(table));
+            }
+            client.get_selected(table, key, consistency(consistent), selection).await
+        };
         let charged = |item: &Option<StoredItem>| if is_omitted(item) { 0 } else { item_bytes(item) };
         call.throughput.read(table, call.began, consistent, reading, charged)
     };

@@ -5,7 +5,8 @@ mod indexes;
 use super::batch::{all, open_all};
 use super::index_checks::IndexChecks;
 use super::items::collection_size;
-use super::{Call, OpenTable, RESPONSE_BYTES};
+use super::{Call, OpenTable, RESPONSE_BYTES, injected};
+use crate::injection::FaultKind;
 use crate::offload::{Shared, json_bytes, request_bytes, sized};
 use crate::response::{ApiResponse, api_error, malformed};
 use bytes::Bytes;
@@ -163,6 +164,7 @@ async fn transact(
     request: &Shared<TransactWriteItems>,
     actions: &Arc<[Transact]>,
 ) -> Result<TransactResult, ApiError> {
+    tables.check_injected(call)?;
     let new_bytes = |action: &Transact| match &action.kind {
         TransactKind::Put(item) => stored_item_bytes(item),
         TransactKind::Check | TransactKind::Delete | TransactKind::Update { .. } => 0,
@@ -315,6 +317,7 @@ async fn read_snapshot(
     let keys = gets.iter().zip(tables.per_item()).enumerate().map(key);
     let keys = keys.collect::<Result<Vec<(Arc<TableRow>, Vec<u8>)>, ApiError>>()?;
     check_distinct(keys.iter().map(|(table, key)| (table.id, key.as_slice())))?;
+    tables.check_injected(call)?;
     let uses = tables.uses(tables.units(gets.iter().map(|_| read_half_units(0, true))));
     let charges = call.throughput.take_each(AccessKind::Read, call.began, &uses).await;
     let charges = charges.map_err(|(table, error)| tables.map_error(call, Some(table), error))?;
@@ -413,6 +416,19 @@ impl Tables {
             }
         };
         cancelled(self.item_tables.iter().map(reason).collect())
+    }
+
+    /// Cancels the transaction because of one of its items, if a fault is injected.
+    fn check_injected(&self, call: &Call<'_>) -> Result<(), ApiError> {
+        let Some(fault) = call.subject.injected.get() else { return Ok(()) };
+        let item = fault.pick(self.item_tables.len());
+        if fault.kind == FaultKind::Throttle {
+            let table = self.item_tables[item];
+            return Err(self.map_error(call, Some(table), injected::throttled(&self.opened[table].1.table)));
+        }
+        let mut reasons = vec![Cancellation::None; self.item_tables.len()];
+        reasons[item] = Cancellation::Conflict;
+        Err(cancelled(reasons))
     }
 
     /// The sizes of the collections that were written to, by table, for those tables that have local indexes.

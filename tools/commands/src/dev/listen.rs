@@ -2,7 +2,7 @@
 
 use clap::Args;
 use clap::error::ErrorKind;
-use evenkeel_router::config::AuthenticationMode;
+use evenkeel_router::config::{AuthenticationMode, WebOrigin};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
@@ -20,6 +20,22 @@ pub struct ListenArguments {
     /// port on 127.0.0.1.
     #[arg(long, default_value_t = 0)]
     admin_port: u16,
+    /// Accept browsers' requests only from this origin, such as `http://localhost:3000`, or from `none`; may be repeated
+    /// [default: from any web page].
+    #[arg(long, value_name = "ORIGIN")]
+    allow_origin: Vec<AllowedOrigin>,
+}
+
+/// The value of `--allow-origin`.
+#[derive(Clone)]
+struct AllowedOrigin(Option<WebOrigin>);
+
+impl FromStr for AllowedOrigin {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Ok(AllowedOrigin(if text == "none" { None } else { Some(text.parse()?) }))
+    }
 }
 
 /// The value of `--listen`.
@@ -75,6 +91,12 @@ impl ListenArguments {
         SocketAddr::new(if self.admin_port == 0 { LOOPBACK } else { self.listen.ip }, self.admin_port)
     }
 
+    /// The web origins that may call the API; `None` for all.
+    pub fn allowed_origins(&self) -> Option<Vec<WebOrigin>> {
+        let origins = self.allow_origin.iter().filter_map(|origin| origin.0.clone());
+        (!self.allow_origin.is_empty()).then(|| origins.collect())
+    }
+
     /// A warning if other machines can use the API without credentials.
     pub fn warning(&self, authentication: AuthenticationMode) -> Option<String> {
         let ip = self.listen.ip;
@@ -101,7 +123,7 @@ mod tests {
     use super::*;
 
     fn arguments(listen: &str, port: Option<u16>) -> ListenArguments {
-        ListenArguments { listen: listen.parse().unwrap(), port, admin_port: 0 }
+        ListenArguments { listen: listen.parse().unwrap(), port, admin_port: 0, allow_origin: Vec::new() }
     }
 
     #[test]

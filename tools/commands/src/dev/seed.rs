@@ -1,0 +1,230 @@
+//! `evenkeel dev --seed`: tables and items that exist before the API opens.
+//!
+//! All files are read and checked before the cluster starts, so a bad file leaves nothing behind. Items are not kept in
+//! memory: [`load`] reads them again.
+
+mod definitions;
+mod files;
+mod load;
+
+use crate::error::{CommandError, Context, SETUP, failure};
+use definitions::Definition;
+use evenkeel_dynamodb::key::check_index_keys;
+use evenkeel_local::LocalConfig;
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::{Attributes, KeyAttribute, compact};
+use evenkeel_transfer::convert::Change;
+use evenkeel_transfer::input::Source;
+use evenkeel_transfer::records::batch_tables;
+use evenkeel_transfer::{Feed, Origin, READER_STACK_BYTES, Sink};
+use files::SeedFile;
+use flate2::Crc;
+use std::collections::{BTreeMap, HashSet};
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+const REPEATED_KEY: &str = "this item replaces an earlier one with the same key";
+
+#[derive(Default)]
+pub struct Seed {
+    tables: BTreeMap<String, Table>,
+    pub warnings: Vec<String>,
+}
+
+struct Table {
+    definition: Definition,
+    files: Vec<ItemFile>,
+    /// Of the definition and the items. It shows a later start that the files have changed.
+    checksum: u32,
+}
+
+struct ItemFile {
+    source: Source,
+    /// Whether it is input of `batch-write-item`, which may be for several tables.
+    is_batch: bool,
+}
+
+impl ItemFile {
+    fn feed(&self, table: &TableRow) -> Feed {
+        Feed { sources: vec![self.source.clone()], shares_batches: self.is_batch, ..Feed::new(table) }
+    }
+}
+
+impl Seed {
+    /// Reads the values of `--seed`.
+    ///
+    /// # Errors
+    /// The first bad file, with the line and the reason.
+    pub fn read(arguments: &[PathBuf]) -> Result<Seed, CommandError> {
+        if arguments.is_empty() {
+            return Ok(Seed::default());
+        }
+        std::thread::scope(|scope| {
+            let read = || Seed::read_files(arguments).map_err(|error| error.to_string());
+            let reader = std::thread::Builder::new().stack_size(READER_STACK_BYTES);
+            let seed = reader.spawn_scoped(scope, read).context(SETUP)?.join();
+            seed.expect("reading does not panic").context("--seed")
+        })
+    }
+
+    /// Loads the seed during the cluster's startup. The routers open their ports afterwards, so no client or health check
+    /// sees a part of it.
+    pub fn load_before_routers(self, config: &mut LocalConfig) {
+        let earlier = config.before_routers.clone();
+        let cluster = config.clone();
+        config.before_routers = Arc::new(move || earlier().and_then(|()| load::run(&self, &cluster)));
+    }
+
+    fn read_files(arguments: &[PathBuf]) -> Result<Seed, CommandError> {
+        let mut seed = Seed::default();
+        let mut item_files = Vec::new();
+        for file in files::list(arguments, &mut seed.warnings)? {
+            match definitions::read(&file.source, &mut seed.warnings)? {
+                Some(definitions) => definitions.into_iter().try_for_each(|one| seed.define(one))?,
+                None => item_files.push(file),
+            }
+        }
+        for file in item_files {
+            seed.assign(file)?;
+        }
+        for table in seed.tables.values_mut() {
+            table.checksum = check_items(table, &mut seed.warnings)?;
+        }
+        Ok(seed)
+    }
+
+    fn define(&mut self, definition: Definition) -> Result<(), CommandError> {
+        let name = definition.row.name.clone();
+        if let Some(first) = self.tables.get(&name) {
+            let first = &first.definition.place;
+            return Err(failure!("{}: table {name} is already defined at {first}", definition.place));
+        }
+        self.tables.insert(name, Table { definition, files: Vec::new(), checksum: 0 });
+        Ok(())
+    }
+
+    /// Adds an item file to the tables that it is for.
+    fn assign(&mut self, file: SeedFile) -> Result<(), CommandError> {
+        let path = file.source.name();
+        let mut names = file.source.text().and_then(batch_tables).context(&path)?;
+        // `TABLE=PATH` loads a batch into a table of another name, as `import` does.
+        let is_batch = !names.is_empty() && file.given_table.is_none();
+        if !is_batch {
+            let defined: Vec<&str> = self.tables.keys().map(String::as_str).collect();
+            let table = match file.table(&defined) {
+                Err(_) if file.source.bytes() == Some(0) => Err("the file is empty".to_owned()),
+                table => table,
+            };
+            names = [table.context(&path)?.to_owned()].into();
+        }
+        for name in names {
+            let undefined = || failure!("{path}: its items are for table {name}, which no file defines");
+            let table = self.tables.get_mut(&name).ok_or_else(undefined)?;
+            table.files.push(ItemFile { source: file.source.clone(), is_batch });
+        }
+        Ok(())
+    }
+}
+
+/// Reads all items of a table, and returns its checksum.
+fn check_items(table: &Table, warnings: &mut Vec<String>) -> Result<u32, CommandError> {
+    let row = &table.definition.row;
+    let mut checksum = Crc::new();
+    checksum.update(&table.definition.request);
+    let mut keys = HashSet::new();
+    for file in &table.files {
+        let name = file.source.name();
+        let feed = file.feed(row);
+        let mut check = ItemCheck {
+            row,
+            index_keys: &feed.index_keys,
+            checksum: &mut checksum,
+            keys: &mut keys,
+            warnings,
+            is_empty: true,
+            doubt: None,
+            fault: None,
+        };
+        // The sink stops only at a fault.
+        let _ = feed.read(|_| (), &mut check)?;
+        let ItemCheck { is_empty, doubt, fault, .. } = check;
+        if let Some((line, reason)) = fault {
+            return Err(failure!("{name}:{line}: {}", with_advice(reason)));
+        }
+        if let Some((line, text)) = doubt {
+            warnings.push(format!("{name}:{line}: {text}"));
+        }
+        // Exports often have empty data files.
+        if is_empty && matches!(file.source, Source::File(_)) {
+            warnings.push(format!("{name}: it holds no items"));
+        }
+    }
+    Ok(checksum.sum())
+}
+
+/// The readers' errors may recommend options that `dev` lacks.
+fn with_advice(reason: String) -> String {
+    if reason.contains(" --") {
+        return format!("{reason} (only `evenkeel import` has such options; for --seed, change the file)");
+    }
+    reason
+}
+
+/// Checks the items of one file as the cluster would.
+struct ItemCheck<'a> {
+    row: &'a TableRow,
+    index_keys: &'a [KeyAttribute],
+    checksum: &'a mut Crc,
+    /// The keys of the table so far.
+    keys: &'a mut HashSet<Vec<u8>>,
+    warnings: &'a mut Vec<String>,
+    is_empty: bool,
+    /// The line of the first item that is valid but probably a mistake, and why.
+    doubt: Option<(u64, String)>,
+    fault: Option<(u64, String)>,
+}
+
+impl ItemCheck<'_> {
+    fn check(&mut self, line: u64, Change { key, item }: Change) -> Result<(), String> {
+        self.is_empty = false;
+        self.checksum.update(&key);
+        let Some(item) = item else { return Ok(()) };
+        let encoded = compact::encode(&item);
+        check_index_keys(self.row, &encoded).map_err(|error| error.message)?;
+        self.checksum.update(&encoded);
+        let is_new = self.keys.insert(key);
+        if self.doubt.is_none() {
+            let text = if is_new { self.misspelled_index_key(&item) } else { Some(REPEATED_KEY.to_owned()) };
+            self.doubt = text.map(|text| (line, text));
+        }
+        Ok(())
+    }
+
+    fn misspelled_index_key(&self, item: &Attributes) -> Option<String> {
+        let mut missing = self.index_keys.iter().map(|key| &key.name).filter(|key| item.get(key).is_none());
+        missing.find_map(|key| {
+            let found = &item.iter().find(|attribute| attribute.name.eq_ignore_ascii_case(key))?.name;
+            Some(format!(
+                "{found:?} differs in letter case from the index key {key:?}, so the item is not indexed"
+            ))
+        })
+    }
+}
+
+impl Sink for ItemCheck<'_> {
+    fn record(&mut self, origin: Origin, change: Result<Change, String>) -> ControlFlow<()> {
+        let Err(reason) = change.and_then(|change| self.check(origin.line, change)) else {
+            return ControlFlow::Continue(());
+        };
+        self.fault = Some((origin.line, reason));
+        ControlFlow::Break(())
+    }
+
+    fn warning(&mut self, name: &str, text: &str) {
+        self.warnings.push(format!("{name}: {text}"));
+    }
+}
+
+#[cfg(test)]
+mod tests;
