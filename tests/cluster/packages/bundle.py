@@ -2,7 +2,7 @@
 
 bundle.py BUNDLE ROOT VOLUME PROFILE [COMMAND...]: the output directory, the root directory of the image, a directory for
 data on a disk, the seccomp profile, and a command of evenkeel. Standard input is the output of `buildah inspect`.
-The directory in the variable CONFIGURATION, if set, is mounted at /etc/evenkeel.
+The directory in the variable CONFIGURATION, if set, is mounted at /etc/evenkeel, and that in SEED at /seed.
 """
 
 import json
@@ -49,6 +49,8 @@ container = {
 }
 if "CONFIGURATION" in os.environ:
     container["mounts"].append(mount("/etc/evenkeel", "none", os.environ["CONFIGURATION"], "bind", "ro"))
+if "SEED" in os.environ:
+    container["mounts"].append(mount("/seed", "none", os.environ["SEED"], "bind", "ro"))
 Path(bundle, "config.json").write_text(json.dumps(container))
 health = {**container["process"], "args": ["/bin/sh", "-c", image["Healthcheck"]["Test"][1]]}
 Path(bundle, "health.json").write_text(json.dumps(health))

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the image's default command and health check, and calls the API from outside the container's network namespace, as
-# a published port does.
+# a published port does. A mounted seed must be loaded by then.
 #
 #   published.sh DEBIAN PACKAGES DIRECTORY PROFILE
 #
@@ -22,7 +22,13 @@ is_healthy() {
     runtime exec --process "$directory/bundle/health.json" evenkeel
 }
 
-bash "$here/container.sh" "$@" >"$log" 2>&1 &
+install --directory --mode 755 "$directory/seed"
+install --mode 644 /dev/stdin "$directory/seed/tables.json" <<'END'
+{"TableName": "seeded", "BillingMode": "PAY_PER_REQUEST",
+ "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
+ "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}]}
+END
+SEED=$directory/seed bash "$here/container.sh" "$@" >"$log" 2>&1 &
 container=$!
 until is_healthy 2>/dev/null; do
     kill -0 "$container"
@@ -38,7 +44,7 @@ ip link set host up
 nsenter --target "$pid" --net sh -c 'ip address add 192.0.2.2/24 dev eth0 && ip link set eth0 up'
 curl --fail --silent --show-error --noproxy '*' --max-time 60 --data '{}' http://192.0.2.2:8000 \
     --header 'X-Amz-Target: DynamoDB_20120810.ListTables' --header 'Content-Type: application/x-amz-json-1.0' |
-    grep TableNames
+    grep --fixed-strings '"TableNames":["seeded"]'
 [ "$(grep --count io_uring "$log")" = 1 ]
 grep 'not a loopback address' "$log"
 

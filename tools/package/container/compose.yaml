@@ -4,6 +4,8 @@ services:
     image: evenkeel
     pull_policy: never
     command: dev --listen 0.0.0.0 --ephemeral
+    # Tables and items that exist before the service is healthy:
+    # volumes: ["./seed:/seed:ro"]
     ports:
       - "127.0.0.1:8000:8000"
   # Replace this service with your application or its tests.
