@@ -283,7 +283,7 @@ fn start_fourth_node(data: &Path) -> (ChildGuard, String) {
         let nodes = config["cluster"]["nodes"].as_array_mut().expect("a list");
         let mut own = nodes[0].clone();
         own["id"] = 4.into();
-        own["port"] = port.into();
+        own["port"] = i64::from(port).into();
         nodes.push(own);
     });
     let admin = format!("127.0.0.1:{}", port + 1);
