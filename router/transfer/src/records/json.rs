@@ -41,6 +41,8 @@ enum List {
     Requests,
     /// The object around those.
     Tables,
+    /// That object as the member `RequestItems` of a whole request.
+    RequestItems,
 }
 
 /// Where a value ends, or why it cannot be read; `None` at the end of the text.
@@ -136,7 +138,19 @@ impl Values {
                     self.text.take(1);
                     self.open.pop();
                 }
-                (Some(_), Some(List::Tables)) => {
+                (Some(b'}'), Some(List::RequestItems)) => {
+                    self.text.take(1);
+                    self.open.pop();
+                    let mut scanner = Scanner::after_member();
+                    let found = scan(&mut self.text, &mut scanner)?;
+                    self.has_lost_members |= scanner.has_foreign_members;
+                    match found {
+                        ScanResult::End(end) => drop(self.text.take(end)),
+                        ScanResult::Broken(at) => return self.broken(at),
+                        ScanResult::More => return Ok(Some(Err(Unreadable::Unclosed))),
+                    }
+                }
+                (Some(_), Some(List::Tables | List::RequestItems)) => {
                     if !self.begin_table()? {
                         return self.broken(0);
                     }
@@ -159,6 +173,13 @@ impl Values {
                 (Some(b'{'), _) | (Some(_), Some(_)) => {
                     let mut scanner = Scanner::new(&self.key);
                     let found = scan(&mut self.text, &mut scanner)?;
+                    if let Some(after_name) = scanner.request_items() {
+                        self.text.take(after_name);
+                        self.text.skip_while(|byte| byte != b'{')?;
+                        self.text.take(1);
+                        self.open.push(List::RequestItems);
+                        continue;
+                    }
                     match (scanner.items(), found) {
                         _ if scanner.is_batch() => {
                             self.text.take(1);

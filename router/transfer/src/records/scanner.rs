@@ -71,6 +71,11 @@ pub struct Scanner<'a> {
     /// Arrays in the outermost object, and whether one holds requests of `batch-write-item`.
     arrays: usize,
     has_requests: bool,
+    /// The offset after the name `RequestItems` in the outermost object, and whether requests are listed at that depth.
+    request_items: Option<usize>,
+    has_nested_requests: bool,
+    /// The outermost object has a member that a BatchWriteItem request does not.
+    pub has_foreign_members: bool,
 }
 
 impl<'a> Scanner<'a> {
@@ -90,6 +95,9 @@ impl<'a> Scanner<'a> {
             names: 0,
             arrays: 0,
             has_requests: false,
+            request_items: None,
+            has_nested_requests: false,
+            has_foreign_members: false,
             has_other_members: false,
             has_keyed_item: false,
         }
@@ -109,6 +117,11 @@ impl<'a> Scanner<'a> {
     pub fn is_batch(&self) -> bool {
         let is_cut_in_member = self.open.len() == 1;
         self.has_requests && self.arrays + usize::from(is_cut_in_member) >= self.names
+    }
+
+    /// The offset after the name `RequestItems`, if this value is a whole BatchWriteItem request.
+    pub fn request_items(&self) -> Option<usize> {
+        self.request_items.filter(|_| self.has_nested_requests && !self.has_foreign_members)
     }
 
     /// Continues scanning. `text` starts at the value's first byte and has grown since the last call.
@@ -206,7 +219,14 @@ impl<'a> Scanner<'a> {
                 self.has_other_members |= !is_of_page;
                 self.keyed |= name == self.key.as_bytes() || (!is_of_page && self.is_key(text));
                 self.names += 1;
+                match name {
+                    b"RequestItems" => self.request_items = Some(self.at + 1),
+                    b"ReturnConsumedCapacity" | b"ReturnItemCollectionMetrics" => {}
+                    _ => self.has_foreign_members = true,
+                }
                 self.names_token = matches!(name, b"LastEvaluatedKey" | b"NextToken");
+            } else if self.open == b"{{[{" {
+                self.has_nested_requests |= matches!(name, b"PutRequest" | b"DeleteRequest");
             } else if self.open == b"{[{" {
                 self.has_requests |= matches!(name, b"PutRequest" | b"DeleteRequest");
                 self.has_keyed_item |=
