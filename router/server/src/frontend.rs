@@ -330,7 +330,7 @@ impl Frontend {
     }
 
     fn bad_origin(&self, content: &Content, began: Instant, id: &RequestId) -> Response {
-        const BODY: &str = "this origin is not allowed; add it to http.allowed_origins, or with `evenkeel dev \
+        const BODY: &str = "this origin is not allowed; add it to http.allowed_origins, or use `evenkeel dev \
                             --allow-origin`\n";
         let status = StatusCode::FORBIDDEN;
         self.counts.answered(None, status.as_u16(), Latency::of(began.elapsed()), (0, BODY.len()));

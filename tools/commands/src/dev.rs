@@ -218,7 +218,7 @@ pub fn run(arguments: &DevArguments) -> Result<(), CommandError> {
     }
     let (runtime, region_index) = (waiting_runtime().context(SETUP)?, arguments.regions.select(&mut config));
     let is_supervised = region_index.is_some();
-    let seed = Seed::read(&arguments.seed)?;
+    let seed = Seed::read(&arguments.seed, arguments.data.as_deref().unwrap_or(DATA_DEFAULT.as_ref()))?;
     if !is_supervised {
         seed.warnings.iter().for_each(|text| eprint(format_args!("warning: {text}")));
         crate::build_info::warn_if_unoptimised();
@@ -266,6 +266,9 @@ pub fn run(arguments: &DevArguments) -> Result<(), CommandError> {
         let key = first_user(&cluster).await;
         links.into_iter().for_each(|links| link::serve(&data, links));
         announce_cluster(&cluster, &arguments.regions, &data, began.elapsed());
+        if !arguments.inject.is_empty() {
+            announce(format_args!("errors:      some requests fail on purpose (--inject)"));
+        }
         let rest = async { announce_rest(&cluster, arguments, region_index.unwrap_or(0), &key?).await };
         let beside = match rest.await {
             Ok(beside) => beside,

@@ -21,7 +21,7 @@ use files::SeedFile;
 use flate2::Crc;
 use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const REPEATED_KEY: &str = "this item replaces an earlier one with the same key";
@@ -52,16 +52,16 @@ impl ItemFile {
 }
 
 impl Seed {
-    /// Reads the values of `--seed`.
+    /// Reads the values of `--seed`, for a cluster in the directory `data`.
     ///
     /// # Errors
     /// The first bad file, with the line and the reason.
-    pub fn read(arguments: &[PathBuf]) -> Result<Seed, CommandError> {
+    pub fn read(arguments: &[PathBuf], data: &Path) -> Result<Seed, CommandError> {
         if arguments.is_empty() {
             return Ok(Seed::default());
         }
         std::thread::scope(|scope| {
-            let read = || Seed::read_files(arguments).map_err(|error| error.to_string());
+            let read = || Seed::read_files(arguments, data).map_err(|error| error.to_string());
             let reader = std::thread::Builder::new().stack_size(READER_STACK_BYTES);
             let seed = reader.spawn_scoped(scope, read).context(SETUP)?.join();
             seed.expect("reading does not panic").context("--seed")
@@ -76,10 +76,10 @@ impl Seed {
         config.before_routers = Arc::new(move || earlier().and_then(|()| load::run(&self, &cluster)));
     }
 
-    fn read_files(arguments: &[PathBuf]) -> Result<Seed, CommandError> {
+    fn read_files(arguments: &[PathBuf], data: &Path) -> Result<Seed, CommandError> {
         let mut seed = Seed::default();
         let mut item_files = Vec::new();
-        for file in files::list(arguments, &mut seed.warnings)? {
+        for file in files::list(arguments, data, &mut seed.warnings)? {
             match definitions::read(&file.source, &mut seed.warnings)? {
                 Some(definitions) => definitions.into_iter().try_for_each(|one| seed.define(one))?,
                 None => item_files.push(file),

@@ -1,7 +1,7 @@
 //! Finds the files of a seed, and the table that a file's path names.
 //!
-//! Every file in a directory counts, at any depth, except hidden ones and markers such as `_SUCCESS`. That also skips the
-//! `..data` of a Kubernetes ConfigMap, whose files are reached through their links.
+//! Every file in a directory counts, at any depth, except hidden ones, markers such as `_SUCCESS`, notes and backups. That
+//! also skips the `..data` of a Kubernetes ConfigMap, whose files are reached through their links.
 
 use crate::error::{CommandError, Context, failure};
 use evenkeel_transfer::input::Source;
@@ -9,6 +9,9 @@ use evenkeel_transfer::input::selection::{is_metadata, marks_export};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
+
+/// An editor's backup would bring back deleted items.
+const SKIPPED_SUFFIXES: [&str; 4] = ["~", ".bak", ".orig", ".md"];
 
 pub struct SeedFile {
     pub source: Source,
@@ -20,8 +23,13 @@ pub struct SeedFile {
     path: PathBuf,
 }
 
-/// The files in the order of the arguments, and within a directory by name.
-pub fn list(arguments: &[PathBuf], warnings: &mut Vec<String>) -> Result<Vec<SeedFile>, CommandError> {
+/// The files in the order of the arguments, and within a directory by name. The cluster's `data` directory is left out.
+pub fn list(
+    arguments: &[PathBuf],
+    data: &Path,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<SeedFile>, CommandError> {
+    let data = data.canonicalize().ok();
     let mut files = Vec::new();
     for argument in arguments {
         let (given_table, root) = match argument.to_str().and_then(|text| text.split_once('=')) {
@@ -31,7 +39,7 @@ pub fn list(arguments: &[PathBuf], warnings: &mut Vec<String>) -> Result<Vec<See
             _ => (None, argument.as_path()),
         };
         let mut found = Vec::new();
-        walk(root, &mut found, warnings)?;
+        walk(root, data.as_deref(), &mut found, warnings)?;
         if found.is_empty() {
             return Err(failure!("{}: it holds no files with tables or items", root.display()));
         }
@@ -47,6 +55,7 @@ pub fn list(arguments: &[PathBuf], warnings: &mut Vec<String>) -> Result<Vec<See
 
 fn walk(
     path: &Path,
+    data: Option<&Path>,
     found: &mut Vec<(PathBuf, Source)>,
     warnings: &mut Vec<String>,
 ) -> Result<(), CommandError> {
@@ -82,9 +91,16 @@ fn walk(
     }
     for entry in entries {
         let name = entry.to_string_lossy();
-        if !name.starts_with('.') && !is_metadata(&name) {
-            walk(&path.join(&entry), found, warnings)?;
+        let entry = path.join(&entry);
+        let is_data = || data.is_some_and(|data| entry.canonicalize().is_ok_and(|entry| entry == data));
+        if name.starts_with('.') || is_metadata(&name) || is_data() {
+            continue;
         }
+        if SKIPPED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) && !entry.is_dir() {
+            warnings.push(format!("{}: skipped, as a backup or a note", entry.display()));
+            continue;
+        }
+        walk(&entry, data, found, warnings)?;
     }
     Ok(())
 }

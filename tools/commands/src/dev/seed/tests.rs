@@ -38,7 +38,8 @@ fn directory(files: &[(&str, &str)]) -> TempDir {
 
 fn read(root: &TempDir) -> Result<Seed, String> {
     let prefix = format!("{}/", root.path().display());
-    Seed::read(&[root.path().to_owned()]).map_err(|error| error.to_string().replace(&prefix, ""))
+    Seed::read(&[root.path().to_owned()], &root.path().join("evenkeel-data"))
+        .map_err(|error| error.to_string().replace(&prefix, ""))
 }
 
 fn batch(tables: &[&str]) -> String {
@@ -57,7 +58,22 @@ fn an_item_file_belongs_to_the_table_that_its_path_or_its_batch_names() {
         ("orders.json", r#"{"id": "a", "KeySchema": "text"}"#, &["orders"]),
         ("orders.json", &batch(&["users"]), &["users"]),
         ("any.json", &batch(&["orders", "users"]), &["orders", "users"]),
+        (
+            "any.json",
+            &format!(r#"{{"RequestItems": {}}}"#, batch(&["orders", "users"])),
+            &["orders", "users"],
+        ),
+        (
+            "any.json",
+            &format!(r#"{{"RequestItems":{},"ReturnConsumedCapacity":"NONE"}}"#, batch(&["users"])),
+            &["users"],
+        ),
+        ("orders.json", &format!(r#"{{"RequestItems": {}, "id": "a"}}"#, batch(&["users"])), &["orders"]),
         (".orders.json.swp", "?", &[]),
+        ("orders.jsonl~", ITEM, &[]),
+        ("orders/1.json.bak", ITEM, &[]),
+        ("README.md", "Seeds", &[]),
+        ("evenkeel-data/local.toml", "", &[]),
         ("orders/_SUCCESS", "", &[]),
     ] {
         let seed = read(&directory(&[(file, text)])).unwrap();
@@ -66,7 +82,7 @@ fn an_item_file_belongs_to_the_table_that_its_path_or_its_batch_names() {
     }
     let root = directory(&[("any.json", ITEM)]);
     let given = format!("users={}", root.path().join("any.json").display());
-    let seed = Seed::read(&[given.into(), root.path().join("tables.json")]).unwrap();
+    let seed = Seed::read(&[given.into(), root.path().join("tables.json")], Path::new("none")).unwrap();
     assert_eq!(seed.tables["users"].files.len(), 1);
 }
 
@@ -85,7 +101,7 @@ fn a_bad_file_is_reported_with_its_place_and_the_reason() {
     let pretty = format!("{:#}", request("other"));
     let changed = |from, to| pretty.replacen(from, to, 1);
     for (file, text, expected) in [
-        ("README.md", "Seeds".to_owned(), "README.md: it is neither a CreateTable request"),
+        ("tables.yaml", "Seeds".to_owned(), "tables.yaml: it is neither a CreateTable request"),
         ("t.json", String::new(), "t.json: the file is empty"),
         ("t.json", format!("// Tables\n{pretty}"), "t.json:1: malformed table definition"),
         ("orders2.json", ITEM.to_owned(), "nor named after a defined table (orders, orders.old, users)"),
