@@ -11,6 +11,8 @@ cd "$1"
 mount --bind . .
 cd "$PWD"
 mount -t proc proc proc
+# These settings belong to no namespace, so systemd-sysctl would change the host's.
+for path in proc/sys/{fs,kernel,vm}; do mount --bind -o ro "$path" "$path"; done
 mount -t sysfs sysfs sys
 mount -t cgroup2 cgroup2 sys/fs/cgroup
 mount -t tmpfs -o mode=755 tmpfs run
