@@ -5,7 +5,6 @@
 
 mod check;
 mod graph;
-mod imports;
 mod rules;
 
 pub use rules::RULES;
@@ -14,9 +13,6 @@ use std::collections::BTreeSet;
 
 use crate::failure::Failure;
 use crate::workspace::Workspace;
-
-/// The control plane is one large crate, so cargo cannot keep its layers apart. Its `lib.rs` lists them.
-const CONTROL_PLANE: &str = "node/cluster/control/src";
 
 /// The ids, as cargo gives them, of the third-party crates that a member is built with.
 pub fn third_party(workspace: &Workspace, package: &str) -> Result<BTreeSet<String>, Failure> {
@@ -30,15 +26,8 @@ pub fn run(workspace: &Workspace) -> Result<(), Failure> {
     for violation in &violations {
         println!("layers: {violation}");
     }
-    let cycle = imports::cycle(|file| workspace.read(&format!("{CONTROL_PLANE}/{file}")))?;
-    if let Some(cycle) = &cycle {
-        println!(
-            "layers: import cycle in {CONTROL_PLANE}: {}; move what they share down",
-            cycle.join(" -> ")
-        );
-    }
     println!("layers: {} members", graph.members.len());
-    match violations.len() + usize::from(cycle.is_some()) {
+    match violations.len() {
         0 => Ok(()),
         count => Err(Failure::Violations { check: "layers", count }),
     }

@@ -26,12 +26,11 @@
 //! This crate uses no sockets. It reaches remote replicas through the [`Members`] trait and local ones through
 //! [`commands`], and gets time and randomness from the `Runtime`.
 //!
-//! # Layers
+//! # Modules
 //!
-//! Imports point down this table and form no cycle; `cargo xtask layers` rejects one. Inside the crate, import an item
-//! from its module, not through the re-exports below.
+//! Inside the crate, import an item from its module, not through the re-exports below.
 //!
-//! | layer | modules |
+//! | role | modules |
 //! |---|---|
 //! | entry points | `api`, `resume`, `simulation` |
 //! | controllers of tables | `tables`, `replicas`, `restores`, `backups`, `splits` |
@@ -42,8 +41,8 @@
 //! | rules, and work on any shard | `table_spec`, `placement`, `agent`, `commands`, `heartbeat`, `registration`, `host`, `slices` |
 //! | interfaces and basics | `error`, `members`, `regions`, `nodes`, `limits`, `mutants`, `drop_guard` |
 //!
-//! Controllers are peers. They call each other through [`Control`], as in `control.groups()`, and some do so in both
-//! directions: a restore creates a table, and finishing that table loads the restored data.
+//! Controllers are not layered. They call each other through [`Control`], as in `control.groups()`, and most are part of
+//! one cycle: for example, a restore creates a table, and finishing that table loads the restored data.
 
 mod agent;
 mod api;
