@@ -120,7 +120,8 @@ fn without_the_flush_between_the_pairs_a_cut_may_leave_no_superblock() {
 
 #[test]
 fn a_superblock_commit_is_atomic_across_power_cuts() {
-    let (mut old, mut new) = (0, 0);
+    let mut old = 0;
+    let mut new = 0;
     for steps in 0..=6 {
         for pattern in 0..256u32 {
             let (disk, done) = commit_until(steps);
@@ -143,7 +144,8 @@ fn a_superblock_commit_is_atomic_across_power_cuts() {
 
 #[test]
 fn damage_to_one_copy_while_a_checkpoint_is_cut_is_survived_or_reported() {
-    let (mut survived, mut reported) = (0, 0);
+    let mut survived = 0;
+    let mut reported = 0;
     for steps in 0..=6 {
         for copy in 0..4 {
             for lands in [false, true] {

@@ -188,6 +188,8 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         self.flush().await?;
         // A failed sync by another caller may have lost what was written here.
         self.pages.inner.check()?;
+        let is_durable = self.burst.bytes.is_empty() && self.writing.is_none() && self.unsynced_bytes == 0;
+        assert!(is_durable, "pages are durable before a manifest can point to them");
         self.is_finished = true;
         let Blocks { allocated, released, origin } = self.blocks.take();
         Ok(FinishedBatch {
@@ -206,7 +208,8 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
             return Ok(());
         }
         self.unsynced_bytes = if syncs { 0 } else { self.unsynced_bytes + self.burst.bytes.len() };
-        let (chunks, inner) = (self.burst.chunks(&self.pages.inner.disk), Rc::clone(&self.pages.inner));
+        let chunks = self.burst.chunks(&self.pages.inner.disk);
+        let inner = Rc::clone(&self.pages.inner);
         let class = inner.background.current().unwrap_or(IoClass::Flush);
         let writing =
             async move { inner.write_chunks(class, chunks, syncs).await.map_err(|error| inner.fail(error)) };
@@ -228,7 +231,8 @@ impl<D: Disk, R: Runtime> Drop for Batch<D, R> {
         if self.is_finished {
             return;
         }
-        let (inner, allocated) = (Rc::clone(&self.pages.inner), self.blocks.take().allocated);
+        let inner = Rc::clone(&self.pages.inner);
+        let allocated = self.blocks.take().allocated;
         let Some(writing) = self.writing.take() else {
             inner.space.borrow_mut().extents.abandon(&allocated);
             return;
@@ -300,6 +304,7 @@ impl Burst {
             bytes = rest;
             cut(disk, extent, of_extent, &mut chunks);
         }
+        assert!(bytes.is_empty(), "every buffered byte has an extent");
         self.bytes.clear();
         chunks
     }
@@ -316,8 +321,8 @@ pub(super) struct Chunk<D: Disk> {
 pub(super) fn cut<D: Disk>(disk: &D, extent: Extent, mut bytes: &[u8], chunks: &mut Vec<Chunk<D>>) {
     let mut offset = extent.offset();
     while !bytes.is_empty() {
-        let whole = if bytes.len() < BURST_BYTES { BURST_BYTES / 2 } else { BURST_BYTES };
-        let (piece, rest) = bytes.split_at(whole.min(bytes.len()));
+        let chunk_bytes = if bytes.len() < BURST_BYTES { BURST_BYTES / 2 } else { BURST_BYTES };
+        let (piece, rest) = bytes.split_at(chunk_bytes.min(bytes.len()));
         bytes = rest;
         let mut buffer = disk.page_buffer(piece.len());
         buffer.copy_from_slice(piece);
@@ -336,7 +341,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     ) -> Result<(), DiskError> {
         let mut chunks = chunks.into_iter().peekable();
         loop {
-            let (mut burst, mut bytes) = (Vec::new(), 0);
+            let mut burst = Vec::new();
+            let mut bytes = 0;
             while let Some(chunk) =
                 chunks.next_if(|chunk| bytes == 0 || bytes + chunk.buffer.len() <= BURST_BYTES)
             {

@@ -58,17 +58,20 @@ impl Bookmarks {
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut segments: Vec<LiveSegment> = Vec::new();
         for _ in 0..reader.u32("segment count")? {
-            let (sequence, file) = (reader.u32("segment")?, FileId::Segment(reader.u32("segment file")?));
+            let sequence = reader.u32("segment")?;
+            let file = FileId::Segment(reader.u32("segment file")?);
             if segments.last().is_some_and(|last| last.sequence >= sequence) {
                 return Err(reader.fault("order of segments", sequence.into()));
             }
             segments.push(LiveSegment { sequence, file, first_frame: reader.u64("first frame")? });
         }
-        let (tail_segment, unreturned_blocks) = (reader.u32("segment")?, reader.u64("block count")?);
+        let tail_segment = reader.u32("segment")?;
+        let unreturned_blocks = reader.u64("block count")?;
         let scrub = match reader.varint("kind of scrub position")? {
             0 => ScrubPosition::Start,
             1 => {
-                let (id, length) = (PartitionId(reader.u64("partition")?), reader.u32("key bytes")?);
+                let id = PartitionId(reader.u64("partition")?);
+                let length = reader.u32("key bytes")?;
                 ScrubPosition::Tree(id, reader.take(length as usize, "key")?.to_vec())
             }
             2 => ScrubPosition::Log(FrameLocation {

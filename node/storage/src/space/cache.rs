@@ -303,7 +303,8 @@ impl<B: Deref<Target = [u8]>> State<B> {
 
     /// The page if it is in memory. An older page of the same blocks does not count.
     fn find(&mut self, reference: &PageReference, kind: PageKind, access: Access) -> Option<Page<B>> {
-        let (pages, key) = (self.pages(kind), &reference.extent.first_block);
+        let pages = self.pages(kind);
+        let key = &reference.extent.first_block;
         // `get` counts as a use for eviction; `peek` does not.
         let entry = if access == Access::Lookup { pages.get(key) } else { pages.peek(key) };
         let page = entry.filter(|entry| entry.reference == *reference).map(|entry| entry.page.clone());
@@ -335,7 +336,7 @@ impl<B: Deref<Target = [u8]>> State<B> {
 
     fn insert(&mut self, reference: PageReference, kind: PageKind, page: Page<B>) {
         let is_tight = kind == PageKind::Inner && self.inner.weight() > self.bytes_max / COMPLETE_SHARE;
-        let condensed = is_tight.then(|| Condensed::of(&page)).flatten();
+        let condensed = if is_tight { Condensed::of(&page) } else { None };
         let page = condensed.map_or(page, |page| Page::of(Content::Condensed(Box::new(page))));
         let mut evicted = 0;
         let entry = Entry { reference, page };
@@ -418,7 +419,8 @@ impl<D: Disk> PageCache<D> {
         let begun = {
             let state = &mut *self.state.borrow_mut();
             state.find_pending(&reference, kind, Access::Lookup).unwrap_or_else(|| {
-                let (cache, owned) = (self.clone(), runtime.clone());
+                let cache = self.clone();
+                let owned = runtime.clone();
                 let reading = detach(runtime, async move {
                     let read = cache.read_uncached(&owned, reference, permit).await;
                     cache.keep(reference, kind, Access::Lookup, read.map(Page::decompressed))
@@ -450,10 +452,11 @@ impl<D: Disk> PageCache<D> {
         if !compression::is_compressed(&page) {
             return page;
         }
-        let (plain, state) = (page.decompressed(), &mut *self.state.borrow_mut());
+        let plain = page.decompressed();
+        let state = &mut *self.state.borrow_mut();
         // In a full cache, the plain leaves behind a scan would evict the compressed ones ahead of it.
-        let has_room = state.leaves.weight() + page_cost(plain.len()) <= state.leaves.capacity() / 2;
-        if access == Access::Lookup || access == Access::Scan && has_room {
+        let has_space = state.leaves.weight() + page_cost(plain.len()) <= state.leaves.capacity() / 2;
+        if access == Access::Lookup || access == Access::Scan && has_space {
             state.insert(reference, PageKind::Leaf, plain.clone());
         }
         plain

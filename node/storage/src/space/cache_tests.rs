@@ -64,7 +64,9 @@ fn reads_of_one_page_that_overlap_share_one_device_read_even_if_the_first_reader
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     assert!(first.as_mut().poll(&mut context).is_pending());
     for _ in 0..10 {
-        let (runtime, cache, done) = (runtime.clone(), cache.clone(), Rc::clone(&done));
+        let runtime = runtime.clone();
+        let cache = cache.clone();
+        let done = Rc::clone(&done);
         runtime.clone().spawn(async move {
             cache.read(&runtime, reference(5), PageKind::Leaf).await.unwrap();
             done.set(done.get() + 1);

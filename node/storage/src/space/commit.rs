@@ -41,7 +41,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
     }
 
     pub(super) async fn encode(&self, manifest: &Manifest) -> EncodedManifest {
-        let (slicer, mut encoded) = (self.slicer(), EncodedManifest::new(manifest));
+        let slicer = self.slicer();
+        let mut encoded = EncodedManifest::new(manifest);
         for () in manifest.encode_body(&mut encoded) {
             slicer.yield_if_due().await;
         }
@@ -54,7 +55,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         encoded: EncodedManifest,
         finished: &mut Vec<FinishedBatch<D, R>>,
     ) -> Result<u64, SpaceError> {
-        let (inner, slicer) = (&self.inner, self.slicer());
+        let inner = &self.inner;
+        let slicer = self.slicer();
         let reserved = loop {
             inner.end_of_checkpoint().await;
             inner.check()?;
@@ -64,14 +66,17 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             }
         };
         // No await until `committing` is set. From then on only this commit changes the free map.
-        let (pieces, finished) = (reserved.consume(), std::mem::take(finished));
-        let (sequence, checkpoint) = (self.durable() + 1, Rc::clone(inner));
+        let pieces = reserved.consume();
+        let finished = std::mem::take(finished);
+        let sequence = self.durable() + 1;
+        let checkpoint = Rc::clone(inner);
         // Detached, because a caller that gave up midway would leave the free map half updated.
         let committing = detach(&inner.runtime, async move {
             checkpoint.runtime.set_task_name("checkpoint");
             checkpoint.update_free_map(finished, &pieces, encoded.is_delta(), &slicer).await;
             let PreparedCheckpoint { superblock, chunks } =
                 checkpoint.prepare(encoded, &pieces, &slicer).await;
+            assert_eq!(superblock.sequence, sequence, "no other commit has run since this one began");
             let written = checkpoint.write_checkpoint(&superblock, chunks).await;
             checkpoint.end_checkpoint(&superblock, written)
         });
@@ -151,7 +156,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     ) {
         let mut released = Vec::with_capacity(finished.len());
         for batch in finished {
-            let (origin, (allocated, replaced)) = (batch.origin, batch.into_blocks());
+            let origin = batch.origin;
+            let (allocated, replaced) = batch.into_blocks();
             released.push((origin, replaced));
             for blocks in allocated.into_steps() {
                 self.space.borrow_mut().extents.publish(&blocks);
@@ -182,12 +188,19 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let sequence = self.space.borrow_mut().extents.begin_checkpoint();
         // Later growth is not part of this checkpoint.
         let blocks_total = self.space.borrow().extents.blocks_total();
+        assert!((1..=PIECES_MAX).contains(&pieces.len()), "a superblock can list the manifest's pieces");
+        for &piece in pieces {
+            assert!(
+                self.space.borrow().extents.is_referenced(piece),
+                "a restart would reuse the manifest's {piece}"
+            );
+        }
         let is_delta = encoded.is_delta();
         // A delta still needs the keys of the manifests before it.
         let key_id = self.cipher.as_ref().map_or(0, |cipher| {
             if is_delta { cipher.oldest_key_id.get() } else { cipher.next_oldest_key_id.get() }
         });
-        let mut next = (!is_delta).then_some(0);
+        let mut next = if is_delta { None } else { Some(0) };
         while let Some(from) = next {
             next = self.space.borrow().extents.free_map().encode_step(from, encoded.tail());
             slicer.yield_if_due().await;
@@ -217,8 +230,10 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         extents: &[Extent],
         slicer: &Slicer<R>,
     ) -> (Vec<PageReference>, Vec<Chunk<D>>) {
-        let (mut pieces, mut chunks) = (Vec::with_capacity(extents.len()), Vec::new());
-        let (mut parts, mut bytes) = (VecDeque::from(parts), Vec::new());
+        let mut pieces = Vec::with_capacity(extents.len());
+        let mut chunks = Vec::new();
+        let mut parts = VecDeque::from(parts);
+        let mut bytes = Vec::new();
         for &extent in extents {
             let mut checksum = Box::new(Xxh3Default::new());
             for offset in (0..extent.blocks).step_by(BLOCKS_PER_STEP as usize) {
@@ -258,7 +273,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         // The manifest is durable before a superblock points to it.
         self.write_chunks(IoClass::Checkpoint, chunks, true).await?;
         let pair_count = if self.runtime.mutant_enabled(mutants::ONE_PAIR) { 1 } else { 2 };
-        // One pair at a time, so that a power cut can tear only one and the other still names a whole checkpoint.
+        // One pair at a time, so that a power cut can tear only one and the other still names an intact checkpoint.
         for pair in &anchor::PAIRS[..pair_count] {
             self.background.admit_writes(IoClass::Checkpoint, pair.len() * BLOCK_BYTES, pair.len()).await;
             anchor::write_unsynced(&self.disk, superblock, pair).await?;
@@ -277,7 +292,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         written.map_err(|error| self.fail(error))?;
         // Only now has the last superblock copy stopped referring to the released blocks.
         self.space.borrow_mut().extents.checkpoint_durable(superblock.sequence);
-        self.cipher.iter().for_each(|cipher| cipher.oldest_key_id.set(superblock.key_id));
+        if let Some(cipher) = &self.cipher {
+            cipher.oldest_key_id.set(superblock.key_id);
+        }
         self.count(|counts| counts.checkpoints += 1);
         Ok(())
     }

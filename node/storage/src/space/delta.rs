@@ -43,7 +43,12 @@ impl Chain {
 
     /// Adds the manifest of a checkpoint.
     pub(super) fn push(&mut self, superblock: &Superblock, is_delta: bool) {
+        if let Some(last) = &self.last {
+            assert_eq!(superblock.sequence, last.sequence + 1, "checkpoints are numbered without gaps");
+            assert!(superblock.blocks_total >= last.blocks_total, "the page file never shrinks");
+        }
         if is_delta {
+            assert!(self.last.is_some(), "the first manifest after a start is a full one");
             self.budget = self.budget.saturating_sub(blocks(&superblock.pieces));
         } else {
             self.pieces.clear();
@@ -67,9 +72,12 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         removed: &[PartitionId],
         finished: &mut Vec<FinishedBatch<D, R>>,
     ) -> Result<Option<u64>, SpaceError> {
-        let previous = self.inner.space.borrow().manifest.last.clone();
-        let Some(previous) = previous.filter(|_| changes.bookmarks.is_some()) else { return Ok(None) };
-        let (slicer, mut encoded) = (self.slicer(), self.encode(changes).await);
+        if changes.bookmarks.is_none() {
+            return Ok(None);
+        }
+        let Some(previous) = self.inner.space.borrow().manifest.last.clone() else { return Ok(None) };
+        let slicer = self.slicer();
+        let mut encoded = self.encode(changes).await;
         encoded.version = MANIFEST_VERSION_OF_DELTA;
         let bytes = encoded.tail();
         bytes.extend(previous.blocks_total.to_le_bytes());
@@ -141,7 +149,8 @@ impl Delta {
         }
         let reader = &mut Reader::new(bytes);
         let (changes, _) = Manifest::decode_body(reader, own.sequence, own.blocks_total)?;
-        let (blocks_total, manifest_bytes) = (reader.u64("blocks total")?, reader.u64("manifest bytes")?);
+        let blocks_total = reader.u64("blocks total")?;
+        let manifest_bytes = reader.u64("manifest bytes")?;
         let pieces = decode_list(reader, |reader| read_reference(reader, blocks_total))?;
         let fits = manifest_bytes.div_ceil(BLOCK_BYTES as u64) <= blocks(&pieces);
         if own.sequence < 2 || blocks_total > own.blocks_total || pieces.is_empty() || !fits {

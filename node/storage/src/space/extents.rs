@@ -85,6 +85,7 @@ impl Extents {
     pub fn new(blocks_total: u64, free: ExtentSet, durable: u64) -> Self {
         assert!(blocks_total >= HEAD_BLOCKS, "the head is there");
         assert!(free.first().is_none_or(|run| run.start >= HEAD_BLOCKS), "the head is never free");
+        assert!(free.last().is_none_or(|run| run.end <= blocks_total), "free blocks are within the file");
         Extents {
             blocks_total,
             unreferenced: free.clone(),
@@ -139,8 +140,20 @@ impl Extents {
         }
         let first_block = self.run.start;
         self.run.start += needed;
-        self.unpublished.insert(first_block..self.run.start);
-        Some(Extent { first_block, blocks })
+        let extent = Extent { first_block, blocks };
+        assert!(
+            first_block >= HEAD_BLOCKS && self.run.start <= self.blocks_total,
+            "{extent} is out of bounds"
+        );
+        assert!(!self.is_referenced(extent), "{extent} is both free and in use");
+        self.unpublished.insert(extent.into());
+        Some(extent)
+    }
+
+    /// Whether any block of `extent` is published and not yet released.
+    pub(super) fn is_referenced(&self, extent: Extent) -> bool {
+        let Range { start, end } = extent.into();
+        start < self.covered_blocks && !self.unreferenced.contains(&(start..end.min(self.covered_blocks)))
     }
 
     /// Takes the free run for the next allocations, the first of which has `needed` blocks.
@@ -218,6 +231,7 @@ impl Extents {
 
     /// Marks returned blocks as free again.
     pub(super) fn regain(&mut self, run: Range<u64>) {
+        assert!(run.end - run.start <= self.returned_blocks, "only returned blocks are regained");
         self.returned_blocks -= run.end - run.start;
         self.free.insert(run);
     }
@@ -254,7 +268,8 @@ impl Extents {
 
     /// Releases these published blocks with the next checkpoint. A double free panics.
     pub(super) fn release(&mut self, origin: Origin, blocks: ExtentSet) {
-        let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else { return };
+        let Some(first) = blocks.first() else { return };
+        let last = blocks.last().expect("the set is not empty");
         assert!(
             first.start >= HEAD_BLOCKS && last.end <= self.covered_blocks,
             "only what is used is released"
@@ -278,6 +293,10 @@ impl Extents {
         assert!(self.committing.is_none(), "one checkpoint commit at a time");
         self.cover_growth();
         let sequence = self.durable + 1;
+        assert!(
+            self.released.iter().all(|released| released.sequence == sequence),
+            "pins are compared with the checkpoint that releases a block"
+        );
         self.committing = Some(std::mem::take(&mut self.released));
         sequence
     }
@@ -292,6 +311,8 @@ impl Extents {
             self.pinned_blocks += released.blocks.blocks();
             self.pins.add_released(released);
         }
+        let for_next: u64 = self.released.iter().map(|released| released.blocks.blocks()).sum();
+        assert_eq!(self.pending_blocks, for_next, "only the next checkpoint's blocks are still pending");
     }
 
     /// Frees some unreachable blocks; returns whether there were any.

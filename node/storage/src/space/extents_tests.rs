@@ -147,7 +147,7 @@ impl World {
                     let mut run = 0;
                     for block in HEAD_BLOCKS..model.blocks.len() as u64 {
                         run = if model.must_be_free(block) { run + 1 } else { 0 };
-                        assert!(run < blocks, "room for {blocks} before block {block}");
+                        assert!(run < blocks, "space for {blocks} before block {block}");
                     }
                 }
             }
@@ -220,8 +220,13 @@ fn blocks_change_their_state_only_as_the_rules_allow() {
             committing: false,
             pins: Vec::new(),
         };
-        let (unpublished, used) = (Vec::new(), Vec::new());
-        let mut world = World { extents: all_free(), model, unpublished, used, random: Random(seed) };
+        let mut world = World {
+            extents: all_free(),
+            model,
+            unpublished: Vec::new(),
+            used: Vec::new(),
+            random: Random(seed),
+        };
         for _ in 0..600 {
             world.step();
             world.model.settle();

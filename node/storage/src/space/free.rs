@@ -120,23 +120,24 @@ impl ExtentSet {
     /// Like [`insert`](Self::insert), but also returns the neighbouring runs that were coalesced.
     fn join(&mut self, range: Range<u64>) -> (Range<u64>, Option<u64>, Option<u64>) {
         assert!(range.start < range.end, "a run has blocks");
-        let mut whole = range.clone();
-        let (mut before, mut behind) = (None, None);
+        let mut joined = range.clone();
+        let mut before = None;
+        let mut after = None;
         if let Some((&first, &blocks)) = self.runs.range(..range.end).next_back() {
             assert!(first + blocks <= range.start, "blocks {range:?} are in the set already");
             if first + blocks == range.start {
-                whole.start = first;
+                joined.start = first;
                 before = Some(blocks);
             }
         }
         if let Some(&blocks) = self.runs.get(&range.end) {
             self.runs.remove(&range.end);
-            whole.end += blocks;
-            behind = Some(blocks);
+            joined.end += blocks;
+            after = Some(blocks);
         }
         self.blocks += range.end - range.start;
-        self.runs.insert(whole.start, whole.end - whole.start);
-        (whole, before, behind)
+        self.runs.insert(joined.start, joined.end - joined.start);
+        (joined, before, after)
     }
 
     /// Takes blocks out of the run that contains them.
@@ -192,7 +193,8 @@ fn class_of_at_least(blocks: u64) -> usize {
 
 impl FreeMap {
     pub(super) fn new(set: ExtentSet) -> Self {
-        let (mut classes, mut class_blocks) = ([const { Vec::new() }; CLASSES], [0; CLASSES]);
+        let mut classes = [const { Vec::new() }; CLASSES];
+        let mut class_blocks = [0; CLASSES];
         for run in set.iter() {
             classes[class(run.end - run.start)].push(run.start);
             class_blocks[class(run.end - run.start)] += run.end - run.start;
@@ -205,14 +207,14 @@ impl FreeMap {
     }
 
     pub(super) fn insert(&mut self, range: Range<u64>) {
-        let (whole, before, behind) = self.set.join(range.clone());
+        let (joined, before, after) = self.set.join(range.clone());
         if let Some(blocks) = before {
-            self.unlist(whole.start..whole.start + blocks);
+            self.unlist(joined.start..joined.start + blocks);
         }
-        if let Some(blocks) = behind {
+        if let Some(blocks) = after {
             self.unlist(range.end..range.end + blocks);
         }
-        self.list(whole);
+        self.list(joined);
     }
 
     fn list(&mut self, run: Range<u64>) {
@@ -254,10 +256,11 @@ impl FreeMap {
     pub(super) fn take_long(&mut self, min: u64, max: u64) -> Option<Range<u64>> {
         let first = *self.classes.iter().rev().find_map(BTreeSet::first)?;
         let blocks = self.set.runs[&first].min(max);
-        (blocks >= min).then(|| {
-            self.remove(first..first + blocks);
-            first..first + blocks
-        })
+        if blocks < min {
+            return None;
+        }
+        self.remove(first..first + blocks);
+        Some(first..first + blocks)
     }
 
     pub(super) fn remove(&mut self, range: Range<u64>) {
@@ -279,7 +282,8 @@ pub(super) fn encoded_bytes_max(runs: usize, blocks_total: u64) -> usize {
 pub(super) fn decode_set(reader: &mut Reader<'_>, within: Range<u64>) -> Result<ExtentSet, DecodeError> {
     let count = reader.varint("number of free extents")?;
     let mut runs = Vec::new();
-    let (mut blocks_of_all, mut end) = (0, 0u64);
+    let mut blocks_of_all = 0;
+    let mut end = 0u64;
     for index in 0..count {
         let gap = reader.varint("distance of a free extent")?;
         let blocks = reader.varint("length of a free extent")?;

@@ -74,7 +74,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             return;
         }
         // A sleeping task must not keep the file open.
-        let (inner, runtime) = (Rc::downgrade(&self.inner), self.inner.runtime.clone());
+        let inner = Rc::downgrade(&self.inner);
+        let runtime = self.inner.runtime.clone();
         let mut step = self.clone().begin_return_step();
         self.inner.runtime.spawn(async move {
             while let Some(pause) = step.done().await {
@@ -98,7 +99,9 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         let step = detach(&inner.runtime, async move {
             self.inner.runtime.set_task_name("checkpoint");
             let pause = self.return_step().await;
-            self.inner.space.borrow_mut().holes.step.take_if(|_| pause.is_none());
+            if pause.is_none() {
+                self.inner.space.borrow_mut().holes.step = None;
+            }
             pause
         });
         inner.space.borrow_mut().holes.step = Some(step.clone());
@@ -118,7 +121,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             inner.evict_freed();
             inner.runtime.yield_if_due().await;
         }
-        let (runs, began_ns) = (self.take_surplus(), inner.runtime.now_ns());
+        let runs = self.take_surplus();
+        let began_ns = inner.runtime.now_ns();
         if !runs.is_empty() && self.punch(runs).await {
             let took_ns = inner.runtime.now_ns().saturating_sub(began_ns);
             return Some(inner.background.charge_time(IoClass::Punch, took_ns));
@@ -131,7 +135,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
     /// Takes the next runs to punch. The headroom and at least one growth step stay free, so that checkpoints work on a
     /// full disk.
     fn take_surplus(&self) -> Vec<Range<u64>> {
-        let (extents, step) = (&mut self.inner.space.borrow_mut().extents, self.step_blocks());
+        let step = self.step_blocks();
+        let extents = &mut self.inner.space.borrow_mut().extents;
         if extents.surplus_blocks == 0 {
             return Vec::new();
         }

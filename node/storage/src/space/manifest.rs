@@ -369,7 +369,8 @@ impl ManifestRow {
     /// neither serves nor votes with the incomplete tree.
     pub(crate) fn set_spill(&mut self, index: StateReference) {
         self.log.segment = if self.is_damaged { SEGMENT_OF_DAMAGED_SPILL } else { SEGMENT_OF_SPILL };
-        (self.state, self.is_damaged) = (Some(index), true);
+        self.state = Some(index);
+        self.is_damaged = true;
     }
 
     /// Records that the partition has lost something acknowledged.
@@ -461,13 +462,16 @@ fn encode_runs(history: &History, memo: &[u8], bytes: &mut Vec<u8>) {
 }
 
 fn decode_runs(reader: &mut Reader<'_>) -> Result<(History, Rc<[u8]>), DecodeError> {
-    let (count, memo_bytes) = (reader.u32("run count")?, reader.u32("memo bytes")? as usize);
+    let count = reader.u32("run count")?;
+    let memo_bytes = reader.u32("memo bytes")? as usize;
     if memo_bytes > MEMO_BYTES_MAX {
         return Err(reader.fault("memo bytes", memo_bytes as u64));
     }
     let mut runs = Vec::new();
     for _ in 0..count {
-        let (id, first, last) = (reader.u64("run")?, reader.u64("first frame")?, reader.u64("last frame")?);
+        let id = reader.u64("run")?;
+        let first = reader.u64("first frame")?;
+        let last = reader.u64("last frame")?;
         runs.push(Run { id, first, last });
     }
     Ok((History(runs), Rc::from(reader.take(memo_bytes, "memo")?)))
@@ -505,7 +509,8 @@ fn decode_root(reader: &mut Reader<'_>, blocks_total: u64) -> Result<Option<Root
     let page = read_reference(root, blocks_total)?;
     let height = root.u32("height")?;
     let key_id = root.u32("key id")?;
-    let (item_count, item_bytes) = (root.u64("item count")?, root.u64("item bytes")?);
+    let item_count = root.u64("item count")?;
+    let item_bytes = root.u64("item bytes")?;
     let content_hash = root.u128("content hash")?;
     Ok(Some(RootReference { page, height, key_id, item_count, item_bytes, content_hash }))
 }

@@ -99,16 +99,19 @@ fn the_bytes_of_version_2_are_frozen() {
 
 #[test]
 fn losses_make_another_version_with_flags_in_fields_that_were_zero() {
-    let whole = manifest().encode(7, &extents());
+    let intact = manifest().encode(7, &extents());
     let mut damaged = manifest();
-    (damaged.may_lack_replicas, damaged.partitions[0].is_damaged) = (true, true);
+    damaged.may_lack_replicas = true;
+    damaged.partitions[0].is_damaged = true;
     let mut bytes = damaged.encode(7, &extents());
     assert_eq!(Manifest::decode(&bytes, 7, BLOCKS).unwrap().manifest, damaged);
     assert_eq!([bytes[4], bytes[28], bytes[55]], [3, 1, 0x80]);
-    (bytes[4], bytes[28], bytes[55]) = (2, 0, 0);
-    assert_eq!(bytes, whole);
+    bytes[4] = 2;
+    bytes[28] = 0;
+    bytes[55] = 0;
+    assert_eq!(bytes, intact);
     for (at, flag, what) in [(28, 1, "flags"), (55, 0x80, "meta bytes")] {
-        let mut bytes = whole.clone();
+        let mut bytes = intact.clone();
         bytes[at] = flag;
         assert_eq!(Manifest::decode(&bytes, 7, BLOCKS).unwrap_err().what, what, "version 2 has none");
     }
@@ -123,7 +126,8 @@ fn a_partition_that_keeps_only_its_log_makes_version_5_with_a_flag() {
     assert_eq!(Manifest::decode(&bytes, 7, BLOCKS).unwrap().manifest, logs);
     let flag_at = HEADER_BYTES + PARTITION_BYTES + 4 + 15;
     assert_eq!([bytes[4], bytes[flag_at]], [5, 0x40]);
-    (bytes[4], bytes[flag_at]) = (4, 0);
+    bytes[4] = 4;
+    bytes[flag_at] = 0;
     assert_eq!(bytes, before.encode(7, &extents()));
     bytes[flag_at] = 0x40;
     assert_eq!(Manifest::decode(&bytes, 7, BLOCKS).unwrap_err().what, "meta bytes", "version 4 has none");
@@ -195,7 +199,8 @@ prop_compose! {
             })
             .collect();
         let runs = runs.into_iter().map(|[id, first, last]| Run { id, first, last }).collect();
-        let (history, memo) = (History(runs), Rc::from(memo));
+        let history = History(runs);
+        let memo = Rc::from(memo);
         Manifest { log_frame, may_lack_replicas, history, memo, bookmarks: None, partitions: by_id.into_values().collect() }
     }
 }

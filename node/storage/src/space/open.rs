@@ -180,7 +180,8 @@ async fn read_manifest<D: Disk>(
     cipher: Option<&Cipher>,
     superblock: &Superblock,
 ) -> Result<(DecodedManifest, Vec<PageReference>), OpenError> {
-    let (mut pieces, mut deltas) = (Vec::<PageReference>::new(), Vec::<Delta>::new());
+    let mut pieces: Vec<PageReference> = Vec::new();
+    let mut deltas: Vec<Delta> = Vec::new();
     let Some(first) = superblock.pieces.first() else {
         return Ok((DecodedManifest { manifest: Manifest::default(), free: all_free(superblock) }, pieces));
     };
@@ -191,7 +192,8 @@ async fn read_manifest<D: Disk>(
         let checkpoint = deltas.last().map_or(superblock, |delta| &delta.previous);
         let mut bytes = Vec::new();
         for piece in &checkpoint.pieces {
-            let (mut read, offset) = (read_piece(disk, piece).await?, piece.extent.offset());
+            let mut read = read_piece(disk, piece).await?;
+            let offset = piece.extent.offset();
             if let Some(cipher) = cipher {
                 let decrypted = cipher.decrypt_blocks(PAGE_FILE, offset, &mut read);
                 decrypted.map_err(|fault| OpenError::Key { file: FileId::Pages, offset, fault })?;

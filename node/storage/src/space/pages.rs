@@ -167,9 +167,19 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             is_closed: false,
         };
         let cache = PageCache::new(disk.clone(), config.cache_bytes).with_cipher(cipher.clone());
-        let (space, counts) = (RefCell::new(space), Cell::default());
         let background = Rc::new(BackgroundQueue::new(runtime.clone()));
-        Pages { inner: Rc::new(Inner { disk, runtime, background, config, cipher, cache, space, counts }) }
+        Pages {
+            inner: Rc::new(Inner {
+                disk,
+                runtime,
+                background,
+                config,
+                cipher,
+                cache,
+                space: RefCell::new(space),
+                counts: Cell::default(),
+            }),
+        }
     }
 
     /// Reads a page from the cache or with one device read. Its write must have completed, and the caller must keep it live,
@@ -292,7 +302,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
 
     /// Reads blocks in one operation, bypassing the cache. The pages in them must be [checked](Self::check).
     pub(crate) async fn read_extent(&self, extent: Extent) -> Result<D::Buffer, DiskError> {
-        let (disk, bytes) = (&self.inner.disk, extent.bytes());
+        let disk = &self.inner.disk;
+        let bytes = extent.bytes();
         // A disk may submit the read when it is called, which must be after the turn.
         let read = async {
             self.inner.cache.count_read(bytes);

@@ -69,7 +69,11 @@ impl Pins {
     pub(super) fn add(&mut self, key: PinKey) {
         match self.groups.iter_mut().rfind(|group| group.key == key) {
             Some(group) => group.count += 1,
-            None => self.groups.push(PinGroup { key, count: 1, scope: key.partition, held: Vec::new() }),
+            None => {
+                let is_newest = self.groups.last().is_none_or(|last| last.key.sequence <= key.sequence);
+                assert!(is_newest, "a new pin is taken at the last durable checkpoint");
+                self.groups.push(PinGroup { key, count: 1, scope: key.partition, held: Vec::new() });
+            }
         }
     }
 

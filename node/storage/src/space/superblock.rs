@@ -149,8 +149,8 @@ impl Superblock {
             pieces.push(read_reference(reader, blocks_total)?);
         }
         reader.rest_is_zero("rest of the superblock")?;
-        let room: u64 = pieces.iter().map(|piece| piece.extent.bytes() as u64).sum();
-        if manifest_bytes > room || (pieces.is_empty() && sequence > 0) {
+        let capacity_bytes: u64 = pieces.iter().map(|piece| piece.extent.bytes() as u64).sum();
+        if manifest_bytes > capacity_bytes || (pieces.is_empty() && sequence > 0) {
             return Err(reader.fault("manifest bytes", manifest_bytes));
         }
         Ok(Superblock { key_id, cluster, node, shard, sequence, blocks_total, manifest_bytes, pieces })

@@ -29,15 +29,15 @@ impl<T> Clone for Detached<T> {
     }
 }
 
-/// Runs `work` to completion, with or without waiters.
+/// Runs `task` to completion, with or without waiters.
 #[track_caller]
 pub(crate) fn detach<R: Runtime, T: 'static>(
     runtime: &R,
-    work: impl Future<Output = T> + 'static,
+    task: impl Future<Output = T> + 'static,
 ) -> Detached<T> {
     let detached = Detached::awaited();
     let own = detached.clone();
-    runtime.spawn_unboxed(async move { own.end(work.await) });
+    runtime.spawn_unboxed(async move { own.end(task.await) });
     detached
 }
 
@@ -59,7 +59,7 @@ impl<T> Detached<T> {
 }
 
 impl<T: Clone> Detached<T> {
-    /// Resolves with the result of the work.
+    /// Resolves with the result of the task.
     pub(crate) async fn done(&self) -> T {
         poll_fn(|context| {
             let mut state = self.state.borrow_mut();

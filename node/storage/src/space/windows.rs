@@ -44,11 +44,14 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             }
         }
         let runs: Vec<_> = space.extents.free_set().iter_from(from).take(SEARCHED_RUNS).collect();
-        let (mut best, mut end, mut free_blocks) = (None::<(u64, Range<u64>)>, 0, 0);
+        let mut best: Option<(u64, Range<u64>)> = None;
+        let mut end = 0;
+        let mut free_blocks = 0;
         for run in &runs {
             let window = run.start..run.start + blocks;
             while let Some(next) = runs.get(end).filter(|next| next.start < window.end) {
-                (end, free_blocks) = (end + 1, free_blocks + (next.end - next.start));
+                end += 1;
+                free_blocks += next.end - next.start;
             }
             let inside = free_blocks - runs[end - 1].end.saturating_sub(window.end);
             let is_movable = window.end <= space.extents.blocks_total()
@@ -60,7 +63,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             free_blocks -= run.end - run.start;
         }
         // A window that cannot be cleared is not found again at once.
-        let searched_end = runs.last().filter(|_| runs.len() == SEARCHED_RUNS).map_or(0, |last| last.end);
+        let searched_end = if runs.len() == SEARCHED_RUNS { runs[SEARCHED_RUNS - 1].end } else { 0 };
         let window = best.map(|(_, window)| window);
         let next = window.as_ref().map_or(searched_end, |window| window.end);
         (window, next)
