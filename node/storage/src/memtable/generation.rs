@@ -120,7 +120,8 @@ impl Generation {
 
     /// The part in a range, unless the range is empty.
     pub(super) fn slice<'a>(&'a self, lower: &[u8], upper: Option<&[u8]>) -> Option<merge::Slice<'a>> {
-        let (first, end) = (Probe::of(lower), upper.map(Probe::of));
+        let first = Probe::of(lower);
+        let end = upper.map(Probe::of);
         let end = end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(end as &dyn Keyed));
         let empty = upper.is_some_and(|upper| upper <= lower);
         (!empty).then(|| self.items.range::<dyn Keyed, _>((Bound::Included(&first as &dyn Keyed), end)))

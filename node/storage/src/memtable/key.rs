@@ -128,8 +128,10 @@ mod tests {
         ) {
             let held = |bytes: &[u8]| MemtableKey::from(Rc::from(bytes));
             prop_assert_eq!(held(&one).cmp(&held(&other)), one.cmp(&other));
-            let (held, probe) = (held(&one), Probe::of(&other));
-            let (held, probe): (&dyn Keyed, &dyn Keyed) = (&held, &probe);
+            let held = held(&one);
+            let probe = Probe::of(&other);
+            let held: &dyn Keyed = &held;
+            let probe: &dyn Keyed = &probe;
             prop_assert_eq!(held.cmp(probe), one.cmp(&other));
         }
     }

@@ -176,7 +176,7 @@ impl Memtable {
 
     /// Removes the flushed generations of `pinned`, which still holds their memory.
     pub(crate) fn flushed(&mut self, pinned: &Pinned) {
-        assert!(self.holds(pinned), "what was merged is the bottom of the table");
+        assert!(self.holds(pinned), "a flush takes the oldest generations");
         self.frozen.drain(..pinned.generations.len());
         self.has_tree = true;
         self.skips.reset();
@@ -199,8 +199,9 @@ impl Memtable {
 
     /// Records that nothing is shared with another memtable any more.
     pub(crate) fn unshare(&mut self) {
-        assert_eq!(self.own_frozen(), self.frozen.len(), "what was shared has been merged");
-        (self.tree_splits, self.clip) = (0, KeyBounds::default());
+        assert_eq!(self.own_frozen(), self.frozen.len(), "the shared generations have been flushed");
+        self.tree_splits = 0;
+        self.clip = KeyBounds::default();
     }
 
     /// Number of items and tombstones.
@@ -221,9 +222,10 @@ impl Memtable {
     /// Combined counts of memtable and tree. An estimate while it is unknown whether a key is in the tree, or the tree
     /// is shared.
     pub(crate) fn counts_over(&self, tree: Counts) -> Counts {
-        let (items, bytes) = (part(tree.items, self.tree_splits), part(tree.bytes, self.tree_splits));
+        let share =
+            Counts { items: part(tree.items, self.tree_splits), bytes: part(tree.bytes, self.tree_splits) };
         let over = |counts, layer: &Layer| layer.generation.counts_over(counts, layer.splits);
-        self.active.counts_over(self.frozen.iter().fold(Counts { items, bytes }, over), 0)
+        self.active.counts_over(self.frozen.iter().fold(share, over), 0)
     }
 
     /// Moves a few items into the newest frozen generation, unless it is shared.

@@ -93,13 +93,14 @@ fn a_pinned_state_shows_only_what_belongs_to_the_memtable() {
 
 #[test]
 fn split_children_share_old_data_and_change_independently() {
-    let mut whole = Memtable::default();
+    let mut parent = Memtable::default();
     for index in 0..100 {
-        put(&mut whole, &format!("{index:03}"), "old");
+        put(&mut parent, &format!("{index:03}"), "old");
     }
-    let (bytes_before, early) = (whole.bytes(), whole.pin(Slot(100)).unwrap());
-    delete(&mut whole, "010");
-    let [mut left, mut right] = whole.split(b"050");
+    let bytes_before = parent.bytes();
+    let early = parent.pin(Slot(100)).unwrap();
+    delete(&mut parent, "010");
+    let [mut left, mut right] = parent.split(b"050");
     assert!(left.bytes() + right.bytes() <= bytes_before + held_bytes(b"010", None));
     assert_eq!((left.len(), left.counts_over(Counts::default()).items), (50, 49));
     drop(early);
@@ -208,7 +209,8 @@ proptest! {
                     }
                 }
                 Step::Range(lower, upper, reverse) => {
-                    let (lower, upper) = ([lower], upper.map(|upper| [upper]));
+                    let lower = [lower];
+                    let upper = upper.map(|upper| [upper]);
                     let end = upper.as_ref().map(|upper| upper.as_slice());
                     let found = over(&tree, memtable.range(&lower, end, reverse), &lower, end, reverse);
                     let inside = |key: &Vec<u8>| key.as_slice() >= &lower[..] && end.is_none_or(|end| key.as_slice() < end);

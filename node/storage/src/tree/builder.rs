@@ -7,6 +7,8 @@
 //!
 //! A separator can be nearly as long as an inner page. Pages then grow to preserve the [fan-out](FANOUT_MIN) and a
 //! logarithmic height.
+//!
+//! The order of keys is not asserted here, because many of them come from pages on disk. `verify` reports it as a fault.
 
 use super::{
     Limits, TreeLayout,
@@ -14,7 +16,7 @@ use super::{
     filter,
     inner::{self, CHILD_OVERHEAD_BYTES, Child, Sums},
     packer::Packer,
-    page::{PAGE_HEADER_BYTES, PageHeader, common_bytes, room},
+    page::{PAGE_HEADER_BYTES, PageHeader, common_bytes, usable_bytes},
     subtree::Subtree,
 };
 use crate::{
@@ -75,7 +77,7 @@ struct Children {
 
 impl Children {
     fn new(limits: Limits) -> Self {
-        let child_cost_max = room(limits.inner_bytes) / FANOUT_MIN;
+        let child_cost_max = usable_bytes(limits.inner_bytes) / FANOUT_MIN;
         Children { list: Vec::new(), cost: 0, child_cost_max, has_written: false }
     }
 
@@ -141,6 +143,7 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
         for level in 0..=subtree.level {
             self.close(level).await?;
         }
+        assert!(self.is_closed_through(subtree.level), "buffered entries would end up after greater keys");
         let separator = match &self.left {
             LeftBound::Nothing => Vec::new(),
             LeftBound::Key(_) | LeftBound::Separator(_) => subtree.lower,
@@ -159,7 +162,7 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
         // A page written here may fill the level above, and so on.
         for level in level..self.inner.len() {
             while self.inner[level].cost >= 2 * self.limits.inner_bytes {
-                let count = self.inner[level].first_of_cost(room(self.limits.inner_bytes));
+                let count = self.inner[level].first_of_cost(usable_bytes(self.limits.inner_bytes));
                 let entry = self.write_inner(level, count).await?;
                 if self.inner.len() == level + 1 {
                     self.inner.push(Children::new(self.limits));
@@ -182,16 +185,24 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
         let at = level - 1;
         while self.inner.get(at).is_some_and(|children| !children.list.is_empty()) {
             let children = &self.inner[at];
-            let halves = children.cost > room(self.limits.inner_bytes) && children.list.len() > 1;
-            let count = children.first_of_cost(if halves { children.cost / 2 } else { children.cost });
+            let needs_two_pages =
+                children.cost > usable_bytes(self.limits.inner_bytes) && children.list.len() > 1;
+            let count =
+                children.first_of_cost(if needs_two_pages { children.cost / 2 } else { children.cost });
             let entry = self.write_inner(at, count).await?;
             self.push_child(level, entry).await?;
         }
         Ok(())
     }
 
+    /// Whether nothing is buffered for pages of `level` or below.
+    fn is_closed_through(&self, level: usize) -> bool {
+        self.leaf.cost() == 0 && self.inner.iter().take(level).all(|children| children.list.is_empty())
+    }
+
     /// Writes the leaf that was just packed, which has the first `count` items.
     async fn write_leaf(&mut self, count: usize) -> Result<(), SpaceError> {
+        assert!(count > 0, "a reader rejects an empty leaf");
         let page = self.batch.write(self.leaf.page(), PageKind::Leaf).await?;
         let items = (0..count).map(|index| self.leaf.item(index));
         let sums = items.clone().map(|(key, value)| Change::of_value(value, self.is_run).sums(key));
@@ -212,6 +223,7 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
 
     /// Writes an inner page with the first `count` children gathered at `at`.
     async fn write_inner(&mut self, at: usize, count: usize) -> Result<Entry, SpaceError> {
+        assert!(count > 0, "a reader rejects an empty inner page");
         let level = u8::try_from(at + 1).expect("trees are shallow");
         let header = PageHeader { partition: self.partition, level };
         let children = &mut self.inner[at];
@@ -236,11 +248,13 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
             let alone = self.inner[level].list.len() == 1 && !self.inner[level].has_written;
             // A run's only leaf still needs a parent for its filter.
             if alone && (level > 0 || !self.is_run) && self.inner[level + 1..].iter().all(is_empty) {
-                return Ok(Some(Subtree::whole(self.inner[level].list[0].child, level).root()));
+                assert!(self.is_closed_through(level), "the root covers everything that was added");
+                return Ok(Some(Subtree::unbounded(self.inner[level].list[0].child, level).root()));
             }
             self.close(level + 1).await?;
             level += 1;
         }
+        assert!(self.inner.is_empty(), "a tree with pages has a root");
         Ok(None)
     }
 }

@@ -154,7 +154,8 @@ pub(super) async fn sums_before<S: PageSource>(tree: &Side<'_, S>, key: &[u8]) -
 }
 
 async fn sums_in<S: PageSource>(pages: &S, layers: &[Subtree], key: &[u8]) -> Result<Sums, TreeError> {
-    let (mut sums, mut item_key) = (Sums::default(), Vec::new());
+    let mut sums = Sums::default();
+    let mut item_key = Vec::new();
     for layer in layers {
         let mut reference = layer.child.page;
         for _ in 0..layer.level {

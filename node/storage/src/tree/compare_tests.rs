@@ -25,8 +25,10 @@ impl PageSource for Counted<'_> {
 
 /// The ranges found, and how many pages were read for them.
 fn compare(one: &World, other: &World) -> (Vec<KeyRange>, u64) {
-    let (a, b) = (counted(one), counted(other));
-    let (a_side, b_side) = (Side { pages: &a, root: one.root }, Side { pages: &b, root: other.root });
+    let a = counted(one);
+    let b = counted(other);
+    let a_side = Side { pages: &a, root: one.root };
+    let b_side = Side { pages: &b, root: other.root };
     let found = one.runtime.block_on(&one.disk, differences(&a_side, &b_side)).unwrap();
     (found, a.reads.get() + b.reads.get())
 }
@@ -42,7 +44,7 @@ fn holds(range: &KeyRange, key: &[u8]) -> bool {
 /// A tree with the same items, flushed in a different order with a different page size.
 fn twin(of: &World, seed: u64) -> World {
     let mut twin = World::on(of.runtime.clone(), seed + 1000);
-    twin.place.limits = Limits { leaf_bytes: 8192, ..Limits::SMALL };
+    twin.layout.limits = Limits { leaf_bytes: 8192, ..Limits::SMALL };
     let all: Vec<_> = of.model.iter().map(|(key, image)| (key.clone(), Some(image.clone()))).collect();
     for part in 0..3 {
         let part: Vec<_> = all.iter().skip(part).step_by(3).cloned().collect();

@@ -78,7 +78,8 @@ impl<D: Disk, R: Runtime> Layer<D, R> {
         if let Some(part) = self.part {
             // The parents of a run know how many entries its leaves have, but not how large those are uncompressed.
             let items = wanted.items.min(wanted.bytes.checked_div(item_bytes).unwrap_or(u64::MAX));
-            (wanted.items, wanted.bytes) = (items / part, wanted.bytes.min(4 * BURST_BYTES as u64) / part);
+            wanted.items = items / part;
+            wanted.bytes = wanted.bytes.min(4 * BURST_BYTES as u64) / part;
         }
         let at = self.at.insert(Subtree::of_root(&self.root));
         self.leaf = seek(&mut self.ahead, &self.root, at, wanted).await?;
@@ -105,8 +106,11 @@ impl<D: Disk, R: Runtime> Cursor<D, R> {
     /// The window in which the rest of the range begins.
     pub(crate) async fn next(&mut self, wanted: RangeHint<'_>) -> Result<Leaf, TreeError> {
         self.seek(wanted).await?;
-        let (mut versions, mut tombstones) = (self.versions(wanted)?.into_iter().peekable(), 0);
-        let (mut items, mut older_bytes, mut hidden_bytes) = (Vec::with_capacity(versions.len()), 0, 0);
+        let mut versions = self.versions(wanted)?.into_iter().peekable();
+        let mut tombstones = 0;
+        let mut items = Vec::with_capacity(versions.len());
+        let mut older_bytes = 0;
+        let mut hidden_bytes = 0;
         while let Some(Version { key, change, .. }) = versions.next() {
             if self.layers.len() > 1 && versions.peek().is_some_and(|newer| newer.key == key) {
                 older_bytes += change.image.map_or(0, <[u8]>::len) as u64;
@@ -165,9 +169,10 @@ impl<D: Disk, R: Runtime> Cursor<D, R> {
 
     /// The entries in both the window and the range, by key and then oldest first.
     pub(super) fn versions(&self, wanted: RangeHint<'_>) -> Result<Vec<Version<'_>>, TreeError> {
-        let (lower, upper) =
-            (self.lower().max(wanted.lower), self.upper().into_iter().chain(wanted.upper).min());
-        let (mut versions, mut key) = (Vec::new(), Vec::new());
+        let lower = self.lower().max(wanted.lower);
+        let upper = self.upper().into_iter().chain(wanted.upper).min();
+        let mut versions = Vec::new();
+        let mut key = Vec::new();
         for (layer, Layer { leaf, .. }) in self.layers.iter().enumerate() {
             let Some(leaf) = leaf.as_ref().map(LeafPage::view).transpose()? else { continue };
             versions.extend(leaf.indexes(lower, upper).map(|index| {

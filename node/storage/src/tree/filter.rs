@@ -48,11 +48,18 @@ impl Probe {
 
 /// The filter of these keys, which are in order.
 pub(super) fn build<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
-    let (mut probes, mut last_prefix) = (Vec::new(), None);
+    let mut probes = Vec::new();
+    let mut last_prefix = None;
     for key in keys {
         let prefix = Probe::of_prefix(key);
-        probes.extend((last_prefix.replace(prefix) != Some(prefix)).then_some(prefix));
-        probes.extend(Some(Probe::of_key(key)).filter(|whole| *whole != prefix));
+        if last_prefix != Some(prefix) {
+            probes.push(prefix);
+            last_prefix = Some(prefix);
+        }
+        let of_key = Probe::of_key(key);
+        if of_key != prefix {
+            probes.push(of_key);
+        }
     }
     let bytes = probes.len() * BITS_PER_ENTRY / 8 + 2;
     let mut filter = vec![0; bytes];

@@ -57,14 +57,17 @@ pub(crate) fn try_get<D: Disk, R: Runtime, T>(
 ) -> Option<T> {
     let cached =
         |reference, kind| Some(TreePage::<D> { reference, page: pages.cache().cached(&reference, kind)? });
-    let (stack, mut layers, mut probe, mut inner_pages);
-    (layers, probe, inner_pages) = (None, None, 0);
+    let stack;
+    let mut layers = None;
+    let mut probe = None;
+    let mut inner_pages = 0;
     let shortcut = root.has_runs().then(|| pages.cache().shortcuts.of(&root.page, key));
     let only =
         shortcut.as_ref().map_or(Some((root.page, root.height)), |shortcut| Some((shortcut.leaf()?, 0)));
     if only.is_none() {
         stack = RoutingPage(cached(root.page, PageKind::Inner)?);
-        (layers, probe) = (Some(stack.view().ok()?.layers().rev()), Some(Probe::of_key(key)));
+        layers = Some(stack.view().ok()?.layers().rev());
+        probe = Some(Probe::of_key(key));
     }
     let mut layers = only.into_iter().chain(layers.into_iter().flatten()).peekable();
     'layers: while let Some((mut reference, height)) = layers.next() {

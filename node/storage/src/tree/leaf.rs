@@ -52,7 +52,10 @@ impl<'a> LeafView<'a> {
 
     pub fn get(&self, key: &[u8]) -> Option<&'a [u8]> {
         let at = self.first_at(key);
-        let (prefix, rest, image) = (at < self.count()).then(|| self.item(at))?;
+        if at >= self.count() {
+            return None;
+        }
+        let (prefix, rest, image) = self.item(at);
         (key.strip_prefix(prefix) == Some(rest)).then_some(image)
     }
 

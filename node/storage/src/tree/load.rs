@@ -24,11 +24,11 @@ impl From<SpaceError> for LoadFault {
 /// Builds a tree of all items that `next` yields; `None` if there are none.
 pub(crate) async fn load<D: Disk, R: Runtime>(
     batch: &mut Batch<D, R>,
-    place: TreeLayout,
+    layout: TreeLayout,
     pace: &Pacer<D, R>,
     mut next: impl AsyncFnMut() -> Option<KeyAndImage>,
 ) -> Result<Option<RootReference>, LoadFault> {
-    let mut builder = Builder::new(batch, place);
+    let mut builder = Builder::new(batch, layout);
     let mut last: Option<Rc<[u8]>> = None;
     while let Some((key, image)) = next().await {
         if last.as_ref().is_some_and(|last| *last >= key) {

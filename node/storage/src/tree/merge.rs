@@ -26,26 +26,27 @@ const REPACKED_PART: usize = 4;
 pub(crate) async fn merge<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     batch: &mut Batch<D, R>,
-    place: TreeLayout,
+    layout: TreeLayout,
     root: Option<RootReference>,
     changes: &memtable::Pinned,
     pace: &Pacer<D, R>,
     passed: &dyn Fn(),
 ) -> Result<Option<RootReference>, TreeError> {
     let key_id = batch.key_id();
-    let mut builder = Builder::new(batch, place);
+    let mut builder = Builder::new(batch, layout);
     let Some(root) = root else {
         add_all(&mut builder, changes.range(&[], None), pace, passed).await?;
         return Ok(builder.finish().await?);
     };
+    assert!(!root.has_runs(), "changes are merged into one layer, not into a stack");
     let mut rest = vec![Subtree::of_root(&root)];
-    let mut ahead = ReadAhead::new(pages.clone(), pages.pin_partition(place.partition), Access::Once);
+    let mut ahead = ReadAhead::new(pages.clone(), pages.pin_partition(layout.partition), Access::Once);
     // Subtrees come in key order, so one pass over the changes is enough.
-    let mut held = changes.range(&[], None).peekable();
+    let mut pending = changes.range(&[], None).peekable();
     let mut announced = VecDeque::new();
     while let Some(subtree) = rest.pop() {
         let is_changed = announced.pop_front_if(|next| *next == subtree.child.page).is_some()
-            || held.peek().is_some_and(|(key, _)| subtree.ends_after(key));
+            || pending.peek().is_some_and(|(key, _)| subtree.ends_after(key));
         let is_rotated = claim_rewrite(&subtree, key_id, &mut builder.batch().rewrite_bytes);
         let is_moved = builder.batch().moved_pages.overlaps(&subtree.child.page.extent.into());
         if !is_changed && !is_rotated && !is_moved && builder.can_take(subtree.level) {
@@ -59,7 +60,8 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
             let below = subtree.below(&page.view()?);
             if subtree.level == 1 {
                 // The loop will make the same claims when it reaches the leaves.
-                let (mut budget, moved) = (builder.batch().rewrite_bytes, &builder.batch().moved_pages);
+                let mut budget = builder.batch().rewrite_bytes;
+                let moved = &builder.batch().moved_pages;
                 let mut is_changed = |leaf: &&Subtree| {
                     claim_rewrite(leaf, key_id, &mut budget)
                         || moved.overlaps(&leaf.child.page.extent.into())
@@ -70,7 +72,7 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
                     changed.extend(leaves.iter().filter(&mut is_changed).map(|leaf| leaf.child.page));
                     pace.yield_if_due().await;
                 }
-                if place.limits.compressed_leaf_bytes.is_some() {
+                if layout.limits.compressed_leaf_bytes.is_some() {
                     changed = with_repacked(pages, &below, changed).await?;
                 }
                 ahead.want(changed.iter().copied());
@@ -79,11 +81,12 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
             rest.extend(below.into_iter().rev());
         } else {
             let page = ahead.leaf(reference).await?;
-            let changes = from_fn(|| held.next_if(|(key, _)| subtree.ends_after(key)));
+            let changes = from_fn(|| pending.next_if(|(key, _)| subtree.ends_after(key)));
             merge_leaf(&mut builder, &page.view()?, changes.inspect(|_| passed()), pace).await?;
         }
         pace.yield_if_due().await;
     }
+    assert!(pending.peek().is_none(), "the last leaf has no upper bound, so it takes all remaining changes");
     Ok(builder.finish().await?)
 }
 
@@ -117,12 +120,15 @@ async fn add_all<'a, D: Disk, R: Runtime>(
     passed: &dyn Fn(),
 ) -> Result<(), TreeError> {
     let mut bytes = 0;
-    for (key, held) in changes {
+    let mut last_key = None;
+    for (key, entry) in changes {
+        assert!(last_key < Some(key), "a memtable yields each key once, in order");
+        last_key = Some(key);
         passed();
-        if let Some(image) = held {
+        if let Some(image) = entry {
             builder.add(key, image).await?;
         }
-        if is_check_due(&mut bytes, key, held) {
+        if is_check_due(&mut bytes, key, entry) {
             pace.yield_if_due().await;
         }
     }
@@ -132,27 +138,35 @@ async fn add_all<'a, D: Disk, R: Runtime>(
 /// Adds a change to the bytes since the last pace check, and resets them if the next is due.
 fn is_check_due(bytes: &mut u64, key: &[u8], entry: &MemtableEntry) -> bool {
     *bytes += held_bytes(key, entry.as_deref());
-    *bytes >= BYTES_PER_PACE_CHECK && std::mem::take(bytes) > 0
+    if *bytes < BYTES_PER_PACE_CHECK {
+        return false;
+    }
+    *bytes = 0;
+    true
 }
 
 /// Adds the items of a leaf, merged with the changes to them.
 async fn merge_leaf<'a, D: Disk, R: Runtime>(
     builder: &mut Builder<'_, D, R>,
     leaf: &LeafView<'_>,
-    held: impl Iterator<Item = (&'a Rc<[u8]>, &'a MemtableEntry)>,
+    pending: impl Iterator<Item = (&'a Rc<[u8]>, &'a MemtableEntry)>,
     pace: &Pacer<D, R>,
 ) -> Result<(), TreeError> {
-    let (mut held, mut index, mut bytes) = (held.peekable(), 0, 0);
+    let mut pending = pending.peekable();
+    let mut index = 0;
+    let mut bytes = 0;
     let mut key = Vec::new();
     loop {
-        let below = (index < leaf.count()).then(|| {
+        let below = if index < leaf.count() {
             let (prefix, rest, image) = leaf.item(index);
             key.clear();
             key.extend_from_slice(prefix);
             key.extend_from_slice(rest);
-            image
-        });
-        let order = match (below, held.peek()) {
+            Some(image)
+        } else {
+            None
+        };
+        let order = match (below, pending.peek()) {
             (Some(_), Some((above, _))) => key[..].cmp(above),
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,
@@ -164,7 +178,7 @@ async fn merge_leaf<'a, D: Disk, R: Runtime>(
             continue;
         }
         index += usize::from(order == Ordering::Equal);
-        let (key, entry) = held.next().expect("a change is next in order");
+        let (key, entry) = pending.next().expect("a change is next in order");
         if let Some(image) = entry {
             builder.add(key, image).await?;
         }

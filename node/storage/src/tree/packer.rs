@@ -85,20 +85,19 @@ impl Plan {
 
 impl Packer {
     pub(super) fn new(layout: TreeLayout, trailer_bytes: usize) -> Self {
-        let (items, ratio, failures, skipped_leaves, plain, compressed, page) = Default::default();
         // The first leaf may turn out to hold the most that any does.
         let awaited_cost = layout.limits.compressed_leaf_bytes.map_or(0, |_| OTHERS_COST_MAX * 3 / 2);
         Packer {
             layout,
             trailer_bytes,
-            items,
+            items: Items::default(),
             awaited_cost,
-            ratio,
-            failures,
-            skipped_leaves,
-            plain,
-            compressed,
-            page,
+            ratio: None,
+            failures: 0,
+            skipped_leaves: 0,
+            plain: Vec::new(),
+            compressed: Vec::new(),
+            page: Vec::new(),
         }
     }
 
@@ -132,7 +131,7 @@ impl Packer {
 
     /// Packs a leaf if enough items for another would remain. Returns the number of its items.
     pub(super) fn pack_if_full(&mut self) -> Option<usize> {
-        if self.items.cost < self.awaited_cost || self.items.places.len() < 2 {
+        if self.items.cost < self.awaited_cost || self.items.spans.len() < 2 {
             return None;
         }
         let plan = self.plan(planned(self.ratio), usize::MAX, 0);
@@ -152,8 +151,11 @@ impl Packer {
     }
 
     fn pack(&mut self, is_closing: bool) -> usize {
-        let (mut ratio, mut count_max, mut best) = (self.ratio, usize::MAX, Plan::default());
-        let (mut best_fill, mut blocks_min) = (0.0, 0);
+        let mut ratio = self.ratio;
+        let mut count_max = usize::MAX;
+        let mut best = Plan::default();
+        let mut best_fill = 0.0;
+        let mut blocks_min = 0;
         for attempt in 1..=ATTEMPTS_MAX {
             // A plain leaf's size is known, so that plan cannot fail.
             let expected = if attempt == ATTEMPTS_MAX && best.count == 0 { 1.0 } else { planned(ratio) };
@@ -180,7 +182,8 @@ impl Packer {
             }
             let is_last = is_closing && leaf.cost == self.items.cost;
             if fill > best_fill || is_last {
-                (best, best_fill) = (leaf, fill);
+                best = leaf;
+                best_fill = fill;
                 self.keep(compressed_bytes, leaf.blocks);
             }
             if is_last || ratio.is_none() || fill >= FILL_MIN && !is_guess {
@@ -194,7 +197,8 @@ impl Packer {
 
     /// The smallest well-filled leaf of at least the usual size, or else the densest that the limits allow.
     fn plan(&self, ratio: f64, count_max: usize, blocks_min: usize) -> Plan {
-        let (mut best, mut last) = (Plan::default(), Plan::default());
+        let mut best = Plan::default();
+        let mut last = Plan::default();
         let blocks_min = blocks_min.max(self.usual_blocks(ratio));
         for next in self.leaves(ratio).take(count_max) {
             if last.count > 0 && next.blocks > last.blocks.max(blocks_min) {
@@ -206,7 +210,7 @@ impl Packer {
             last = next;
         }
         best = if last.is_denser_than(&best) { last } else { best };
-        Plan { lacks_items: last.count == self.items.places.len(), ..best }
+        Plan { lacks_items: last.count == self.items.spans.len(), ..best }
     }
 
     /// Changes a plan so that no nearly empty leaf remains at the end.
@@ -221,7 +225,7 @@ impl Packer {
             return full;
         }
         let with_rest = |first: &Plan| first.blocks + self.planned_blocks(total - first.cost, ratio);
-        // Halves have room for new items, so they are preferred unless they take more blocks.
+        // Halves have space for new items, so they are preferred unless they take more blocks.
         let half = leaves().find(|leaf| 2 * leaf.cost >= total);
         let first = half.filter(|half| with_rest(half) <= with_rest(&full)).unwrap_or(full);
         let Some(mut all) = all else { return first };
@@ -238,10 +242,13 @@ impl Packer {
 
     /// The leaves of one item, of two, and so on, as far as the limits allow.
     fn leaves(&self, ratio: f64) -> impl Iterator<Item = Plan> {
-        let (mut cost, mut largest, blocks_max) = (0, 0, BLOCKS_MAX.max(self.usual_blocks(ratio)));
-        self.items.places.iter().enumerate().map_while(move |(index, &(_, key_bytes, image_bytes))| {
-            let own = item_cost(key_bytes, image_bytes);
-            (cost, largest) = (cost + own, own.max(largest));
+        let mut cost = 0;
+        let mut largest = 0;
+        let blocks_max = BLOCKS_MAX.max(self.usual_blocks(ratio));
+        self.items.spans.iter().enumerate().map_while(move |(index, span)| {
+            let own = span.cost();
+            cost += own;
+            largest = own.max(largest);
             let blocks = self.planned_blocks(cost, ratio);
             let are_few = index < FEW_ITEMS && cost <= SHARED_COST_MAX;
             let is_small = largest <= SHARED_COST_MAX && cost - largest <= OTHERS_COST_MAX;
@@ -258,7 +265,10 @@ impl Packer {
 
     fn usual_blocks(&self, ratio: f64) -> usize {
         let limits = &self.layout.limits;
-        limits.compressed_leaf_bytes.filter(|_| ratio < 1.0).unwrap_or(limits.leaf_bytes) / BLOCK_BYTES
+        match limits.compressed_leaf_bytes {
+            Some(bytes) if ratio < 1.0 => bytes / BLOCK_BYTES,
+            _ => limits.leaf_bytes / BLOCK_BYTES,
+        }
     }
 
     fn planned_blocks(&self, cost: usize, ratio: f64) -> usize {
@@ -285,8 +295,8 @@ impl Packer {
             return None;
         }
         // One large item says little about the next, and LZ4 passes quickly over long incompressible stretches.
-        let is_large = |&(.., image_bytes): &(usize, usize, usize)| image_bytes > 2 * BLOCK_BYTES;
-        if expected >= 1.0 && self.skipped_leaves > 0 && !self.items.places[..plan.count].iter().any(is_large)
+        let is_large = |span: &Span| span.image_bytes > 2 * BLOCK_BYTES;
+        if expected >= 1.0 && self.skipped_leaves > 0 && !self.items.spans[..plan.count].iter().any(is_large)
         {
             self.skipped_leaves -= 1;
             return None;
@@ -323,40 +333,50 @@ fn is_near(one: f64, other: f64) -> bool {
 #[derive(Default)]
 struct Items {
     bytes: Vec<u8>,
-    /// Start of each item in `bytes`, and the lengths of its key and image.
-    places: Vec<(usize, usize, usize)>,
+    spans: Vec<Span>,
     cost: usize,
 }
 
 impl Items {
     fn push(&mut self, key: &[u8], image: &[u8]) {
-        self.places.push((self.bytes.len(), key.len(), image.len()));
+        let span = Span { start: self.bytes.len(), key_bytes: key.len(), image_bytes: image.len() };
+        self.spans.push(span);
         self.bytes.extend(key);
         self.bytes.extend(image);
-        self.cost += item_cost(key.len(), image.len());
+        self.cost += span.cost();
     }
 
     fn item(&self, index: usize) -> (&[u8], &[u8]) {
-        let (at, key_bytes, image_bytes) = self.places[index];
-        self.bytes[at..at + key_bytes + image_bytes].split_at(key_bytes)
+        let Span { start, key_bytes, image_bytes } = self.spans[index];
+        self.bytes[start..start + key_bytes + image_bytes].split_at(key_bytes)
     }
 
     /// Drops the first items. Compacts the buffer only when that is cheap relative to the bytes written: on some CPUs,
     /// moving bytes by about a page is ten times slower than copying.
     fn drop_first(&mut self, count: usize) {
-        for (_, key_bytes, image_bytes) in self.places.drain(..count) {
-            self.cost -= item_cost(key_bytes, image_bytes);
+        for span in self.spans.drain(..count) {
+            self.cost -= span.cost();
         }
-        let passed = self.places.first().map_or(self.bytes.len(), |&(at, ..)| at);
+        let passed = self.spans.first().map_or(self.bytes.len(), |span| span.start);
         if passed >= PASSED_TO_MOVED * (self.bytes.len() - passed) {
             self.bytes.drain(..passed);
-            self.places.iter_mut().for_each(|(at, ..)| *at -= passed);
+            self.spans.iter_mut().for_each(|span| span.start -= passed);
         }
     }
 }
 
-fn item_cost(key_bytes: usize, image_bytes: usize) -> usize {
-    ITEM_OVERHEAD_BYTES + key_bytes + image_bytes
+/// Where an item's key, and then its image, are in the buffer.
+#[derive(Clone, Copy)]
+struct Span {
+    start: usize,
+    key_bytes: usize,
+    image_bytes: usize,
+}
+
+impl Span {
+    fn cost(&self) -> usize {
+        ITEM_OVERHEAD_BYTES + self.key_bytes + self.image_bytes
+    }
 }
 
 #[cfg(test)]

@@ -92,7 +92,8 @@ impl<'a> PageView<'a> {
                 return Err(fault(what, at, found.into()));
             }
         }
-        let (count, used) = (u32_at(bytes, 20) as usize, u32_at(bytes, 24) as usize);
+        let count = u32_at(bytes, 20) as usize;
+        let used = u32_at(bytes, 24) as usize;
         let prefix_bytes = usize::from(u16_at(bytes, 28));
         if used > bytes.len() {
             return Err(fault("bytes used", 24, used as u64));
@@ -115,7 +116,8 @@ impl<'a> PageView<'a> {
     /// # Panics
     /// Here or later, if the bytes are not those of a page that could be opened.
     pub(crate) fn reopen(bytes: &'a [u8], heads: &'a KeyPrefixes) -> Self {
-        let (count, used) = (u32_at(bytes, 20) as usize, u32_at(bytes, 24) as usize);
+        let count = u32_at(bytes, 20) as usize;
+        let used = u32_at(bytes, 24) as usize;
         let prefix = PAGE_HEADER_BYTES + count * OFFSET_BYTES;
         let prefix = &bytes[prefix..prefix + usize::from(u16_at(bytes, 28))];
         PageView { bytes, count, used, prefix, heads: Some(heads) }
@@ -125,7 +127,8 @@ impl<'a> PageView<'a> {
     fn check_entries(&self, first: usize, least_bytes: usize) -> Result<(), DecodeError> {
         let mut next = first;
         for index in 0..self.count {
-            let (start, end) = (self.start(index), self.end(index));
+            let start = self.start(index);
+            let end = self.end(index);
             if start != next || end < start + least_bytes || end > self.used {
                 return Err(fault(
                     "offset of an entry",
@@ -242,7 +245,7 @@ impl<'a> PageWriter<'a> {
 }
 
 /// Usable bytes in a page of this size.
-pub(super) fn room(page_bytes: usize) -> usize {
+pub(super) fn usable_bytes(page_bytes: usize) -> usize {
     page_bytes - PAGE_HEADER_BYTES
 }
 

@@ -63,7 +63,9 @@ impl RangeHint<'_> {
         } else {
             self.upper.map_or(page.count() - 1, |upper| page.find_before(upper))
         };
-        let (mut leaves, mut items, mut bytes) = (Vec::new(), self.items, self.bytes);
+        let mut leaves = Vec::new();
+        let mut items = self.items;
+        let mut bytes = self.bytes;
         let distance = if self.reverse { first.saturating_sub(last) } else { last.saturating_sub(first) };
         for step in 0..=distance {
             if items == 0 || bytes == 0 {
@@ -78,16 +80,19 @@ impl RangeHint<'_> {
             } else {
                 page.reference(index).extent.bytes() as u64
             });
-            leaves.extend(self.passes(page.extra(index)).then(|| page.reference(index)));
+            if self.passes(page.extra(index)) {
+                leaves.push(page.reference(index));
+            }
+        }
+        if items == 0 || bytes == 0 {
+            return (leaves, None);
         }
         let end = if self.reverse {
             Some(&parent.lower[..]).filter(|end| *end > self.lower)
         } else {
             parent.upper.as_deref().filter(|end| self.upper.is_none_or(|upper| *end < upper))
         };
-        let is_more_wanted = items > 0 && bytes > 0;
-        let beyond =
-            end.filter(|_| is_more_wanted).map(|end| RemainingRange { from: end.to_vec(), items, bytes });
+        let beyond = end.map(|end| RemainingRange { from: end.to_vec(), items, bytes });
         (leaves, beyond)
     }
 
@@ -164,7 +169,8 @@ pub(crate) async fn release<D: Disk, R: Runtime>(
     batch: &mut Batch<D, R>,
     root: &RootReference,
 ) -> u64 {
-    let (mut rest, mut unread) = (vec![(root.page, root.height)], 0);
+    let mut rest = vec![(root.page, root.height)];
+    let mut unread = 0;
     let slicer = pages.slicer();
     while let Some((reference, level)) = rest.pop() {
         slicer.yield_if_due().await;

@@ -39,8 +39,16 @@ pub(super) struct RemainingRange {
 impl<D: Disk, R: Runtime> ReadAhead<D, R> {
     /// Creates an empty queue. `pin` must cover the tree to be read.
     pub(crate) fn new(pages: Pages<D, R>, pin: Pin<D, R>, access: Access) -> Self {
-        let (wanted, begun) = Default::default();
-        ReadAhead { pages, pin, wanted, wanted_bytes: 0, beyond: None, begun, begun_bytes: 0, access }
+        ReadAhead {
+            pages,
+            pin,
+            wanted: VecDeque::new(),
+            wanted_bytes: 0,
+            beyond: None,
+            begun: VecDeque::new(),
+            begun_bytes: 0,
+            access,
+        }
     }
 
     /// An empty queue for another layer of the same partition.
@@ -113,11 +121,12 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
 
     /// The leaves that refill the window, once half of it is consumed.
     fn due(&self) -> impl Iterator<Item = PageReference> {
-        let mut room = if self.begun_bytes > AHEAD_BYTES / 2 { 0 } else { AHEAD_BYTES - self.begun_bytes };
+        let mut free_bytes =
+            if self.begun_bytes > AHEAD_BYTES / 2 { 0 } else { AHEAD_BYTES - self.begun_bytes };
         self.wanted.iter().copied().take_while(move |leaf| {
-            let has_room = room > 0;
-            room = room.saturating_sub(leaf.extent.bytes());
-            has_room
+            let has_space = free_bytes > 0;
+            free_bytes = free_bytes.saturating_sub(leaf.extent.bytes());
+            has_space
         })
     }
 

@@ -17,8 +17,9 @@ pub(super) async fn remove<D: Disk, R: Runtime>(
     range: &KeyRange,
 ) -> Result<Option<RootReference>, TreeError> {
     let is_after = |key: &[u8]| range.upper.as_deref().is_some_and(|upper| upper <= key);
-    let (mut builder, mut rest, slicer) =
-        (Builder::new(batch, layout), vec![Subtree::of_root(root)], pages.slicer());
+    let mut builder = Builder::new(batch, layout);
+    let mut rest = vec![Subtree::of_root(root)];
+    let slicer = pages.slicer();
     while let Some(subtree) = rest.pop() {
         if !subtree.ends_after(&range.lower) || is_after(&subtree.lower) {
             builder.take(subtree).await?;

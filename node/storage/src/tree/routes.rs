@@ -6,7 +6,7 @@
 
 use super::View;
 use super::filter::{BITS_PER_ENTRY, Probe};
-use super::inner::InnerView;
+use super::inner::{InnerView, Sums};
 use crate::bytes::u64_at;
 use crate::key_prefixes::head_of;
 use crate::space::{Extent, PageReference};
@@ -158,15 +158,19 @@ impl Condensed {
     /// `None` unless the page is a valid parent of leaves.
     pub fn of(page: &[u8]) -> Option<Condensed> {
         let (_, view) = InnerView::open(page).ok().filter(|(header, _)| header.level == 1)?;
-        let (count, mut texts, mut checksums) = (view.count(), Vec::new(), Vec::new());
+        let count = view.count();
+        let mut texts = Vec::new();
+        let mut checksums = Vec::new();
         let row = |index| {
-            let (child, key, filter) = (view.child(index), view.page().entry(index).0, view.extra(index));
+            let child = view.child(index);
+            let key = view.page().entry(index).0;
+            let filter = view.extra(index);
             let [start, key_bytes, filter_bytes] = [&texts[..], key, filter].map(|text| text.len() as u64);
             texts.extend_from_slice(key);
             texts.extend_from_slice(filter);
             checksums.extend(child.page.checksum.to_le_bytes());
             let Extent { first_block, blocks } = child.page.extent;
-            let sums = Some(child.sums).filter(|_| filter.is_empty()).unwrap_or_default();
+            let sums = if filter.is_empty() { child.sums } else { Sums::default() };
             let units = sums.bytes.div_ceil(SIZE_UNIT_BYTES);
             [start, key_bytes, filter_bytes, first_block, blocks.into(), sums.items, units]
         };
@@ -236,7 +240,9 @@ impl Condensed {
         let Some(rest) = key.strip_prefix(self.prefix()) else {
             return if key < self.prefix() { 0 } else { self.count - 1 };
         };
-        let (head, mut first, mut count) = (head_of(rest), 0, self.count);
+        let head = head_of(rest);
+        let mut first = 0;
+        let mut count = self.count;
         while count > 1 {
             let middle = first + count / 2;
             let own = self.head(middle);

@@ -113,10 +113,12 @@ impl Stack {
         let Some(root) = root.filter(RootReference::has_runs) else {
             return Ok(Stack { base: root, runs: Vec::new() });
         };
-        let (page, mut stack) = (inner_page(pages, root.page).await?, Stack::default());
+        let page = inner_page(pages, root.page).await?;
+        let mut stack = Stack::default();
         let view = page.view()?;
         for (at, layer) in Subtree::of_root(&root).below(&view).into_iter().enumerate() {
-            let (root, fields) = (layer.root(), view.extra(at));
+            let root = layer.root();
+            let fields = view.extra(at);
             let state = match fields[1] {
                 0 if at == 0 => {
                     stack.base = Some(root);
@@ -160,7 +162,9 @@ impl Stack {
         let page = inner::encode(header, layers.iter().map(|(child, fields)| (&[][..], *child, &fields[..])));
         let page = batch.write(&page, PageKind::Inner).await?;
         let key_id = self.roots().map(|root| root.key_id).fold(batch.key_id(), u32::min);
-        Ok(Some(Subtree::whole(inner::Child { page, sums: self.sums(), key_id }, STACK_LEVEL.into()).root()))
+        Ok(Some(
+            Subtree::unbounded(inner::Child { page, sums: self.sums(), key_id }, STACK_LEVEL.into()).root(),
+        ))
     }
 
     /// The trees, oldest first.

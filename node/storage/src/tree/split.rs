@@ -62,21 +62,23 @@ async fn split_layer<D: Disk, R: Runtime>(
     is_run: bool,
     parts: &[(PartitionId, KeyBounds)],
 ) -> Result<Pieces, TreeError> {
-    let (mut rest, mut begins) = (root, &[][..]);
+    let mut rest = root;
+    let mut begins = &[][..];
     let mut pieces = Pieces { of_parts: Vec::with_capacity(parts.len()), unowned: Vec::new() };
     for (partition, clip) in parts {
-        let place = TreeLayout { partition: *partition, limits, is_run };
+        let layout = TreeLayout { partition: *partition, limits, is_run };
         if *clip.lower != *begins {
-            let [between, behind] = split(pages, batch, place, rest, &clip.lower).await?;
+            let [between, after] = split(pages, batch, layout, rest, &clip.lower).await?;
             pieces.unowned.extend(between);
-            rest = behind;
+            rest = after;
         }
-        let [piece, behind] = match &clip.upper {
-            Some(upper) => split(pages, batch, place, rest, upper).await?,
+        let [piece, after] = match &clip.upper {
+            Some(upper) => split(pages, batch, layout, rest, upper).await?,
             None => [rest, None],
         };
         pieces.of_parts.push(piece);
-        (rest, begins) = (behind, clip.upper.as_deref().unwrap_or_default());
+        rest = after;
+        begins = clip.upper.as_deref().unwrap_or_default();
     }
     pieces.unowned.extend(rest);
     Ok(pieces)
@@ -86,7 +88,7 @@ async fn split_layer<D: Disk, R: Runtime>(
 async fn split<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     batch: &mut Batch<D, R>,
-    place: TreeLayout,
+    layout: TreeLayout,
     root: Option<RootReference>,
     key: &[u8],
 ) -> Result<[Option<RootReference>; 2], TreeError> {
@@ -94,7 +96,7 @@ async fn split<D: Disk, R: Runtime>(
     let mut at = Subtree::of_root(root);
     let mut before = Vec::new();
     // Collected from the root down; the deeper subtrees come first in key order.
-    let mut behind: Vec<Vec<Subtree>> = Vec::new();
+    let mut after: Vec<Vec<Subtree>> = Vec::new();
     let mut cut_leaf = None;
     loop {
         batch.release(at.child.page.extent);
@@ -109,8 +111,8 @@ async fn split<D: Disk, R: Runtime>(
         before.append(&mut below);
         // The last child has the page's upper bound, which is after the key.
         let cuts = rest.first().is_some_and(|first| &first.lower[..] < key);
-        let next = cuts.then(|| rest.remove(0));
-        behind.push(rest);
+        let next = if cuts { Some(rest.remove(0)) } else { None };
+        after.push(rest);
         match next {
             Some(next) => at = next,
             None => break,
@@ -122,7 +124,7 @@ async fn split<D: Disk, R: Runtime>(
         let (prefix, rest, image) = view.as_ref().expect("it is one of its items").item(index);
         ([prefix, rest].concat(), image)
     };
-    let mut builder = Builder::new(batch, place);
+    let mut builder = Builder::new(batch, layout);
     for subtree in before {
         builder.take(subtree).await?;
     }
@@ -131,15 +133,15 @@ async fn split<D: Disk, R: Runtime>(
         builder.add(&key, image).await?;
     }
     let before = builder.finish().await?;
-    let mut builder = Builder::new(batch, place);
+    let mut builder = Builder::new(batch, layout);
     for index in cut..view.as_ref().map_or(0, |view| view.count()) {
         let (key, image) = item(index);
         builder.add(&key, image).await?;
     }
-    for subtree in behind.into_iter().rev().flatten() {
+    for subtree in after.into_iter().rev().flatten() {
         builder.take(subtree).await?;
     }
-    let behind = builder.finish().await?;
+    let after = builder.finish().await?;
     batch.flush().await?;
-    Ok([before, behind])
+    Ok([before, after])
 }

@@ -39,7 +39,8 @@ pub(crate) async fn middle<D: Disk, R: Runtime>(
         None => root.item_bytes,
     };
     let middle = begin + (end - begin) / 2;
-    let (mut at, mut before) = (Subtree::of_root(root), 0);
+    let mut at = Subtree::of_root(root);
+    let mut before = 0;
     while at.level > 0 {
         let page = inner_page(pages, at.child.page).await?;
         for subtree in at.below(&page.view()?) {
@@ -58,11 +59,11 @@ pub(crate) async fn middle<D: Disk, R: Runtime>(
         ([prefix, rest].concat(), stored_item_bytes(image))
     });
     // The nearest item boundary, including the leaf's end.
-    let places = items.chain(at.upper.map(|upper| (upper, 0))).map(|(key, bytes)| {
-        let place = before;
+    let boundaries = items.chain(at.upper.map(|upper| (upper, 0))).map(|(key, bytes)| {
+        let offset = before;
         before += bytes;
-        (place, key)
+        (offset, key)
     });
-    let inside = places.filter(|(place, _)| begin < *place && *place < end);
-    Ok(inside.min_by_key(|(place, _)| place.abs_diff(middle)).map(|(_, key)| key))
+    let inside = boundaries.filter(|(offset, _)| begin < *offset && *offset < end);
+    Ok(inside.min_by_key(|(offset, _)| offset.abs_diff(middle)).map(|(_, key)| key))
 }

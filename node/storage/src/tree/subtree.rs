@@ -23,11 +23,11 @@ impl Subtree {
     pub(super) fn of_root(root: &RootReference) -> Self {
         let sums = Sums { items: root.item_count, bytes: root.item_bytes, hash: root.content_hash };
         let child = Child { page: root.page, sums, key_id: root.key_id };
-        Subtree::whole(child, root.height as usize)
+        Subtree::unbounded(child, root.height as usize)
     }
 
     /// A page without bounds.
-    pub(super) fn whole(child: Child, level: usize) -> Self {
+    pub(super) fn unbounded(child: Child, level: usize) -> Self {
         Subtree { child, level, lower: Vec::new(), upper: None, filter: Vec::new() }
     }
 
@@ -44,7 +44,7 @@ impl Subtree {
     /// The trees below an inner page, in order.
     pub(super) fn below(&self, page: &inner::InnerView<'_>) -> Vec<Subtree> {
         if self.is_stack() {
-            let layer = |(index, (_, height))| Subtree::whole(page.child(index), height as usize);
+            let layer = |(index, (_, height))| Subtree::unbounded(page.child(index), height as usize);
             return Routes::Complete(*page).layers().enumerate().map(layer).collect();
         }
         let bound = |index| if index < page.count() { page.separator(index) } else { self.upper.clone() };

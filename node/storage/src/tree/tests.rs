@@ -28,7 +28,7 @@ pub(super) struct World {
     pub(super) disk: MemoryDisk,
     pub(super) runtime: TestRuntime,
     pub(super) pages: Pages<MemoryDisk, TestRuntime>,
-    pub(super) place: TreeLayout,
+    pub(super) layout: TreeLayout,
     pub(super) root: Option<RootReference>,
     pub(super) model: Model,
 }
@@ -53,8 +53,8 @@ impl World {
         let (pages, _) = runtime.block_on(&disk, opened).unwrap();
         let limits = [Limits::SMALL, Limits::EAGER, Limits { runs: RunLimits::EAGER, ..Limits::SMALL }]
             [seed as usize % 3];
-        let place = TreeLayout { partition: ID, limits, is_run: false };
-        World { random: Random(seed), disk, runtime, pages, place, root: None, model: Model::new() }
+        let layout = TreeLayout { partition: ID, limits, is_run: false };
+        World { random: Random(seed), disk, runtime, pages, layout, root: None, model: Model::new() }
     }
 
     pub(super) fn merge(&mut self, changes: &[(Vec<u8>, Option<Vec<u8>>)]) {
@@ -75,14 +75,16 @@ impl World {
         let purged =
             self.random.once_in(5).then(|| compare::KeyRange { lower: self.key(), upper: Some(self.key()) });
         let purged = purged.filter(|range| Some(&range.lower) < range.upper.as_ref());
-        let (pages, place, root) = (&self.pages, self.place, self.root);
+        let pages = &self.pages;
+        let layout = self.layout;
+        let root = self.root;
         let pace = Pacer::new(self.disk.clone(), self.runtime.clone(), Rc::new(|| 0.0));
         self.root = self.runtime.block_on(&self.disk, async {
             let mut batch = pages.batch();
             let flush = Flush {
                 pages,
                 batch: &mut batch,
-                layout: place,
+                layout,
                 pace: &pace,
                 starts_runs: true,
                 purged,
@@ -128,10 +130,12 @@ impl World {
 
     fn read_back(&mut self) {
         let Some(root) = self.root else { return };
-        let (disk, pages) = (&self.disk.clone(), &self.pages.clone());
+        let disk = &self.disk.clone();
+        let pages = &self.pages.clone();
         for reverse in [false, true] {
             let mut found = Model::new();
-            let (mut lower, mut upper) = (Vec::new(), None);
+            let mut lower = Vec::new();
+            let mut upper = None;
             let mut cursor = Cursor::new(pages, pages.pin(), root, false);
             loop {
                 // The limit affects read-ahead, but not the leaves returned.
@@ -253,10 +257,11 @@ fn a_split_gives_each_child_its_items_and_leaks_no_page() {
         // Leave some ranges without a partition.
         clips.retain(|_| !world.random.once_in(4));
         let parts: Vec<_> = (1..).map(PartitionId).zip(clips).collect();
-        let (pages, root) = (&world.pages, world.root);
+        let pages = &world.pages;
+        let root = world.root;
         let roots = world.runtime.block_on(&world.disk, async {
             let mut batch = pages.batch();
-            let pieces = cut(pages, &mut batch, world.place.limits, root, &parts).await.unwrap();
+            let pieces = cut(pages, &mut batch, world.layout.limits, root, &parts).await.unwrap();
             for piece in &pieces.unowned {
                 assert_eq!(release(pages, &mut batch, piece).await, 0);
             }
@@ -297,7 +302,7 @@ fn the_longest_keys_keep_a_tree_low() {
     for seed in evenkeel_host::memory::seeds(6) {
         println!("seed={seed}");
         let mut world = World::new(seed);
-        world.place.limits = Limits::default();
+        world.layout.limits = Limits::default();
         let lengths = [ENCODED_KEY_BYTES_MAX, 8200, 5000, 10];
         for count in [4, 1, 150, 3, 60, 1, 1, 30] {
             let mut change = || {

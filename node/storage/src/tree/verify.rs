@@ -68,8 +68,13 @@ pub struct Walk<D: Disk, R: Runtime> {
 impl<D: Disk, R: Runtime> Walk<D, R> {
     /// Starts at the root. The caller must pin the pages.
     pub fn new(pages: Pages<D, R>, root: &RootReference) -> Self {
-        let (reader, rest) = (PageReader::new(pages), vec![Subtree::of_root(root)]);
-        Walk { reader, lower: Vec::new(), upper: None, rest, walked: VerifyTotals::default() }
+        Walk {
+            reader: PageReader::new(pages),
+            lower: Vec::new(),
+            upper: None,
+            rest: vec![Subtree::of_root(root)],
+            walked: VerifyTotals::default(),
+        }
     }
 
     /// Continues at a root, and skips pages that have no keys from `lower` (inclusive) to `upper` (exclusive). Pages that
@@ -77,7 +82,8 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
     pub(crate) fn move_to(&mut self, root: &RootReference, lower: Vec<u8>, upper: Option<Vec<u8>>) {
         self.reader.discard_before(&lower);
         self.rest = vec![Subtree::of_root(root)];
-        (self.lower, self.upper) = (lower, upper);
+        self.lower = lower;
+        self.upper = upper;
     }
 
     /// The device reads since the last call.
@@ -164,10 +170,12 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
         let (header, view) = InnerView::open(page).map_err(|fault| malformed(subtree, fault))?;
         Self::check_header(subtree, header)?;
         let below = subtree.below(&view);
-        let mut last: Option<&[u8]> = None;
-        for child in below.iter().skip(1).filter(|_| !subtree.is_stack()) {
-            check_key(subtree, last, &child.lower)?;
-            last = Some(&child.lower);
+        if !subtree.is_stack() {
+            let mut last: Option<&[u8]> = None;
+            for child in below.iter().skip(1) {
+                check_key(subtree, last, &child.lower)?;
+                last = Some(&child.lower);
+            }
         }
         check_sums(subtree, below.iter().fold(Sums::default(), |sums, child| sums.plus(child.child.sums)))?;
         Ok(below)

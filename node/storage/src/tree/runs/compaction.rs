@@ -39,7 +39,8 @@ impl Stack {
         if folds {
             self.runs.iter_mut().for_each(|run| run.state = RunState::Folding);
         }
-        let (mut draining_tier, mut above) = (None, None);
+        let mut draining_tier = None;
+        let mut above = None;
         for run in self.runs.iter_mut().rev() {
             if run.state == RunState::Filling && above != Some((RunState::Draining, run.tier)) {
                 run.state = RunState::Idle;
@@ -58,9 +59,12 @@ impl Stack {
 
     /// The steps that are due after a flush has added this weight, oldest inputs first.
     pub(super) fn jobs(&self, layout: TreeLayout, added: u64) -> Vec<Job> {
-        let (limits, mut jobs, mut end) = (layout.limits.runs, Vec::new(), 0);
+        let limits = layout.limits.runs;
+        let mut jobs = Vec::new();
+        let mut end = 0;
         for group in self.runs.chunk_by(is_same_group) {
-            let (Run { state, tier, .. }, inputs) = (group[0], end..end + group.len());
+            let Run { state, tier, .. } = group[0];
+            let inputs = end..end + group.len();
             end = inputs.end;
             let waiting = match state {
                 RunState::Draining => self.runs[end..].iter().take_while(|run| run.tier == tier).count(),
@@ -113,7 +117,8 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
             if self.budget.is_spent() {
                 break;
             }
-            let (queue, mut all) = (self.pages.background(), KeyRange { lower: Vec::new(), upper: None });
+            let queue = self.pages.background();
+            let mut all = KeyRange { lower: Vec::new(), upper: None };
             let is_done = queue.run_as(IoClass::Fold, self.step(stack, job, &mut all, passed)).await?;
             self.pages.count(|counts| {
                 if job.is_fold {
@@ -144,7 +149,8 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         range: &mut KeyRange,
         passed: &dyn Fn(),
     ) -> Result<bool, TreeError> {
-        let (sums, inputs) = (stack.sums(), stack.runs[job.inputs.clone()].to_vec());
+        let sums = stack.sums();
+        let inputs = stack.runs[job.inputs.clone()].to_vec();
         let tier = inputs[0].tier.saturating_add(1);
         let output = stack.runs[..job.inputs.start].last().copied();
         let output = output.filter(|run| (run.state, run.tier) == (RunState::Filling, tier));
@@ -173,7 +179,8 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         if !(job.is_fold && self.pages.mutant_enabled(mutants::FOLD_INTERRUPTED)) {
             range.upper = source.next.or(range.upper.take());
         }
-        let (layout, mut left) = (TreeLayout { is_run: true, ..self.layout }, Vec::new());
+        let layout = TreeLayout { is_run: true, ..self.layout };
+        let mut left = Vec::new();
         for (run, taken) in inputs.iter().zip(source.taken) {
             let root = match taken {
                 Some(_) => remove(self.pages, self.batch, layout, &run.root, range).await?,
@@ -235,7 +242,8 @@ impl<D: Disk, R: Runtime> Source<D, R> {
         self.cursor.seek(wanted).await?;
         let mut buffer = Vec::new();
         for versions in self.cursor.versions(wanted)?.chunk_by(|one, other| one.key == other.key) {
-            let (oldest, newest) = (&versions[0], &versions[versions.len() - 1]);
+            let oldest = &versions[0];
+            let newest = &versions[versions.len() - 1];
             if self.taken_weight() >= job.budget || entries.len() >= self.entries_max {
                 self.next = Some(oldest.key.to_vec());
                 return Ok(());

@@ -67,7 +67,8 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         changes: &memtable::Pinned,
         passed: &dyn Fn(),
     ) -> Result<Option<RootReference>, TreeError> {
-        let (limits, has_runs) = (self.layout.limits.runs, root.is_some_and(|root| root.has_runs()));
+        let limits = self.layout.limits.runs;
+        let has_runs = root.is_some_and(|root| root.has_runs());
         if has_runs || self.starts_runs || self.budget.is_limited() {
             let stack = Stack::read(self.pages, root).await?;
             let base_bytes = stored_bytes(self.pages, stack.base).await?;
@@ -78,7 +79,9 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
             let plain_bytes = base_bytes.max(stack.base.map_or(0, |base| base.item_bytes));
             let is_large = plain_bytes > limits.base_bytes_min.max(changes.bytes() * limits.size_ratio_min);
             if has_runs || !changes_base || self.starts_runs && is_large {
-                root.iter().filter(|_| has_runs).for_each(|root| self.batch.release(root.page.extent));
+                if has_runs && let Some(root) = root {
+                    self.batch.release(root.page.extent);
+                }
                 let flushed =
                     Box::pin(self.run_on_stack(stack, base_bytes, changes_base, changes, passed)).await;
                 return flushed.map_err(|error| self.root_cause(error));
@@ -95,8 +98,8 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         lower: Vec<u8>,
     ) -> Result<(Option<RootReference>, Option<Vec<u8>>), TreeError> {
         assert!(root.has_runs() && !self.budget.is_spent(), "a fold makes progress");
-        let (mut stack, mut range) =
-            (Stack::read(self.pages, Some(root)).await?, KeyRange { lower, upper: None });
+        let mut stack = Stack::read(self.pages, Some(root)).await?;
+        let mut range = KeyRange { lower, upper: None };
         self.batch.release(root.page.extent);
         self.purge(&mut stack, &mut range).await.map_err(|error| self.root_cause(error))?;
         self.pages.count(|counts| counts.folds += u64::from(stack.runs.is_empty()));
@@ -120,19 +123,22 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
             self.purge(&mut stack, &mut range).await?;
         }
         stack.start_jobs(self.layout, self.is_fold_due(&stack, base_bytes).await?);
-        let (mut rest, mut run, mut weight) = (changes.range(&[], None).peekable(), None, 0);
+        let mut rest = changes.range(&[], None).peekable();
+        let mut run = None;
+        let mut weight = 0;
         while rest.peek().is_some() {
             let located = self.locate(&stack, &mut rest).await?;
             let bytes = located.iter().map(Located::bytes).sum::<u64>();
             // Writers are paced by a flush's progress. A change counts once when it is read and once when it is written,
             // and the compactions count too.
             let moved_bytes = stack.jobs(self.layout, bytes).iter().map(|job| job.budget).sum::<u64>();
-            let work = 2 * bytes + moved_bytes;
-            let (left, credit) = (Cell::new(located.len()), Cell::new(0));
+            let total_bytes = 2 * bytes + moved_bytes;
+            let left = Cell::new(located.len());
+            let credit = Cell::new(0);
             let advance = || {
                 credit.set(credit.get() + bytes);
-                if credit.get() >= work && left.get() > 0 {
-                    credit.set(credit.get() - work);
+                if credit.get() >= total_bytes && left.get() > 0 {
+                    credit.set(credit.get() - total_bytes);
                     left.set(left.get() - 1);
                     passed();
                 }
@@ -158,11 +164,14 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         changes: &mut impl Iterator<Item = (&'a Rc<[u8]>, &'a MemtableEntry)>,
     ) -> Result<Vec<Located<'a>>, TreeError> {
         let mut locators: Vec<Locator<D>> = stack.roots().rev().map(Locator::new).collect();
-        let (mut located, mut bytes) = (Vec::new(), 0);
+        let mut located: Vec<Located<'a>> = Vec::new();
+        let mut bytes = 0;
         while bytes < self.layout.limits.runs.step_bytes
             && let Some((key, image)) = changes.next()
         {
-            let (probe, mut one) = (Probe::of_key(key), Located { key, image, in_run: None, in_base: None });
+            assert!(located.last().is_none_or(|last| last.key < key), "locators only move forwards");
+            let probe = Probe::of_key(key);
+            let mut one = Located { key, image, in_run: None, in_base: None };
             for (age, locator) in locators.iter_mut().enumerate() {
                 let found = if age < stack.runs.len() { &mut one.in_run } else { &mut one.in_base };
                 if found.is_none() {
@@ -188,7 +197,9 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         changes_base: bool,
         advance: &dyn Fn(),
     ) -> (memtable::Pinned, Vec<&'a Located<'a>>) {
-        let (mut dense, mut sparse, mut count) = (memtable::Pinned::default(), Vec::new(), 0usize);
+        let mut dense = memtable::Pinned::default();
+        let mut sparse = Vec::new();
+        let mut count = 0usize;
         let parent = |one: &Located<'_>| one.in_base.and_then(|leaf| leaf.parent);
         for of_parent in located.chunk_by(|one, other| parent(one) == parent(other)) {
             let leaves = of_parent.chunk_by(|one, other| one.in_base == other.in_base);
@@ -219,7 +230,8 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
 
     /// How much less is written if these changes go straight into their leaf of the base, instead of through runs.
     fn bytes_saved(&self, changes: &[Located<'_>]) -> u64 {
-        let (Some(leaf), limits) = (changes[0].in_base, self.layout.limits) else { return 0 };
+        let Some(leaf) = changes[0].in_base else { return 0 };
+        let limits = self.layout.limits;
         let leaf_bytes = leaf.page.extent.bytes() as u64;
         // A tombstone counts as an average item. A single one may be for a key that the leaf lacks.
         let deleted_bytes = if changes.len() > 1 { leaf_bytes / leaf.size.items.max(1) } else { 0 };
@@ -239,11 +251,15 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         advance: &dyn Fn(),
     ) -> Result<(memtable::Pinned, u64), TreeError> {
         let replaced = self.read_replaced(stack, changes, advance).await?;
-        let (mut entries, mut weight, mut buffer) = (memtable::Pinned::default(), 0, Vec::new());
+        let mut entries = memtable::Pinned::default();
+        let mut weight = 0;
+        let mut buffer = Vec::new();
         for (index, (Located { key, image, .. }, replaced)) in changes.iter().zip(replaced).enumerate() {
             let change = Change { image: image.as_deref(), replaced };
             let is_dropped = image.is_none() && self.pages.mutant_enabled(mutants::TOMBSTONE_DROPPED);
-            if let Some(value) = change.encode(&mut buffer).filter(|_| !is_dropped) {
+            if let Some(value) = change.encode(&mut buffer)
+                && !is_dropped
+            {
                 entries.push(Rc::clone(key), Some(value));
                 weight += change.weight(key);
             }
@@ -263,8 +279,9 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
     ) -> Result<Vec<Option<Sums>>, TreeError> {
         let page_of =
             |index: usize| changes[index].candidate().expect("a key without any leaf goes to the base").page;
-        let (mut order, mut ahead, mut last) =
-            (Vec::from_iter(0..changes.len()), self.read_ahead(Access::Once), None);
+        let mut order = Vec::from_iter(0..changes.len());
+        let mut ahead = self.read_ahead(Access::Once);
+        let mut last = None;
         for chunk in order.chunks_mut(SORTED_CHANGES) {
             chunk.sort_by_cached_key(|&index| page_of(index).extent.first_block);
             ahead.want(
@@ -272,9 +289,11 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
             );
             self.pace.yield_if_due().await;
         }
-        let (mut replaced, mut current) = (vec![None; changes.len()], None::<LeafPage<D>>);
+        let mut replaced = vec![None; changes.len()];
+        let mut current: Option<LeafPage<D>> = None;
         for index in order {
-            let (Located { key, in_run, .. }, page) = (changes[index], page_of(index));
+            let Located { key, in_run, .. } = changes[index];
+            let page = page_of(index);
             let leaf = match current.take().filter(|leaf| leaf.0.reference == page) {
                 Some(leaf) => leaf,
                 None => ahead.leaf(page).await?,

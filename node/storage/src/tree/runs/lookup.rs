@@ -28,8 +28,8 @@ impl Candidate {
     pub fn stored_bytes_of(&self, image: &[u8]) -> u64 {
         // The parent knows only recorded sizes, so the image is measured by that too.
         let bytes = if is_system_row(image) { image.len() as u64 } else { stored_item_bytes(image) };
-        let (stored, all) =
-            (self.page.extent.bytes() as u64, self.size.bytes + self.size.items * UNRECORDED_BYTES);
+        let stored = self.page.extent.bytes() as u64;
+        let all = self.size.bytes + self.size.items * UNRECORDED_BYTES;
         // Up to a fifth of a leaf is padding, which a run would have too. More than that is taken for system rows.
         (bytes + UNRECORDED_BYTES) * stored / all.max(stored - stored / 5)
     }
@@ -73,11 +73,12 @@ impl<D: Disk> Locator<D> {
         let view = parent.view()?;
         if head_of(key) >= self.end_head {
             self.index = view.find(key);
-            let end = (self.index + 1 < view.count()).then(|| view.separator(self.index + 1)).flatten();
+            let end = if self.index + 1 < view.count() { view.separator(self.index + 1) } else { None };
             self.end_head = end.map_or(0, |end| head_of(&end));
         }
         let index = self.index;
-        let (passes, parent) = (probe.passes(view.extra(index)), Some(parent.0.reference.extent));
+        let passes = probe.passes(view.extra(index));
+        let parent = Some(parent.0.reference.extent);
         Ok(passes.then(|| Candidate { page: view.reference(index), size: view.size_hint(index), parent }))
     }
 }
@@ -88,9 +89,12 @@ pub(super) async fn stored_bytes<D: Disk, R: Runtime>(
     root: Option<RootReference>,
 ) -> Result<u64, TreeError> {
     let Some(root) = root else { return Ok(0) };
-    let (mut level, mut scale, slicer) = (vec![root.page], 1.0, pages.slicer());
+    let mut level = vec![root.page];
+    let mut scale = 1.0;
+    let slicer = pages.slicer();
     for _ in 0..root.height {
-        let (count, mut below) = (level.len().min(SAMPLES), Vec::new());
+        let count = level.len().min(SAMPLES);
+        let mut below = Vec::new();
         for sample in 0..count {
             let page = routing_page(pages, level[(2 * sample + 1) * level.len() / (2 * count)]).await?;
             let view = page.view()?;

@@ -14,15 +14,16 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         root: RootReference,
         window: &Range<u64>,
     ) -> Result<Option<RootReference>, TreeError> {
-        let (mut stack, mut has_moved) =
-            (Stack::read(self.pages, Some(root)).await?, is_in(root.page, window));
+        let mut stack = Stack::read(self.pages, Some(root)).await?;
+        let mut has_moved = is_in(root.page, window);
         let runs = stack.runs.iter_mut().map(|run| (&mut run.root, true));
         for (layer, is_run) in stack.base.iter_mut().map(|base| (base, false)).chain(runs) {
             self.batch.moved_pages = self.paths_into(layer, window).await?;
             if !self.batch.moved_pages.is_empty() {
                 let moved =
                     self.merge_into(Some(*layer), is_run, memtable::Pinned::default(), &|| ()).await?;
-                (*layer, has_moved) = (moved.expect("nothing was removed"), true);
+                *layer = moved.expect("nothing was removed");
+                has_moved = true;
             }
         }
         if !has_moved {
@@ -36,7 +37,9 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
 
     /// The blocks of a layer's pages in `window` and of their ancestors. Reads only inner pages.
     async fn paths_into(&self, layer: &RootReference, window: &Range<u64>) -> Result<ExtentSet, TreeError> {
-        let (mut rest, mut path, mut found) = (vec![(layer.page, 0)], Vec::new(), ExtentSet::new());
+        let mut rest = vec![(layer.page, 0)];
+        let mut path = Vec::new();
+        let mut found = ExtentSet::new();
         while let Some((reference, depth)) = rest.pop() {
             path.truncate(depth as usize);
             path.push(reference);

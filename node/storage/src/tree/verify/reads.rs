@@ -96,7 +96,8 @@ impl<D: Disk, R: Runtime> PageReader<D, R> {
         first: &'a Subtree,
         next: impl Iterator<Item = &'b Subtree>,
     ) -> Vec<&'a Subtree> {
-        let (mut pages, mut bytes) = (vec![first], 0);
+        let mut pages = vec![first];
+        let mut bytes = 0;
         for subtree in next {
             bytes += extent(subtree).bytes();
             if bytes > WINDOW_BYTES {
@@ -123,8 +124,8 @@ impl<D: Disk, R: Runtime> PageReader<D, R> {
         let mut unused_bytes = all.bytes();
         for subtree in neighbours {
             let reference = subtree.child.page;
-            let (start, bytes) =
-                ((reference.extent.offset() - all.offset()) as usize, reference.extent.bytes());
+            let start = (reference.extent.offset() - all.offset()) as usize;
+            let bytes = reference.extent.bytes();
             let content = read.as_ref().map(|read| {
                 let mut content = self.pages.disk().page_buffer(bytes);
                 content.copy_from_slice(&read[start..start + bytes]);
@@ -156,7 +157,8 @@ fn span(extents: &[Extent], index: usize) -> std::ops::RangeInclusive<usize> {
     };
     let fits =
         |first: usize, last: usize| end_block(extents[last]) - extents[first].first_block <= READ_BLOCKS_MAX;
-    let (mut first, mut last) = (index, index);
+    let mut first = index;
+    let mut last = index;
     while last + 1 < extents.len() && is_near_next(last) && fits(first, last + 1) {
         last += 1;
     }
