@@ -48,8 +48,9 @@ impl Node {
             frame_bytes_max: 64 << 10,
             ..config.wal
         };
-        (config.table_bytes_max, config.pages.step_bytes, config.pages.limits) =
-            (2 << 20, 2 * BURST, Limits::default());
+        config.table_bytes_max = 2 << 20;
+        config.pages.step_bytes = 2 * BURST;
+        config.pages.limits = Limits::default();
         let late_puts = Rc::<Cell<u64>>::default();
         let open = |_| {
             let shard = Shard::open(runtime.clone(), MemoryDisk::automatic(), config.clone());
@@ -87,7 +88,8 @@ impl Node {
     fn start_readers(&self) -> Rc<()> {
         let running = Rc::new(());
         for Shard { engine, .. } in &self.shards {
-            let (engine, running) = (engine.clone(), running.clone());
+            let engine = engine.clone();
+            let running = running.clone();
             self.runtime.spawn(async move {
                 engine.scrubber().scrub_once(u64::MAX, |fault| panic!("{fault}")).await;
                 let snapshot = engine.reader().pin(P1).expect("nothing else is pinned");
@@ -116,7 +118,8 @@ async fn put_steadily(engine: TestEngine, runtime: TestRuntime, delay: Duration,
     let mut image = evenkeel_model::item::outline(ITEM_BYTES as u32).to_vec();
     runtime.sleep(delay).await;
     loop {
-        let (slot, began_ns) = (engine.end(P1).slot.next(), runtime.now_ns());
+        let slot = engine.end(P1).slot.next();
+        let began_ns = runtime.now_ns();
         image.truncate(8);
         (1..ITEM_BYTES / 8).for_each(|_| image.extend(runtime.random().to_le_bytes()));
         let is_congested = engine.is_congested(P1, WriteDemand::Heavy(ITEM_BYTES as u64));
@@ -139,7 +142,8 @@ fn sixteen_shards_stay_within_the_budget_of_their_drive_and_finish_in_time() {
         let node = Node::start(16, configured, 0, &[]);
         // The first flush and the first new segment show the drive's bandwidth.
         node.run(6 * SECOND);
-        let (readers, counted) = (node.start_readers(), node.counted_bytes());
+        let readers = node.start_readers();
+        let counted = node.counted_bytes();
         let trace = node.run(6 * SECOND);
         let counted = node.counted_bytes() - counted;
         println!("configured {configured}: {trace:?}, counted {counted}");
@@ -160,7 +164,9 @@ fn replicas_fill_segments_and_flush_at_different_times() {
     let windows = |mutants| {
         [0, 1, 2].map(|phase| {
             let node = Node::start(1, 0, phase, mutants);
-            let (files, mut flushed, mut filled) = (node.shards[0].disk.file_ids().len(), 0u64, 0u64);
+            let files = node.shards[0].disk.file_ids().len();
+            let mut flushed = 0u64;
+            let mut filled = 0u64;
             while node.shards[0].disk.file_ids().len() == files {
                 node.run(WINDOW_NS);
                 flushed += u64::from(node.shards[0].engine.flush_counts().merges == 0);

@@ -84,7 +84,8 @@ fn stopped_shard(seed: u64) -> (MemoryDisk, Model) {
 
 /// Starts on a copy of the disk, and checks the items and the caller's state.
 fn check(disk: &MemoryDisk, config: EngineConfig, model: &Model) -> Recovery {
-    let (runtime, disk) = (TestRuntime::new(7), disk.cut_power(|_, _, _| false));
+    let runtime = TestRuntime::new(7);
+    let disk = disk.cut_power(|_, _, _| false);
     let (engine, recovery) = open(&runtime, &disk, config).unwrap();
     assert!(recovery.partitions.iter().map(|found| &found.id).eq(model.keys()));
     assert_eq!(recovery.partitions[0].begun.as_deref(), Some(&b"state"[..]));
@@ -99,7 +100,8 @@ fn check(disk: &MemoryDisk, config: EngineConfig, model: &Model) -> Recovery {
 
 /// Checks that every page is valid and that no block has leaked.
 fn check_space(disk: &MemoryDisk) {
-    let (runtime, disk) = (TestRuntime::new(8), disk.cut_power(|_, _, _| false));
+    let runtime = TestRuntime::new(8);
+    let disk = disk.cut_power(|_, _, _| false);
     let found = runtime.block_on(&disk, inspect(disk.clone(), runtime.clone(), None, true, |_| ())).unwrap();
     assert_eq!(found.faults, Vec::<String>::new());
     let trees: u64 = found.manifest.iter().map(|(_, walked)| walked.bytes / BLOCK_BYTES as u64).sum();

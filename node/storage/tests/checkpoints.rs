@@ -47,7 +47,8 @@ fn a_checkpoint_recycles_the_wal_and_is_recovered() {
 #[test]
 fn promises_alone_trigger_flushes_before_the_wal_is_full() {
     let (runtime, disk, engine) = started_with(short_log());
-    let (owner, is_reported) = (engine.clone(), Rc::new(Cell::new(false)));
+    let owner = engine.clone();
+    let is_reported = Rc::new(Cell::new(false));
     let reported = Rc::clone(&is_reported);
     runtime.spawn(async move {
         owner.schedule().checkpoints_due().await;
@@ -122,7 +123,8 @@ fn a_checkpoint_of_an_old_incarnation_releases_nothing_of_the_new_one() {
 
 /// The keys of a pinned state from `lower` on, through pages of a few hundred bytes.
 fn pinned_keys(runtime: &TestRuntime, disk: &MemoryDisk, pinned: &TestPinned, lower: &[u8]) -> Vec<Vec<u8>> {
-    let (mut keys, mut lower) = (Vec::new(), lower.to_vec());
+    let mut keys = Vec::new();
+    let mut lower = lower.to_vec();
     loop {
         let page = runtime.block_on(disk, pinned.items_from(&lower, 300)).unwrap();
         keys.extend(page.items.iter().map(|(key, _)| key.to_vec()));

@@ -184,7 +184,9 @@ fn record_adopting(
     disk.set_automatic(false);
     for (index, round) in rounds.iter().enumerate() {
         if adopts_in == Some(index) {
-            let (engine, clock, adopted) = (engine.clone(), disk.clone(), Rc::clone(&adopted));
+            let engine = engine.clone();
+            let clock = disk.clone();
+            let adopted = Rc::clone(&adopted);
             runtime.spawn(async move {
                 engine.adopt_log_version().await.unwrap();
                 adopted.set(clock.clock());
@@ -196,7 +198,8 @@ fn record_adopting(
             let slot = sizes.len() as u64;
             let durable =
                 engine.append_next(id, put(slot, &format!("{slot:04}"), &image(id, slot, bytes))).unwrap();
-            let (clock, acknowledged) = (disk.clone(), Rc::clone(&script.acknowledged));
+            let clock = disk.clone();
+            let acknowledged = Rc::clone(&script.acknowledged);
             runtime.spawn(async move {
                 durable.await.unwrap();
                 acknowledged.borrow_mut().push((clock.clock(), id, slot));
@@ -260,9 +263,10 @@ fn tears(append: &Append) -> Vec<std::ops::Range<usize>> {
 }
 
 fn check_every_cut(recording: &Recording) -> (u64, u64) {
-    let (mut images, mut with_two) = (0, 0);
+    let mut images = 0;
+    let mut with_two = 0;
     for time in 0..=recording.end() {
-        let whole = recording.at(time);
+        let intact = recording.at(time);
         let acknowledged = recording.acknowledged(time);
         let inflight = recording.in_flight(time);
         let first = inflight.first().map_or_else(Vec::new, |append| tears(append));
@@ -270,7 +274,7 @@ fn check_every_cut(recording: &Recording) -> (u64, u64) {
         assert!(inflight.len() <= 2);
         for one in first.iter().map(Some).chain(first.is_empty().then_some(None)) {
             for other in second.iter().map(Some).chain(second.is_empty().then_some(None)) {
-                let mut files = whole.clone();
+                let mut files = intact.clone();
                 for (append, part) in inflight.iter().zip([one, other].into_iter().flatten()) {
                     write(&mut files, append, part.clone());
                 }
@@ -338,7 +342,8 @@ fn check_every_flip(recording: &Recording, files: &Files) -> Result<(u64, u64), 
     let all = recording.acknowledged(u64::MAX);
     let (live, _) = frames(files);
     let highest_durable = live.iter().map(|(_, header)| header.durable).max().unwrap();
-    let (mut reported, mut harmless) = (0, 0);
+    let mut reported = 0;
+    let mut harmless = 0;
     let intact = disk_of(files);
     for (&file, bytes) in files {
         for at in 0..bytes.len() {
@@ -434,10 +439,10 @@ fn without_the_durable_marks_the_same_check_finds_acknowledged_entries_lost_in_s
 #[test]
 fn a_missing_segment_is_reported() {
     let recording = first_run(true);
-    let whole = recording.at(u64::MAX);
-    let last = frames(&whole).0.last().unwrap().0;
-    for &file in whole.keys().filter(|file| **file != last) {
-        let mut files = whole.clone();
+    let intact = recording.at(u64::MAX);
+    let last = frames(&intact).0.last().unwrap().0;
+    for &file in intact.keys().filter(|file| **file != last) {
+        let mut files = intact.clone();
         let used = files.remove(&file).is_some_and(|bytes| bytes.iter().any(|byte| *byte != 0));
         let result = open(&TestRuntime::new(1), &disk_of(&files), config());
         assert_eq!(matches!(result, Err(OpenError::Corrupt { .. })), used, "{file}");
@@ -517,7 +522,8 @@ fn a_frame_misdirected_onto_the_one_it_covers_is_not_a_torn_tail() {
     let [.., covered, covering] = &history[..] else { panic!("two writes") };
     assert_eq!((covered.file, covered.offset + covered.bytes.len() as u64), (covering.file, covering.offset));
     let mut content = disk.content(covering.file);
-    let (first, last) = (covered.offset as usize, covering.offset as usize);
+    let first = covered.offset as usize;
+    let last = covering.offset as usize;
     content[first..first + covering.bytes.len()].copy_from_slice(&covering.bytes);
     content[last..last + covering.bytes.len()].fill(0);
     let disk = disk.cut_power(|_, _, _| false);

@@ -36,7 +36,8 @@ fn the_scrub_reads_in_large_operations_and_bypasses_the_cache() {
         let drive = attach(&shard);
         let cached = shard.engine.pages().cache_counts();
         scrub(&shard, DEFAULT_RATE);
-        let (scrubbed, seen) = (shard.engine.scrubber().scrub_counts(), drive.counts());
+        let scrubbed = shard.engine.scrubber().scrub_counts();
+        let seen = drive.counts();
         println!("{flushes} flushes: {scrubbed:?}, {seen:?}");
         assert!(scrubbed.pages > 120 && scrubbed.frames > 40);
         assert!(seen.operations * MIB / scrubbed.bytes <= 20, "a read per page would be 128");
@@ -68,7 +69,8 @@ fn corrupt_pages_within_one_read_are_reported_each_by_its_block() {
 #[test]
 fn a_slow_scrub_of_a_changing_tree_does_not_read_its_pages_again() {
     let mut table = table(3);
-    let (engine, pages) = (table.shard.engine.clone(), table.shard.engine.pages().write_counts().pages);
+    let engine = table.shard.engine.clone();
+    let pages = table.shard.engine.pages().write_counts().pages;
     let scrubbing = engine.clone();
     table.shard.runtime.spawn(async move {
         scrubbing.scrubber().scrub_once(200_000, |fault| panic!("{fault}")).await;
@@ -78,8 +80,8 @@ fn a_slow_scrub_of_a_changing_tree_does_not_read_its_pages_again() {
         table.overwrite(20, ITEMS);
     }
     table.shard.pass(60);
-    let (scrubbed, read) =
-        (engine.scrubber().scrub_counts(), engine.background().counts(IoClass::Scrub).bytes);
+    let scrubbed = engine.scrubber().scrub_counts();
+    let read = engine.background().counts(IoClass::Scrub).bytes;
     println!("{pages} pages at first: {scrubbed:?}, {read} bytes read");
     assert!(scrubbed.rounds == 1 && scrubbed.pages >= pages);
     assert!(read <= scrubbed.bytes * 9 / 8 + BURST_BYTES as u64);
@@ -100,7 +102,8 @@ fn counted_bytes(engine: &TestEngine) -> Vec<(&'static str, u64)> {
 #[test]
 fn the_counters_add_up_to_the_bytes_of_the_drive() {
     let mut table = table(0);
-    let (drive, engine) = (attach(&table.shard), table.shard.engine.clone());
+    let drive = attach(&table.shard);
+    let engine = table.shard.engine.clone();
     let before = counted_bytes(&engine);
     let check = |step: &str, expected: &str| {
         let terms: Vec<_> =

@@ -18,7 +18,8 @@ use std::rc::Rc;
 
 fn with_keys(keys: Option<DataKeys>) -> EngineConfig {
     let mut config = config();
-    (config.wal.keys, config.wal.retains) = (keys, true);
+    config.wal.keys = keys;
+    config.wal.retains = true;
     config
 }
 
@@ -34,7 +35,8 @@ fn files(disk: &MemoryDisk) -> Vec<Vec<u8>> {
 /// Destroys the retired keys, and checks that everything on the disk is still readable.
 fn retire_and_verify(shard: &Shard, keys: &DataKeys) {
     keys.remove_below(shard.engine.key_rotation().oldest_key_id().unwrap());
-    let (runtime, disk) = (TestRuntime::new(9), shard.disk.power_off());
+    let runtime = TestRuntime::new(9);
+    let disk = shard.disk.power_off();
     let inspection = inspect(disk.clone(), runtime.clone(), Some(keys.clone()), true, |_| ());
     assert_eq!(runtime.block_on(&disk, inspection).unwrap().faults, [""; 0]);
 }
@@ -68,7 +70,8 @@ fn no_file_contains_plaintext() {
 
 /// The error of a start. Salvage and the offline readers must report the same, and all must change nothing.
 fn rejection(shard: &Shard, keys: Option<DataKeys>) -> OpenError {
-    let (runtime, disk) = (TestRuntime::new(2), shard.disk.power_off());
+    let runtime = TestRuntime::new(2);
+    let disk = shard.disk.power_off();
     let before = files(&disk);
     let error = open(&runtime, &disk, with_keys(keys.clone())).err().unwrap();
     let others = runtime.block_on(&disk, async {
@@ -135,7 +138,8 @@ fn entries_pages_and_manifests_of_any_size_are_stored() {
     let fits = |bytes: &usize| plain.admits(P1, [&put(1, "00000", &vec![0; *bytes])]).is_ok();
     let largest = (0..config().wal.frame_bytes_max).rfind(fits).unwrap();
     (3800..4100).step_by(7).chain([largest]).for_each(|bytes| shard.put(P1, bytes as u64, bytes));
-    let (expected, state) = (shard.items(P1), vec![7; 4096]);
+    let expected = shard.items(P1);
+    let state = vec![7; 4096];
     assert!(shard.restarted().items(P1) == expected);
     for id in (10..16).map(PartitionId) {
         shard.run(shard.engine.create_partition(id, G1, &[1; 15_000])).unwrap();
@@ -231,7 +235,8 @@ fn losing_the_segment_that_released_a_retired_key_is_damage() {
     keys.add(data_key(2));
     shard.pass(8);
     retire_and_verify(&shard, &keys);
-    let (runtime, disk) = (TestRuntime::new(2), shard.disk.power_off());
+    let runtime = TestRuntime::new(2);
+    let disk = shard.disk.power_off();
     disk.set_content(
         shard.disk.history().last().unwrap().file,
         vec![0; shard.config.wal.segment_bytes as usize],

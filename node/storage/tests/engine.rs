@@ -100,7 +100,8 @@ fn partitions_are_created_once_and_dropped_in_their_generation() {
     wait(engine.append_next(P1, put(1, "new", b"new")).unwrap()).unwrap();
     engine.apply_to(P1, Slot(1));
     assert_eq!(items(&runtime, &disk, &engine, P1), [(b"new".to_vec(), b"new".to_vec())]);
-    let (runtime, disk) = (TestRuntime::new(2), disk.cut_power(|_, _, _| false));
+    let runtime = TestRuntime::new(2);
+    let disk = disk.cut_power(|_, _, _| false);
     let (engine, recovery) = open(&runtime, &disk, config()).unwrap();
     assert_eq!(recovery.partitions[0].generation, Generation(2));
     assert_eq!(recovery.partitions[0].meta, b"two");

@@ -303,7 +303,8 @@ fn an_entry_larger_than_a_frame_goes_in_one_of_its_own() {
     let refused = engine.append_next(P1, put(7, "k", &[0; 21 * 1024])).unwrap_err();
     assert!(matches!(refused, Refused::TooLarge { max: 20_480, .. }));
     runtime.block_on(&disk, engine.append_next(P1, put(7, "k7", b"last")).unwrap()).unwrap();
-    let (runtime, disk) = (TestRuntime::new(2), disk.cut_power(|_, _, _| false));
+    let runtime = TestRuntime::new(2);
+    let disk = disk.cut_power(|_, _, _| false);
     let (engine, recovery) = open(&runtime, &disk, config()).unwrap();
     assert_eq!(recovery.entries, 7);
     engine.apply_to(P1, Slot(7));

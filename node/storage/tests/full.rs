@@ -164,7 +164,8 @@ fn too_many_pending_entries_pause_only_busy_leaders() {
     config.wal.wal_bytes_max = 4 * PROPOSED_BYTES_MIN;
     let (runtime, disk, engine) = started_with(config);
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"")).unwrap();
-    let (entry, mut slot) = (|slot| put(slot, "k", &[1; 3000]), 1);
+    let entry = |slot| put(slot, "k", &[1; 3000]);
+    let mut slot = 1;
     while engine.admits_new_write(P1).is_ok() {
         runtime.block_on(&disk, engine.append_next(P1, entry(slot)).unwrap()).unwrap();
         slot += 1;
@@ -241,7 +242,8 @@ fn a_full_disk_allows_only_deletes_and_restarts_until_space_returns() {
 #[test]
 fn on_a_full_disk_the_wal_recycles_existing_files() {
     let (runtime, disk, engine) = started_with(config());
-    let (mut slot, mut rounds) = (0, 0);
+    let mut slot = 0;
+    let mut rounds = 0;
     while slot < 30 {
         slot += 1;
         runtime.block_on(&disk, engine.append_next(P1, put(slot, "k", &[1; 3000])).unwrap()).unwrap();

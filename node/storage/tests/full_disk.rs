@@ -40,7 +40,8 @@ fn scaled_config(limit: Limit) -> EngineConfig {
     }
     let runs = RunLimits { base_bytes_min: MIB / 4, step_bytes: MIB / 8, ..RunLimits::DEFAULT };
     config.table_bytes_max = MIB;
-    (config.pages.step_bytes, config.pages.cache_bytes) = (MIB, 2 * MIB);
+    config.pages.step_bytes = MIB;
+    config.pages.cache_bytes = 2 * MIB;
     config.pages.limits = Limits { runs, ..Limits::default() };
     if let Limit::Configured = limit {
         config.pages.bytes_max = DISK_BYTES;
@@ -69,7 +70,8 @@ fn key_of(number: u64) -> Rc<[u8]> {
 
 /// Flushes as a node does. Each flush writes deduplication state, whose size varies up to a quarter of a growth step.
 fn start_flushing(shard: &Shard, has_state: &Rc<Cell<bool>>) {
-    let (engine, runtime) = (shard.engine.clone(), shard.runtime.clone());
+    let engine = shard.engine.clone();
+    let runtime = shard.runtime.clone();
     let has_state = Rc::clone(has_state);
     let state_bytes = shard.config.pages.step_bytes / 4;
     shard.runtime.spawn(async move {
@@ -132,8 +134,10 @@ impl Table {
     }
 
     fn write_all(&self, number: u64, operations: Vec<Operation>, timeout: Duration) -> Result<(), Refused> {
-        let (Shard { engine, runtime, disk, .. }, id) = (&self.shard, partition_of(number));
-        let (entry, mut waited) = (self.entry_of(number, operations), Duration::ZERO);
+        let Shard { engine, runtime, disk, .. } = &self.shard;
+        let id = partition_of(number);
+        let entry = self.entry_of(number, operations);
+        let mut waited = Duration::ZERO;
         let durable = loop {
             match engine.append_next(id, entry.clone()) {
                 Ok(durable) => break durable,
@@ -151,7 +155,8 @@ impl Table {
     }
 
     fn put(&mut self, number: u64) -> Result<(), Refused> {
-        let (key, image) = (key_of(number), self.image());
+        let key = key_of(number);
+        let image = self.image();
         let hash = item_hash(&key, &image);
         self.write(number, Operation::Put { key, image }, Duration::from_secs(3))?;
         self.model.insert(number, hash);
@@ -211,14 +216,16 @@ impl Table {
     /// Compares all items with the model, after a power cut.
     fn check_items(&self) {
         self.shard.run(self.shard.engine.until_written()).unwrap();
-        let (shard, mut found) = (self.shard.restarted(), BTreeMap::new());
+        let shard = self.shard.restarted();
+        let mut found = BTreeMap::new();
         for id in (0..PARTITIONS).map(partition_of) {
             let mut next = Some(Vec::new());
             while let Some(lower) = next {
                 let query =
                     RangeQuery { lower, upper: None, reverse: false, items_max: 500, bytes_max: usize::MAX };
                 let page = shard.run(shard.engine.reader().range(id, query)).unwrap();
-                next = page.items.last().filter(|_| page.more).map(|(key, _)| [key, &[0][..]].concat());
+                next =
+                    if page.more { page.items.last().map(|(key, _)| [key, &[0][..]].concat()) } else { None };
                 found.extend(
                     page.items.into_iter().map(|(key, image)| (key.clone(), item_hash(&key, &image))),
                 );
@@ -241,7 +248,8 @@ fn deletes_make_space_for_new_items(limit: Limit, item_bytes: usize) {
     let mut table = Table::new(limit, item_bytes);
     let engine = table.shard.engine.clone();
     table.fill();
-    let (used, written) = (table.used_bytes(), table.written_bytes());
+    let used = table.used_bytes();
+    let written = table.written_bytes();
     table.shard.pass(20);
     assert!(engine.is_disk_full() && table.available_bytes() == 0);
     assert!(used > table.shard.disk.allocated_bytes(FileId::Pages) * 7 / 10, "{used} bytes are in use");
@@ -249,7 +257,8 @@ fn deletes_make_space_for_new_items(limit: Limit, item_bytes: usize) {
 
     let deleted = table.delete_percent(60);
     table.shard.pass(20);
-    let (available, written) = (table.available_bytes(), table.written_bytes() - written);
+    let available = table.available_bytes();
+    let written = table.written_bytes() - written;
     assert!(!engine.is_disk_full() && available > used / 4, "{available} of {used} bytes are available");
     assert!(written < 2 * used, "{written} bytes were written");
     table.check_items();
@@ -279,14 +288,17 @@ fn deletes_of_large_encrypted_items_free_a_full_disk() {
 fn overwrites_do_not_fragment_the_page_file() {
     let mut table = Table::new(Limit::None, ITEM_BYTES);
     (0..5000).for_each(|number| table.put(number).unwrap());
-    let (mut used, mut count) = (0, 0);
+    let mut used = 0;
+    let mut count = 0;
     for _ in 0..2 {
         for number in table.shuffled() {
             table.put(number).unwrap();
-            (used, count) = (used + table.used_bytes(), count + 1);
+            used += table.used_bytes();
+            count += 1;
         }
     }
-    let (file, used) = (table.shard.disk.allocated_bytes(FileId::Pages), used / count);
+    let file = table.shard.disk.allocated_bytes(FileId::Pages);
+    let used = used / count;
     // The reserve, twice the memtables, and a growth step.
     assert!(file <= used * 10 / 7 + 7 * MIB, "{file} bytes for {used} in use");
     table.check_items();
@@ -296,7 +308,8 @@ fn overwrites_do_not_fragment_the_page_file() {
 fn fragmented_table(item_bytes: usize) -> Table {
     let mut table = Table::new(Limit::Configured, ITEM_BYTES);
     let pages = table.shard.engine.pages().clone();
-    let (mut gaps, mut data) = (pages.batch(), pages.batch());
+    let mut gaps = pages.batch();
+    let mut data = pages.batch();
     let gaps = table.shard.run(async {
         let mut page = |blocks| vec![1; (8 + table.random.below(blocks) as usize) * 4096];
         while gaps.write(&page(16), PageKind::Leaf).await.is_ok()
@@ -316,7 +329,8 @@ fn fill_fragmented(item_bytes: usize, percent_min: u64) {
     let mut table = fragmented_table(item_bytes);
     let engine = table.shard.engine.clone();
     table.has_state.set(true);
-    let (available, used) = (engine.available_bytes(u64::MAX), table.used_bytes());
+    let available = engine.available_bytes(u64::MAX);
+    let used = table.used_bytes();
     table.fill();
     let taken = table.used_bytes() - used;
     assert!(
@@ -340,7 +354,8 @@ fn large_items_fit_into_a_fragmented_file() {
 #[test]
 fn a_follower_reports_a_lack_of_long_runs_before_it_rejects_a_large_item() {
     let mut table = fragmented_table(100_000);
-    let (engine, id) = (table.shard.engine.clone(), partition_of(0));
+    let engine = table.shard.engine.clone();
+    let id = partition_of(0);
     let mut accepted = 0;
     while engine.disk_report().fullness == Fullness::HasSpace {
         let number = PARTITIONS * (table.next_number + accepted);
@@ -351,7 +366,8 @@ fn a_follower_reports_a_lack_of_long_runs_before_it_rejects_a_large_item() {
             table.shard.pass(1);
             continue;
         }
-        let (slot, checksum) = (entry.slot, entry.checksum(id, G1, engine.end(id).checksum));
+        let slot = entry.slot;
+        let checksum = entry.checksum(id, G1, engine.end(id).checksum);
         table.shard.run(engine.append(id, entry, checksum).unwrap()).unwrap();
         engine.apply_to(id, slot);
         accepted += 1;
@@ -379,7 +395,8 @@ fn power_cuts_and_snapshots_only_delay_the_freeing_of_space() {
     for _ in 0..4 {
         table.restart();
         start_flushing(&table.shard, &table.has_state);
-        let (Shard { engine, runtime, disk, .. }, mut steps) = (&table.shard, 0);
+        let Shard { engine, runtime, disk, .. } = &table.shard;
+        let mut steps = 0;
         let bytes = MIB / 2 + table.random.below(MIB);
         disk.hold_all();
         disk.set_automatic(false);
@@ -432,7 +449,8 @@ fn a_few_deletes_free_a_file_that_accepts_puts_but_is_nearly_full() {
         }
         table.shard.pass(10);
     }
-    let (available, used) = (table.available_bytes(), table.used_bytes());
+    let available = table.available_bytes();
+    let used = table.used_bytes();
     assert!(
         !engine.is_disk_full() && available > used / 16,
         "{available} bytes are available, {used} in use"
@@ -459,10 +477,12 @@ fn the_reserve_is_closed_to_loads_and_half_open_to_a_follower() {
     let mut items =
         Vec::from_iter((0..900u32).map(|number| (Rc::from(number.to_be_bytes()), table.image()))).into_iter();
     assert!(table.shard.run(engine.trees().load_content(PartitionId(99), async || items.next())).is_err());
-    let (id, mut accepted) = (partition_of(0), 0);
+    let id = partition_of(0);
+    let mut accepted = 0;
     loop {
         let number = PARTITIONS * (table.next_number + accepted);
-        let (key, image) = (key_of(number), table.image());
+        let key = key_of(number);
+        let image = table.image();
         let hash = item_hash(&key, &image);
         let entry = table.entry(number, Operation::Put { key, image });
         if engine.admits_replicated(id, [&entry]).is_err() {
@@ -471,7 +491,8 @@ fn the_reserve_is_closed_to_loads_and_half_open_to_a_follower() {
                 break;
             }
         }
-        let (slot, checksum) = (entry.slot, entry.checksum(id, G1, engine.end(id).checksum));
+        let slot = entry.slot;
+        let checksum = entry.checksum(id, G1, engine.end(id).checksum);
         table.shard.run(engine.append(id, entry, checksum).unwrap()).unwrap();
         engine.apply_to(id, slot);
         table.model.insert(number, hash);

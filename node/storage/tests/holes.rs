@@ -35,8 +35,8 @@ fn filled(blocks: u64) -> Shard {
 fn space_returns_once_no_snapshot_holds_it_and_also_after_a_crash() {
     for blocks in [150, 1500] {
         let shard = filled(blocks);
-        let (dropped, _other) =
-            (shard.engine.reader().pin(P1).unwrap(), shard.engine.reader().pin(P2).unwrap());
+        let dropped = shard.engine.reader().pin(P1).unwrap();
+        let _other = shard.engine.reader().pin(P2).unwrap();
         remove(&shard, P1);
         shard.pass(2);
         assert_eq!(shard.run(dropped.items_from(b"", usize::MAX)).unwrap().items.len() as u64, blocks / 2);
@@ -70,8 +70,11 @@ fn returned_space_is_reused_and_a_full_disk_only_delays_that() {
 /// Fills and drops partitions, and cuts the power while holes are punched or filled. Returns the most bytes returned.
 fn run(seed: u64, mutants: &'static [Mutant]) -> u64 {
     println!("seed={seed}");
-    let (mut random, mut disk) = (Random(seed), MemoryDisk::faulty(Faults::crashes_only(seed)));
-    let (mut model, mut returned, mut config) = (BTreeMap::new(), 0, config());
+    let mut random = Random(seed);
+    let mut disk = MemoryDisk::faulty(Faults::crashes_only(seed));
+    let mut model = BTreeMap::new();
+    let mut returned = 0;
+    let mut config = config();
     config.wal.wal_bytes_max = 16 << 20;
     for _ in 0..8 {
         let runtime = TestRuntime::new(random.bits());

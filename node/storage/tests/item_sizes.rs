@@ -43,7 +43,8 @@ fn measure(shapes: &[Shape], scale: &Scale) -> Costs {
         (scale.data_bytes / item_bytes).min(scale.items_max).next_multiple_of(32 * shapes.len()) as u64;
     let least = (items * item_bytes as u64) as f64;
     let mut table = Table::mixed(0, shapes, hashed_key, 66 * 4096);
-    let (engine, mut numbers) = (table.shard.engine.clone(), Vec::from_iter(0..items));
+    let engine = table.shard.engine.clone();
+    let mut numbers = Vec::from_iter(0..items);
     let pass = |table: &mut Table, numbers: &[u64]| {
         numbers
             .chunks(numbers.len().div_ceil(scale.flushes))
@@ -51,7 +52,8 @@ fn measure(shapes: &[Shape], scale: &Scale) -> Costs {
     };
     numbers.sort_by_cached_key(|&number| hashed_key(number));
     pass(&mut table, &numbers);
-    let (loaded, written) = (table.stored_bytes(), engine.pages().write_counts().bytes);
+    let loaded = table.stored_bytes();
+    let written = engine.pages().write_counts().bytes;
     for _ in 0..2 {
         numbers.sort_by_cached_key(|_| table.random.bits());
         pass(&mut table, &numbers);
@@ -59,7 +61,8 @@ fn measure(shapes: &[Shape], scale: &Scale) -> Costs {
     let read = || engine.pages().cache_counts().device_read_bytes as f64;
     let before_scan = read();
     assert_eq!(table.scan().0, items);
-    let (before_gets, gets) = (read(), items.min(400));
+    let before_gets = read();
+    let gets = items.min(400);
     for number in 0..gets {
         assert!(matches!(table.shard.run(engine.reader().get(P1, &hashed_key(number))), Ok(Some(_))));
     }
@@ -75,11 +78,13 @@ fn measure(shapes: &[Shape], scale: &Scale) -> Costs {
 
 fn sweep(shapes_of: fn(usize) -> Vec<Shape>) {
     let is_long = std::env::var_os("EVENKEEL_LONG").is_some();
-    let (scale, more) = (if is_long { &LONG } else { &SMALL }, [740, 1650, 6200, 16_500]);
-    let sizes =
-        [50, 335, 2100, 4100, 8300, 59_000, 400_000].into_iter().chain(more.into_iter().filter(|_| is_long));
+    let scale = if is_long { &LONG } else { &SMALL };
+    let mut sizes = vec![50, 335, 2100, 4100, 8300, 59_000, 400_000];
+    if is_long {
+        sizes.extend([740, 1650, 6200, 16_500]);
+    }
     let mut failed = Vec::new();
-    for shapes in sizes.map(shapes_of) {
+    for shapes in sizes.into_iter().map(shapes_of) {
         let costs = measure(&shapes, scale);
         println!("{shapes:?}: {costs:.2?}");
         let Costs { loaded, used, allocated, written, scanned, get_kib } = costs;
@@ -115,7 +120,8 @@ fn both_kinds_between_tiny_items() {
 fn a_tiny_item_beside_each_document_takes_little_space() {
     let stored =
         |shapes: &[Shape]| Table::mixed(80 * shapes.len() as u64, shapes, sorted_key, 1 << 20).stored_bytes();
-    let (alone, mixed) = (stored(&[(59_000, 11_000)]), stored(&[(59_000, 11_000), (20, 8)]));
+    let alone = stored(&[(59_000, 11_000)]);
+    let mixed = stored(&[(59_000, 11_000), (20, 8)]);
     assert!(alone < 1_020_000 && mixed <= alone * 21 / 20, "{alone} alone, {mixed} mixed");
 }
 

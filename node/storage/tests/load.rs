@@ -49,7 +49,8 @@ async fn load(engine: TestEngine, items: Items) -> Result<(), LoadError> {
 
 #[test]
 fn a_load_is_atomic_across_crashes() {
-    let (mut absent, mut present) = (0, 0);
+    let mut absent = 0;
+    let mut present = 0;
     let seeds = seeds(SEEDS);
     for seed in seeds.clone() {
         println!("seed={seed}");
@@ -60,7 +61,8 @@ fn a_load_is_atomic_across_crashes() {
         runtime.block_on(&disk, engine.create_partition(P2, G1, b"other")).unwrap();
         let items_loaded = content(&mut random);
         let outcome = Rc::new(RefCell::new(None));
-        let (reported, loading) = (Rc::clone(&outcome), load(engine.clone(), items_loaded.clone()));
+        let reported = Rc::clone(&outcome);
+        let loading = load(engine.clone(), items_loaded.clone());
         runtime.spawn(async move { *reported.borrow_mut() = Some(loading.await) });
         for _ in 0..random.below(50) {
             runtime.run_ready();
@@ -70,7 +72,8 @@ fn a_load_is_atomic_across_crashes() {
         assert!(done.is_none() || done == Some(Ok(())), "{done:?}");
         drop(engine);
         runtime.stop();
-        let (disk, runtime) = (disk.power_off(), TestRuntime::new(seed + 1));
+        let disk = disk.power_off();
+        let runtime = TestRuntime::new(seed + 1);
         let (engine, recovery) = open(&runtime, &disk, config()).unwrap();
         let found = recovery.partitions.iter().find(|found| found.id == P1);
         if let Some(found) = found {
@@ -89,7 +92,8 @@ fn a_load_is_atomic_across_crashes() {
         let written = engine.append_next(P1, put(next, "later", b"x")).unwrap();
         runtime.block_on(&disk, written).unwrap();
         runtime.block_on(&disk, engine.close()).unwrap();
-        let (disk, runtime) = (disk.power_off(), TestRuntime::new(seed + 2));
+        let disk = disk.power_off();
+        let runtime = TestRuntime::new(seed + 2);
         let (engine, recovery) = open(&runtime, &disk, config()).unwrap();
         assert_eq!(recovery.partitions.len(), 2);
         engine.apply_to(P1, Slot(next));

@@ -52,7 +52,8 @@ impl Table {
         let Table { shard: Shard { engine, runtime, disk, .. }, random, current } = self;
         for changes in Vec::from_iter(changes).chunks(20) {
             let operations = changes.iter().map(|&(number, is_put)| {
-                let (key, mut image) = (key(number), outline(200).to_vec());
+                let key = key(number);
+                let mut image = outline(200).to_vec();
                 if !is_put {
                     current.remove(&key);
                     return Operation::Delete { key };
@@ -97,7 +98,8 @@ impl Table {
         let keys = self.shard.config.wal.keys.clone();
         let (shard, _) =
             OfflineShard::open(disk.clone(), runtime.clone(), keys, &mut |_, _| ()).await.unwrap();
-        let (mut salvaged, mut next) = (Salvaged::default(), Some(Vec::new()));
+        let mut salvaged = Salvaged::default();
+        let mut next = Some(Vec::new());
         while let Some(lower) = next {
             let chunk = shard.read(P1, &lower, None).await;
             let is_inside = |key: &[u8]| *key >= *lower && chunk.next.as_ref().is_none_or(|end| *key < **end);
@@ -154,7 +156,9 @@ fn no_destroyed_page_brings_back_an_older_value() {
         for &(at, kind, level) in &pages {
             let Salvaged { missing, errors, .. } = table.without_pages(&[at]);
             assert!(kind == KIND_INNER || missing.len() <= 45, "a leaf loses {} items", missing.len());
-            kinds.extend((!errors.is_empty()).then_some((kind, level)));
+            if !errors.is_empty() {
+                kinds.insert((kind, level));
+            }
         }
         let some = pages.iter().map(|page| page.0).filter(|_| table.random.once_in(5));
         let some: Vec<_> = some.collect();

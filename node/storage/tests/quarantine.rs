@@ -34,7 +34,8 @@ impl Shard {
             } else {
                 put(slot, &format!("k{slot:02}"), &[slot as u8; 9000])
             };
-            let (note, chosen) = ([slot as u8, 1][..].into(), Slot(slot.saturating_sub(2)));
+            let note = [slot as u8, 1][..].into();
+            let chosen = Slot(slot.saturating_sub(2));
             shard.append(P1, Entry { note, has_kind: true, lasting: slot % 7 == 0, chosen, ..entry });
             if slot == 3 {
                 shard.engine.apply_to(P1, Slot(slot));
@@ -61,7 +62,8 @@ impl Shard {
     /// Cuts the power, and starts as a node does.
     fn restart(self, quarantined: &[PartitionId]) -> Shard {
         self.runtime.stop();
-        let (runtime, disk) = (TestRuntime::new(self.runtime.random()), self.disk.cut_power(|_, _, _| false));
+        let runtime = TestRuntime::new(self.runtime.random());
+        let disk = self.disk.cut_power(|_, _, _| false);
         let (engine, recovery) = match open(&runtime, &disk, config()) {
             Err(OpenError::Corrupt { .. }) => {
                 runtime.block_on(&disk, Engine::salvage(disk.clone(), runtime.clone(), config())).unwrap()

@@ -26,14 +26,15 @@ struct KnownLog {
 
 impl KnownLog {
     fn new(seed: u64, mutants: &'static [Mutant]) -> KnownLog {
-        let (runtime, disk) = (TestRuntime::new(seed), MemoryDisk::automatic());
+        let runtime = TestRuntime::new(seed);
+        let disk = MemoryDisk::automatic();
         runtime.set_mutants(mutants);
         let (engine, _) = open(&runtime, &disk, small()).unwrap();
         for id in [P1, P2] {
             runtime.block_on(&disk, engine.create_partition(id, G1, b"meta")).unwrap();
         }
-        let (entries, random) = (Vec::new(), Random(seed));
-        let mut known = KnownLog { runtime, disk, engine, random, entries, applied: 0 };
+        let mut known =
+            KnownLog { runtime, disk, engine, random: Random(seed), entries: Vec::new(), applied: 0 };
         for slot in 1..=ITEMS {
             known.append(slot, 3000);
         }

@@ -29,7 +29,8 @@ fn opened(
     config: &EngineConfig,
     images: impl Iterator<Item = Vec<u8>>,
 ) -> (TestRuntime, MemoryDisk, TestEngine) {
-    let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::faulty(Faults::default()));
+    let runtime = TestRuntime::new(1);
+    let disk = MemoryDisk::faulty(Faults::default());
     let (engine, _) = open(&runtime, &disk, config.clone()).unwrap();
     runtime.block_on(&disk, engine.create_partition(P1, G1, b"")).unwrap();
     let mut slot = 0;
@@ -54,7 +55,8 @@ fn a_get_is_one_device_read_with_eighty_times_more_data_than_cache() {
     let mut config = config();
     config.pages.limits = Limits::default();
     config.pages.cache_bytes = 256 * 1024;
-    (config.wal.segment_bytes, config.wal.wal_bytes_max) = (1 << 20, 128 << 20);
+    config.wal.segment_bytes = 1 << 20;
+    config.wal.wal_bytes_max = 128 << 20;
     let items = 80 * config.pages.cache_bytes / IMAGE_BYTES as u64;
     let (runtime, disk, engine) = opened(&config, (0..items).map(|_| vec![7; IMAGE_BYTES]));
     for number in (0..1000).map(|number| 1 + number * 1733 % items) {
@@ -89,7 +91,8 @@ fn a_point_read_is_one_device_read_once_inner_pages_are_in_memory_and_shared_if_
     let before = reads();
     let found = Rc::new(Cell::new(0));
     for _ in 0..20 {
-        let (engine, found) = (engine.clone(), Rc::clone(&found));
+        let engine = engine.clone();
+        let found = Rc::clone(&found);
         runtime.spawn(async move {
             assert!(engine.reader().get(P1, key(7).as_bytes()).await.unwrap().is_some());
             found.set(found.get() + 1);
@@ -125,12 +128,14 @@ fn a_range_reads_the_leaves_ahead_that_it_needs_and_no_others() {
         (all(295, false), false, 30, 9..=12),
         (all(140, true), true, 30, 9..=12),
     ] {
-        let (lower, upper) = (lower.into_bytes(), upper.map(String::into_bytes));
+        let lower = lower.into_bytes();
+        let upper = upper.map(String::into_bytes);
         let query = RangeQuery { lower, upper, reverse, items_max, bytes_max: usize::MAX };
         let before = counts();
         let found = runtime.block_on(&disk, engine.reader().range(P1, query)).unwrap().items.len();
         assert_eq!(found, if expected == (1..=1) { 1 } else { items_max });
-        let (leaves, reads) = (counts().0 - before.0, counts().1 - before.1);
+        let leaves = counts().0 - before.0;
+        let reads = counts().1 - before.1;
         assert!(expected.contains(&leaves), "{leaves} leaves for {items_max} items, reverse: {reverse}");
         assert!(reads <= 4, "{reads} reads of {leaves} leaves that are neighbours");
     }

@@ -138,9 +138,12 @@ fn a_snapshot_is_installed_atomically() {
         if steps >= 1 {
             drop(prepared(&runtime, &disk, &engine, &["given up"]));
         }
-        let ready = (steps >= 2).then(|| prepared(&runtime, &disk, &engine, &["a", "b", "c"]));
-        let installed = ready.filter(|_| steps == 3).map(|ready| ready.install(base, Timestamp(7)).unwrap());
-        if let Some(installed) = installed {
+        if steps == 2 {
+            drop(prepared(&runtime, &disk, &engine, &["a", "b", "c"]));
+        }
+        if steps == 3 {
+            let ready = prepared(&runtime, &disk, &engine, &["a", "b", "c"]);
+            let installed = ready.install(base, Timestamp(7)).unwrap();
             assert_eq!(keys(&runtime, &disk, &engine), ["a=s", "b=s", "c=s"]);
             let refused = engine.promise(P1, ballot(3)).err();
             assert_eq!(refused, Some(Refused::Sealed), "before it is durable nothing is written behind it");
@@ -182,7 +185,9 @@ fn an_install_keeps_only_entries_that_chain_to_the_snapshot() {
         assert_eq!(found.begun.as_deref(), Some(&b"state"[..]));
         engine.apply_to(P1, Slot(last));
         let mut expected = vec!["k=v"; usize::from(same)];
-        expected.extend(has_content.then_some("s=s"));
+        if has_content {
+            expected.push("s=s");
+        }
         assert_eq!(keys(&runtime, &disk, &engine), expected);
     }
 }
@@ -250,7 +255,8 @@ fn applied_entries_are_kept_for_others_up_to_a_size() {
 #[test]
 fn cached_entries_are_evicted_for_memtables_oldest_first() {
     let disk = MemoryDisk::automatic();
-    let (runtime, max) = (TestRuntime::new(1), 64 * 1024);
+    let runtime = TestRuntime::new(1);
+    let max = 64 * 1024;
     let (engine, _) = open(&runtime, &disk, EngineConfig { table_bytes_max: max, ..config() }).unwrap();
     for id in [P1, P2] {
         runtime.block_on(&disk, engine.create_partition(id, G1, b"")).unwrap();
@@ -326,7 +332,8 @@ fn random_logs_of_many_ballots_survive_restarts() {
                 _ => {
                     let from = if random.once_in(4) { model.chosen } else { model.log.len() };
                     let at = from + random.below((model.log.len() - from) as u64 + 1) as usize;
-                    let (key, image) = (format!("k{}", random.below(6)), format!("{step}"));
+                    let key = format!("k{}", random.below(6));
+                    let image = format!("{step}");
                     let entry = put(at as u64 + 1, &key, image.as_bytes());
                     accept(&engine, accepted(model.promised, model.chosen as u64, entry));
                     model.log.truncate(at);

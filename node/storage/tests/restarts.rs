@@ -13,7 +13,8 @@ use std::time::Duration;
 
 fn long_segments(count: u64) -> EngineConfig {
     let mut config = config();
-    (config.wal.segment_bytes, config.wal.wal_bytes_max) = (1 << 20, count << 20);
+    config.wal.segment_bytes = 1 << 20;
+    config.wal.wal_bytes_max = count << 20;
     // Leaves space for a flush on a full disk.
     config.pages.step_bytes = 1 << 19;
     config
@@ -33,7 +34,9 @@ fn a_full_disk_survives_many_power_cuts_and_the_wal_is_recycled_afterwards() {
     for seed in 1..=4 {
         println!("seed={seed}");
         let mut disk = pinned(long_segments(16));
-        let (mut incarnation, mut acknowledged, mut reported) = (0, Slot(0), Vec::new());
+        let mut incarnation = 0;
+        let mut acknowledged = Slot(0);
+        let mut reported = Vec::new();
         for start in 0..24 {
             let runtime = TestRuntime::new(100 * seed + start);
             disk.set_full(true);
@@ -44,7 +47,8 @@ fn a_full_disk_survives_many_power_cuts_and_the_wal_is_recycled_afterwards() {
             );
             assert!(reported.iter().all(|&end| engine.has_reached(end)));
             assert!(!reported.iter().any(|&end| engine.has_reached(LogEnd { frame: end.frame + 5, ..end })));
-            (incarnation, acknowledged) = (recovery.incarnation, engine.end(P1).slot.next());
+            incarnation = recovery.incarnation;
+            acknowledged = engine.end(P1).slot.next();
             let append = || engine.append_next(P1, put(engine.end(P1).slot.0 + 1, "k", &[1; 5000])).unwrap();
             runtime.block_on(&disk, append()).unwrap();
             if start == 20 {
@@ -80,7 +84,8 @@ fn no_segment_is_resumed_while_the_disk_has_space_so_that_a_rollback_works() {
 
 #[test]
 fn a_salvaged_wal_restarts_on_a_full_disk() {
-    let (mut disk, mut incarnation) = (pinned(long_segments(16)), 0);
+    let mut disk = pinned(long_segments(16));
+    let mut incarnation = 0;
     disk.rot(FileId::Segment(0), 2000, 0);
     for slot in 1..10 {
         let runtime = TestRuntime::new(slot + 1);

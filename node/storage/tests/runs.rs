@@ -9,8 +9,11 @@ use evenkeel_storage::engine::offline::OfflineShard;
 fn sparse_overwrites_write_little_and_a_read_takes_one_leaf() {
     const ITEMS: u64 = 20_000;
     let mut table = Table::loaded(ITEMS, (1024, 1024), hashed_key);
-    let (engine, loaded) = (table.shard.engine.clone(), table.stored_bytes());
-    let (before, mut flushes, mut leaves) = (engine.pages().write_counts().bytes, 0, [0, 0]);
+    let engine = table.shard.engine.clone();
+    let loaded = table.stored_bytes();
+    let before = engine.pages().write_counts().bytes;
+    let mut flushes = 0;
+    let mut leaves = [0, 0];
     while engine.pages().write_counts().folds < 2 {
         let written = engine.pages().write_counts().bytes;
         table.overwrite(100, ITEMS);
@@ -107,7 +110,8 @@ fn a_slow_scrub_reaches_every_page_of_every_run() {
 #[test]
 fn a_repeated_get_searches_no_run_and_sees_the_next_flush() {
     let mut table = Table::loaded(2000, (200, 200), hashed_key);
-    let (engine, key) = (table.shard.engine.clone(), hashed_key(7));
+    let engine = table.shard.engine.clone();
+    let key = hashed_key(7);
     let mut before = None;
     for _ in 0..3 {
         table.write([7], false);
@@ -128,11 +132,13 @@ fn a_stopped_shard_is_read_with_its_runs() {
     assert_eq!(table.runs(), 4);
     let all = RangeQuery { items_max: usize::MAX, ..first_item(Vec::new(), None) };
     let expected = table.shard.run(table.shard.engine.reader().range(P1, all)).unwrap().items;
-    let (runtime, disk) = (evenkeel_host::memory::TestRuntime::new(2), table.shard.disk.power_off());
+    let runtime = evenkeel_host::memory::TestRuntime::new(2);
+    let disk = table.shard.disk.power_off();
     runtime.block_on(&disk, async {
         let (shard, _) =
             OfflineShard::open(disk.clone(), runtime.clone(), None, &mut |_, _| ()).await.unwrap();
-        let (mut items, mut next) = (Vec::new(), Some(Vec::new()));
+        let mut items = Vec::new();
+        let mut next = Some(Vec::new());
         while let Some(lower) = next {
             let chunk = shard.read(P1, &lower, None).await;
             items.extend(chunk.flushed.unwrap());
@@ -153,7 +159,8 @@ fn table_with_runs() -> Table {
 #[test]
 fn wasted_reads_fold_the_runs() {
     let table = table_with_runs();
-    let (reader, before) = (table.shard.engine.reader(), table.scan());
+    let reader = table.shard.engine.reader();
+    let before = table.scan();
     let query = |number| table.leaves_read(reader.range(P1, first_item(sorted_key(number * 53), None)));
     table.shard.start_flushing();
     for (queries, runs) in [(50, 6), (250, 0)] {
@@ -174,7 +181,8 @@ fn idle_time_folds_the_runs_but_not_under_writes_or_a_snapshot() {
         table.apply([number], false);
         table.shard.pass(20);
     }
-    let (before, loaded) = (table.scan(), table.allocated_bytes());
+    let before = table.scan();
+    let loaded = table.allocated_bytes();
     assert_eq!(table.shard.engine.pages().write_counts().pages, 0);
     let snapshot = table.shard.engine.reader().pin(P1).unwrap();
     table.shard.pass(60);
@@ -202,15 +210,16 @@ fn compression_does_not_make_folds_more_frequent() {
 fn a_queue_of_large_items_fetches_each_deleted_one_once() {
     for (reverse, flushes) in [(false, false), (true, false), (false, true)] {
         let mut table = Table::loaded(200, (100_000, 1000), sorted_key);
-        let (engine, mut leaves) = (table.shard.engine.clone(), 0);
+        let engine = table.shard.engine.clone();
+        let mut leaves = 0;
         let head = || engine.reader().range(P1, RangeQuery { reverse, ..first_item(Vec::new(), None) });
-        let place = |taken| if reverse { 199 - taken } else { taken };
+        let nth_number = |taken| if reverse { 199 - taken } else { taken };
         if flushes {
             table.write([199], true);
             assert_eq!(table.runs(), 1);
             table.shard.start_flushing();
         }
-        for number in (0..190).map(place) {
+        for number in (0..190).map(nth_number) {
             leaves += table
                 .leaves_read(async { assert_eq!(*head().await.unwrap().items[0].0, sorted_key(number)) });
             table.apply([number], true);
@@ -219,9 +228,9 @@ fn a_queue_of_large_items_fetches_each_deleted_one_once() {
         // The deleted item, the returned one, and the one that shows that there are more. The run and the flush add two.
         assert!(leaves <= 190 * (3 + 2 * u64::from(flushes)) + 10, "{leaves} leaves");
         assert_eq!(table.stored_bytes() < 100 * 4096, flushes, "hidden bytes make a flush due");
-        table.apply([place(180)], false);
+        table.apply([nth_number(180)], false);
         for _ in 0..2 {
-            assert_eq!(*table.shard.run(head()).unwrap().items[0].0, sorted_key(place(180)));
+            assert_eq!(*table.shard.run(head()).unwrap().items[0].0, sorted_key(nth_number(180)));
             table.write([], false);
         }
     }

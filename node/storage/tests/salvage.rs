@@ -106,7 +106,8 @@ impl World {
     fn frames(&self) -> Vec<(FileId, FrameHeader)> {
         let mut frames = Vec::new();
         for file in self.disk.file_ids().into_iter().filter(|file| matches!(file, FileId::Segment(_))) {
-            let (content, mut at) = (self.disk.content(file), 0);
+            let content = self.disk.content(file);
+            let mut at = 0;
             while let Some(claim) = content.get(at..).and_then(|rest| frame::claim(rest, rest.len())) {
                 frames.push((file, frame::open(&content[at..at + claim.frame_bytes]).unwrap().0));
                 at += claim.frame_bytes;
@@ -192,7 +193,8 @@ fn a_lost_frame_damages_only_partitions_that_do_not_chain_across_it() {
     let frames = world.frames();
     assert!(frames.iter().map(|(file, _)| *file).collect::<BTreeSet<_>>().len() > 2);
     let last = world.newest();
-    let (mut with_records, mut without) = (0, 0);
+    let mut with_records = 0;
+    let mut without = 0;
     // No frame covers the last one.
     for (file, header) in frames.iter().filter(|(_, header)| header.sequence < last) {
         // In header fields unrelated to records, in the first record or padding, and at the end.

@@ -10,8 +10,10 @@ const SEGMENT_BYTES: u64 = 2 << 20;
 
 fn retaining(segments: u64) -> EngineConfig {
     let mut config = config();
-    (config.wal.segment_bytes, config.wal.wal_bytes_max) = (SEGMENT_BYTES, segments * SEGMENT_BYTES);
-    (config.wal.retains, config.wal.frame_bytes_max) = (true, 256 << 10);
+    config.wal.segment_bytes = SEGMENT_BYTES;
+    config.wal.wal_bytes_max = segments * SEGMENT_BYTES;
+    config.wal.retains = true;
+    config.wal.frame_bytes_max = 256 << 10;
     config
 }
 
@@ -59,13 +61,15 @@ fn a_start_reads_little_of_a_retained_wal_despite_overwrites_and_a_quiet_partiti
             if put % 20 == 0 {
                 shard.pass(1);
                 let restarted = shard.restarted();
-                let (before, read) = (shard.engine.statistics(), restarted.disk.bytes_read());
+                let before = shard.engine.statistics();
+                let read = restarted.disk.bytes_read();
                 assert!(read <= 2 * before.table_bytes_max + 2 * SEGMENT_BYTES, "{read} after {put} puts");
                 assert!(restarted.engine.statistics().startup_read_bytes.abs_diff(read) < 100_000);
                 assert!([P1, P2].iter().all(|&id| restarted.items(id) == shard.items(id)));
             }
         }
-        let (restarted, mut records) = (shard.restarted().restarted(), 0);
+        let restarted = shard.restarted().restarted();
+        let mut records = 0;
         let read = restarted.run(restarted.engine.wal().read_log(0, u64::MAX, |_, _| records += 1));
         assert!(matches!(read, LogRead::Upto(_)) && records >= puts.min(110), "{records}");
     }

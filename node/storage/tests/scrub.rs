@@ -90,7 +90,8 @@ impl World {
         for file in self.disk.file_ids() {
             let FileId::Segment(_) = file else { continue };
             let content = self.disk.content(file);
-            let (mut at, mut segment) = (0, None);
+            let mut at = 0;
+            let mut segment = None;
             while let Some(claim) = content.get(at..).and_then(|rest| frame::claim(rest, rest.len())) {
                 if *segment.get_or_insert(claim.segment) != claim.segment {
                     break;
@@ -116,10 +117,11 @@ impl World {
 fn a_scrub_pauses_until_it_has_a_rate() {
     let world = World::new();
     let pace = Rc::new(Cell::new(0));
-    let (engine, asked) = (world.engine.clone(), pace.clone());
+    let engine = world.engine.clone();
+    let shared_pace = pace.clone();
     world
         .runtime
-        .spawn(async move { engine.scrubber().scrub(|| asked.get(), |fault| panic!("{fault}")).await });
+        .spawn(async move { engine.scrubber().scrub(|| shared_pace.get(), |fault| panic!("{fault}")).await });
     let after = |bytes_per_second| {
         pace.set(bytes_per_second);
         world.runtime.pass(&world.disk, Duration::from_secs(10));
@@ -203,7 +205,7 @@ fn a_corrupt_page_is_reported_once_and_only_its_keys_are_refused() {
         assert_eq!(world.get(P2, &key(3)), Ok(true));
         world.rot(FileId::Pages, block);
         assert_eq!(world.scrub(), []);
-        assert_eq!(world.engine.scrubber().scrub_counts().bad_pages, 0, "it is whole again");
+        assert_eq!(world.engine.scrubber().scrub_counts().bad_pages, 0, "it is intact again");
     }
 }
 
@@ -220,11 +222,11 @@ fn a_corrupt_frame_is_reported_with_its_place() {
         }
         world.rot(file, block);
         let reported = world.scrub();
-        let place = |fault: &ScrubFault| match fault {
+        let location = |fault: &ScrubFault| match fault {
             ScrubFault::Frame { file, block, .. } => (*file, *block),
             ScrubFault::Page { .. } => panic!("{fault}"),
         };
-        assert_eq!(reported.iter().map(place).collect::<Vec<_>>(), [(file, block)], "{reported:?}");
+        assert_eq!(reported.iter().map(location).collect::<Vec<_>>(), [(file, block)], "{reported:?}");
         assert_eq!(world.engine.scrubber().scrub_counts().bad_frames, 1);
         world.rot(file, block);
         checked += 1;
@@ -240,7 +242,8 @@ fn a_flush_that_hits_a_corrupt_page_fails_alone_and_loses_nothing() {
     world.rot(FileId::Pages, block);
     let world = world.reopened();
     let touched = keys.first().unwrap().clone();
-    let (changed, other) = (format!("{touched}+"), key(ITEMS + 1));
+    let changed = format!("{touched}+");
+    let other = key(ITEMS + 1);
     for (slot, key) in [(ITEMS + 1, &changed), (ITEMS + 2, &other)] {
         world.run(world.engine.append_next(P1, put(slot, key, b"new")).unwrap()).unwrap();
     }

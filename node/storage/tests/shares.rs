@@ -42,7 +42,8 @@ impl World {
         let durable = self.engine.append_next(id, put(slot, &key, &vec![7; bytes]))?;
         self.runtime.block_on(&self.disk, durable).unwrap();
         self.engine.apply_to(id, Slot(slot));
-        (*entries, *used) = (slot, *used + taken);
+        *entries = slot;
+        *used += taken;
         Ok(taken)
     }
 
@@ -56,7 +57,8 @@ impl World {
 /// Memory for this many bytes and two reference counts, from an allocator with steps of an eighth of the next power of
 /// two, and of 16 bytes at least.
 fn allocated(bytes: usize) -> u64 {
-    let (bytes, mut step) = (bytes as u64 + 16, 16);
+    let bytes = bytes as u64 + 16;
+    let mut step = 16;
     while 8 * step < bytes {
         step *= 2;
     }

@@ -437,7 +437,8 @@ fn release_all(world: &World, disk: &MemoryDisk) {
 
 #[test]
 fn whatever_a_durable_checkpoint_refers_to_survives_every_crash_and_nothing_leaks() {
-    let (mut tally, mut torn) = (Tally::default(), 0);
+    let mut tally = Tally::default();
+    let mut torn = 0;
     for seed in seeds(50) {
         println!("seed={seed}");
         let (of_seed, faults) = run(seed, Faults::crashes_only(seed), 5, CRASHES_ONLY);
@@ -467,7 +468,8 @@ fn whatever_a_durable_checkpoint_refers_to_survives_every_crash_and_nothing_leak
 
 #[test]
 fn no_damage_is_ever_returned_as_data() {
-    let (mut tally, mut counts) = (Tally::default(), [0; 7]);
+    let mut tally = Tally::default();
+    let mut counts = [0; 7];
     for seed in seeds(50) {
         println!("seed={seed}");
         let mut random = Random(seed);

@@ -90,7 +90,8 @@ impl World {
     /// Records the state after a record.
     fn learn(&mut self, state: State, durable: Durable) {
         self.states.push(state);
-        let (index, acknowledged) = (self.states.len() - 1, Rc::clone(&self.acknowledged));
+        let index = self.states.len() - 1;
+        let acknowledged = Rc::clone(&self.acknowledged);
         self.runtime.spawn(async move {
             durable.await.unwrap();
             acknowledged.set(index.max(acknowledged.get()));
@@ -116,7 +117,8 @@ impl World {
                     model.insert(key, image);
                 }
             }
-            let (slot, entry) = (Slot(*slot), entry(*slot, operations));
+            let entry = entry(*slot, operations);
+            let slot = Slot(*slot);
             let durable = self.engine.append_next(id, entry).unwrap();
             self.engine.apply_to(id, slot);
             self.learn(state, durable);
@@ -149,11 +151,11 @@ impl World {
     }
 
     /// Waits for a part of the engine's work; `None` if the power is cut meanwhile.
-    fn finish(&mut self, work: impl Future<Output = Result<(), CheckpointError>> + 'static) -> Option<()> {
+    fn finish(&mut self, task: impl Future<Output = Result<(), CheckpointError>> + 'static) -> Option<()> {
         let is_done = Rc::new(Cell::new(false));
         let reported = Rc::clone(&is_done);
         self.runtime.spawn(async move {
-            work.await.unwrap();
+            task.await.unwrap();
             reported.set(true);
         });
         while !is_done.get() {
@@ -277,7 +279,8 @@ fn a_power_cut_at_any_step_leaves_the_parent_or_both_children() {
             break;
         }
     }
-    let (pair, thirds) = (vec![RIGHT, LEFT], vec![LEFT, NEAR, FAR]);
+    let pair = vec![RIGHT, LEFT];
+    let thirds = vec![LEFT, NEAR, FAR];
     for expected in [(vec![P1], 0), (pair, 1), (thirds.clone(), 1), (thirds, 0)] {
         assert!(seen.contains_key(&expected), "{expected:?} never happened: {seen:?}");
     }
@@ -289,7 +292,7 @@ fn children_that_share_everything_show_only_what_is_theirs() {
     world.write(P1, 0..300, 1);
     world.checkpoint(P1).unwrap();
     world.write(P1, 100..200, 2);
-    let whole = world.engine.counts(P1).items;
+    let total = world.engine.counts(P1).items;
     world.split(P1, 150, [LEFT, RIGHT]);
     assert_eq!((world.engine.generation(P1), world.engine.end(LEFT)), (None, world.engine.end(RIGHT)));
     world.write(LEFT, 100..110, 3);
@@ -311,7 +314,7 @@ fn children_that_share_everything_show_only_what_is_theirs() {
         let copied = world.run(pinned.items_from(&[], usize::MAX)).unwrap();
         let copied = copied.items.iter().map(|(key, image)| (key.to_vec(), image.to_vec()));
         assert!(copied.eq(model), "a copy for another replica");
-        assert!(world.engine.counts(id).items.abs_diff(whole / 2) < 20);
+        assert!(world.engine.counts(id).items.abs_diff(total / 2) < 20);
         // They have no checkpoints of their own yet.
         let refused = world.run(world.engine.trees().checkpoint(id, b""));
         assert_eq!(refused, Err(CheckpointError::InProgress { id }));
@@ -391,7 +394,8 @@ fn a_flush_that_began_before_the_split_serves_both_children() {
         world.checkpoint(P1).unwrap();
         world.write(P1, 50..150, 2);
         let merged = Rc::new(Cell::new(None));
-        let (reported, flushing) = (Rc::clone(&merged), world.engine.trees().checkpoint(P1, &state_of(P1)));
+        let reported = Rc::clone(&merged);
+        let flushing = world.engine.trees().checkpoint(P1, &state_of(P1));
         world.runtime.spawn(async move { reported.set(Some(flushing.await)) });
         world.pass(steps).unwrap();
         world.write(P1, 90..110, 3);
@@ -490,7 +494,8 @@ fn pending_tree_splits_are_reported() {
     let mut world = World::new(5, u64::MAX);
     world.write(P1, 0..100, 1);
     world.commit_checkpoint().unwrap();
-    let (engine, notified) = (world.engine.clone(), Rc::new(Cell::new(0)));
+    let engine = world.engine.clone();
+    let notified = Rc::new(Cell::new(0));
     let reported = Rc::clone(&notified);
     world.runtime.spawn(async move {
         while let Some(due) = engine.schedule().checkpoints_due().await {
@@ -550,7 +555,8 @@ fn both_children_recover_the_parents_metadata_until_the_tree_split() {
         engine.trees().cut(P1, &[LEFT, RIGHT].map(state_of)).await.unwrap();
         engine.committer().commit_checkpoint().await.unwrap();
     });
-    let (disk, runtime) = (disk.power_off(), TestRuntime::new(8));
+    let disk = disk.power_off();
+    let runtime = TestRuntime::new(8);
     let (_, recovery) = open(&runtime, &disk, roomy()).unwrap();
     assert_eq!(recovery.partitions.len(), 2);
     for found in recovery.partitions {
@@ -600,7 +606,8 @@ fn the_middle_bisects_the_bytes_wherever_they_are() {
     check_middle(&world, P1);
     world.checkpoint(P1).unwrap();
     check_middle(&world, P1);
-    let (lower, upper) = (key(100).into_bytes(), key(300).into_bytes());
+    let lower = key(100).into_bytes();
+    let upper = key(300).into_bytes();
     let between = world.state()[&P1].1.range(lower.clone()..upper.clone());
     let bytes: u64 = between.map(|(_, image)| stored_item_bytes(image)).sum();
     assert!(bytes > 0);

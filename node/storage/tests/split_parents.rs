@@ -73,7 +73,8 @@ impl Shard {
             panic!("there is one")
         };
         let states = vec![Rc::default(); parts.len()];
-        let (cut, engine) = (self.engine.trees().cut(*parent, &states), self.engine.clone());
+        let cut = self.engine.trees().cut(*parent, &states);
+        let engine = self.engine.clone();
         async move {
             cut.await?;
             engine.committer().commit_checkpoint().await
@@ -148,7 +149,8 @@ fn a_child_is_omitted_only_once_its_removal_is_durable() {
         shard.write(RIGHT, "g");
         let dropped = shard.engine.drop_partition(LEFT, G2);
         let is_cut = Rc::new(Cell::new(false));
-        let (reported, cut) = (Rc::clone(&is_cut), shard.cut());
+        let reported = Rc::clone(&is_cut);
+        let cut = shard.cut();
         shard.runtime.spawn(async move {
             cut.await.unwrap();
             reported.set(true);

@@ -51,7 +51,8 @@ impl Queue {
 
     /// The result of a future, and how often it was polled.
     fn run<T>(&self, future: impl Future<Output = T>) -> (T, u32) {
-        let (mut future, mut polls) = (pin!(future), 0);
+        let mut future = pin!(future);
+        let mut polls = 0;
         let counted = poll_fn(|context| {
             polls += 1;
             future.as_mut().poll(context)

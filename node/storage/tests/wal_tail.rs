@@ -37,7 +37,8 @@ struct RecordSummary {
 
 impl RecordSummary {
     fn by(record: &RecordView<'_>) -> RecordSummary {
-        let (header, payload) = (record.header, record.payload.to_vec());
+        let header = record.header;
+        let payload = record.payload.to_vec();
         RecordSummary {
             kind: header.kind,
             id: header.partition,
@@ -51,8 +52,15 @@ impl RecordSummary {
 
     /// A record without entry or ballot.
     fn lifecycle(kind: RecordKind, id: PartitionId, generation: Generation, payload: &[u8]) -> RecordSummary {
-        let (ballot, slot, checksum, payload) = (Ballot::default(), Slot(0), 0, payload.to_vec());
-        RecordSummary { kind, id, generation, ballot, slot, checksum, payload }
+        RecordSummary {
+            kind,
+            id,
+            generation,
+            ballot: Ballot::default(),
+            slot: Slot(0),
+            checksum: 0,
+            payload: payload.to_vec(),
+        }
     }
 }
 
@@ -75,11 +83,20 @@ struct KnownLog {
 
 impl KnownLog {
     fn new(seed: u64) -> KnownLog {
-        let (runtime, disk) = (TestRuntime::new(seed), MemoryDisk::faulty(Faults::crashes_only(seed)));
+        let runtime = TestRuntime::new(seed);
+        let disk = MemoryDisk::faulty(Faults::crashes_only(seed));
         let (engine, _) = open(&runtime, &disk, followed(32)).unwrap();
-        let (random, written, durable) = (Random(seed), Vec::new(), Rc::default());
-        let (next, held, generations) = ((0, Some(0)), (0, 0), 0);
-        let mut known = KnownLog { random, disk, runtime, engine, written, durable, next, held, generations };
+        let mut known = KnownLog {
+            random: Random(seed),
+            disk,
+            runtime,
+            engine,
+            written: Vec::new(),
+            durable: Rc::default(),
+            next: (0, Some(0)),
+            held: (0, 0),
+            generations: 0,
+        };
         known.create(P1);
         known
     }
@@ -93,7 +110,8 @@ impl KnownLog {
     }
 
     fn remove(&mut self, id: PartitionId, generation: Generation) {
-        let (last, dropped) = (self.engine.end(id), self.engine.drop_partition(id, generation));
+        let last = self.engine.end(id);
+        let dropped = self.engine.drop_partition(id, generation);
         self.runtime.block_on(&self.disk, dropped).unwrap();
         let summary = RecordSummary::lifecycle(RecordKind::Dropped, id, generation, b"");
         self.note_durable(RecordSummary { slot: last.slot, checksum: last.checksum, ..summary });
@@ -106,7 +124,8 @@ impl KnownLog {
 
     /// Appends the next entry, or overwrites a pending one.
     fn append(&mut self, id: PartitionId, generation: Generation) {
-        let (applied, end) = (self.engine.applied(id).slot.0, self.engine.end(id).slot.0);
+        let applied = self.engine.applied(id).slot.0;
+        let end = self.engine.end(id).slot.0;
         let is_rival = self.random.once_in(4);
         let slot = if is_rival { applied + 1 + self.random.below(end - applied + 1) } else { end + 1 };
         let image = vec![self.random.bits() as u8; self.random.below(3000) as usize];
@@ -130,7 +149,8 @@ impl KnownLog {
             payload,
         });
         let durable = self.engine.append(id, entry, checksum).unwrap();
-        let (count, known) = (self.written.len(), Rc::clone(&self.durable));
+        let count = self.written.len();
+        let known = Rc::clone(&self.durable);
         self.runtime.spawn(async move {
             if durable.await.is_ok() {
                 known.set(known.get().max(count));
@@ -183,13 +203,15 @@ impl KnownLog {
         self.runtime.stop();
         self.runtime = TestRuntime::new(self.random.bits());
         self.engine = open(&self.runtime, &self.disk, followed(32)).unwrap().0;
-        (self.next, self.held.0) = ((0, None), 0);
+        self.next = (0, None);
+        self.held.0 = 0;
         self.read();
         // If the log holds no record, the reader needs none of those that were durable.
         let found = self.next.1.unwrap_or(self.held.1);
         assert!(found >= durable, "{found} of {durable} records were found");
         self.written.truncate(found);
-        (self.next.1, self.durable) = (Some(found), Rc::new(Cell::new(found)));
+        self.next.1 = Some(found);
+        self.durable = Rc::new(Cell::new(found));
         self.hold();
     }
 
@@ -201,7 +223,8 @@ impl KnownLog {
             (1, _) => self.crash(),
             (2..=3, _) => self.commit_checkpoint(),
             (4..=9, _) => {
-                let (applied, end) = (self.engine.applied(id).slot.0, self.engine.end(id).slot.0);
+                let applied = self.engine.applied(id).slot.0;
+                let end = self.engine.end(id).slot.0;
                 self.engine.apply_to(id, Slot(applied + self.random.below(end - applied + 1)));
             }
             (10..=15, _) => self.runtime.pass(&self.disk, Duration::from_millis(self.random.below(30))),
@@ -244,14 +267,17 @@ fn fill(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine, slot: u64
 fn a_reader_that_keeps_up_needs_no_disk() {
     let (runtime, disk, engine) = started_with(followed(32));
     engine.wal().cache_tail(16_000);
-    let (mut next, mut slot) = (engine.wal().next_frame(), 0);
+    let mut next = engine.wal().next_frame();
+    let mut slot = 0;
     // The first ones are too many, and come from the disk.
     for (puts, is_wiped) in [(6, false), (2, true), (4, true)] {
         let wanted: Vec<u64> = (slot + 1..=slot + puts).collect();
         slot = fill(&runtime, &disk, &engine, slot, puts);
         runtime.block_on(&disk, engine.wal().wait_for_tail());
-        for file in disk.file_ids().into_iter().filter(|_| is_wiped) {
-            disk.set_content(file, vec![0; disk.content(file).len()]);
+        if is_wiped {
+            for file in disk.file_ids() {
+                disk.set_content(file, vec![0; disk.content(file).len()]);
+            }
         }
         let mut shown = Vec::new();
         let reading = engine.wal().read_log(next, u64::MAX, |_, record| shown.push(record.header.slot.0));
@@ -323,7 +349,9 @@ fn reading_continues_after_a_corrupt_frame() {
     fill(&runtime, &disk, &engine, 0, 40);
     // In the second segment, after its first few frames.
     disk.rot(FileId::Segment(1), 3 * 4096 + 200, 1);
-    let (mut shown, mut breaks, mut from) = (Vec::new(), 0, 0);
+    let mut shown = Vec::new();
+    let mut breaks = 0;
+    let mut from = 0;
     while from != engine.wal().next_frame() {
         let reading = engine.wal().read_log(from, u64::MAX, |_, record| shown.push(record.header.slot.0));
         from = match runtime.block_on(&disk, reading) {
@@ -344,12 +372,15 @@ fn reading_continues_after_a_corrupt_frame() {
 #[test]
 fn a_long_log_is_read_in_large_pieces_with_nothing_left_out() {
     let mut config = config();
-    (config.wal.segment_bytes, config.wal.wal_bytes_max) = (5 << 19, 40 << 20);
+    config.wal.segment_bytes = 5 << 19;
+    config.wal.wal_bytes_max = 40 << 20;
     let (runtime, disk, engine) = started_with(config);
     assert_eq!(fill(&runtime, &disk, &engine, 0, 1_500), 1_500);
     let mut shown = Vec::new();
     let reading = engine.wal().read_log(0, u64::MAX, |_, record| {
-        shown.extend((record.header.kind == RecordKind::Entry).then_some(record.header.slot.0));
+        if record.header.kind == RecordKind::Entry {
+            shown.push(record.header.slot.0);
+        }
     });
     assert!(matches!(runtime.block_on(&disk, reading), LogRead::Upto(_)));
     assert!(shown.into_iter().eq(1..=1_500));

@@ -11,14 +11,17 @@ use evenkeel_model::{PartitionId, Slot};
 use evenkeel_storage::{Operation, space::PageKind};
 use std::{cell::Cell, rc::Rc};
 
-/// Runs `work`, and returns the largest change of `progress` within one pass over the ready tasks.
+/// Runs `task`, and returns the largest change of `progress` within one pass over the ready tasks.
 fn largest_step(
     (runtime, disk): (&TestRuntime, &MemoryDisk),
     progress: impl Fn() -> u64 + 'static,
-    work: impl Future<Output = ()> + 'static,
+    task: impl Future<Output = ()> + 'static,
 ) -> u64 {
-    let (largest, is_done) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
-    let (result, done, disk) = (Rc::clone(&largest), Rc::clone(&is_done), disk.clone());
+    let largest = Rc::new(Cell::new(0));
+    let is_done = Rc::new(Cell::new(false));
+    let result = Rc::clone(&largest);
+    let done = Rc::clone(&is_done);
+    let disk = disk.clone();
     runtime.spawn(async move {
         while !is_done.get() {
             let before = progress();
@@ -28,7 +31,7 @@ fn largest_step(
         }
     });
     runtime.spawn(async move {
-        work.await;
+        task.await;
         done.set(true);
     });
     runtime.run_ready();
@@ -37,7 +40,8 @@ fn largest_step(
 
 /// An engine whose memtable has 4,000 items that share one image.
 fn filled() -> (TestRuntime, MemoryDisk, TestEngine, Rc<[u8]>) {
-    let ((runtime, disk, engine), image) = (started_with(config()), Rc::<[u8]>::from([7; 100]));
+    let (runtime, disk, engine) = started_with(config());
+    let image = Rc::<[u8]>::from([7; 100]);
     for slot in 1..=100 {
         let put = |index| Operation::Put { key: Rc::from([b'k', slot, index]), image: Rc::clone(&image) };
         let entry = entry(slot.into(), (0..40).map(put).collect());
@@ -50,7 +54,8 @@ fn filled() -> (TestRuntime, MemoryDisk, TestEngine, Rc<[u8]>) {
 #[test]
 fn a_flush_writes_few_pages_between_yields() {
     let (runtime, disk, engine, _) = filled();
-    let (pages, flush) = (engine.pages().clone(), engine.trees().checkpoint(P1, b""));
+    let pages = engine.pages().clone();
+    let flush = engine.trees().checkpoint(P1, b"");
     let step =
         largest_step((&runtime, &disk), move || pages.write_counts().pages, async { flush.await.unwrap() });
     // A test slice has four steps of two leaves. The last also writes the pages that the builder has held back.
@@ -61,7 +66,8 @@ fn a_flush_writes_few_pages_between_yields() {
 fn a_memtable_is_freed_in_steps_whoever_owns_it_last() {
     for is_pinned in [false, true] {
         let (runtime, disk, engine, image) = filled();
-        let (snapshot, items) = (is_pinned.then(|| engine.reader().pin(P1).unwrap()), Rc::downgrade(&image));
+        let snapshot = is_pinned.then(|| engine.reader().pin(P1).unwrap());
+        let items = Rc::downgrade(&image);
         let step = largest_step((&runtime, &disk), move || items.strong_count() as u64, async move {
             engine.drop_partition(P1, G1).await.unwrap();
             drop(snapshot);
@@ -125,7 +131,8 @@ fn a_partition_may_be_dropped_at_any_yield_of_a_commit() {
             dropper.drop_partition(PartitionId(1), G1).await.unwrap();
         });
         runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
-        let (runtime, disk) = (TestRuntime::new(2), disk.cut_power(|_, _, _| false));
+        let runtime = TestRuntime::new(2);
+        let disk = disk.cut_power(|_, _, _| false);
         let (engine, recovery) = open(&runtime, &disk, config()).unwrap();
         runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
         let state_blocks = engine.pages().used().used_blocks - engine.pages().manifest_blocks();
@@ -137,7 +144,8 @@ fn a_partition_may_be_dropped_at_any_yield_of_a_commit() {
 fn a_scrub_sleeps_at_most_16_times_per_second() {
     let (runtime, disk, engine, _) = filled();
     flush_and_commit(&runtime, &disk, &engine, P1, b"");
-    let (last_ns, sleeps) = (Cell::new(runtime.now_ns()), Cell::new(0));
+    let last_ns = Cell::new(runtime.now_ns());
+    let sleeps = Cell::new(0);
     // The rate is read after each page, and only sleeps take time.
     let rate = || {
         sleeps.update(|sleeps| sleeps + u32::from(last_ns.replace(runtime.now_ns()) != runtime.now_ns()));

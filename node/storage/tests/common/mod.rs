@@ -118,7 +118,8 @@ impl<D: Disk> Appends for Engine<D, TestRuntime> {
 
 /// An engine without partitions on a new disk that completes at once.
 pub fn empty_engine(config: EngineConfig) -> (TestRuntime, MemoryDisk, TestEngine) {
-    let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+    let runtime = TestRuntime::new(1);
+    let disk = MemoryDisk::automatic();
     let (engine, _) = open(&runtime, &disk, config).expect("the disk is empty");
     (runtime, disk, engine)
 }
@@ -126,7 +127,7 @@ pub fn empty_engine(config: EngineConfig) -> (TestRuntime, MemoryDisk, TestEngin
 /// The same with one partition.
 pub fn started_with(config: EngineConfig) -> (TestRuntime, MemoryDisk, TestEngine) {
     let (runtime, disk, engine) = empty_engine(config);
-    runtime.block_on(&disk, engine.create_partition(P1, G1, b"meta")).expect("there is room");
+    runtime.block_on(&disk, engine.create_partition(P1, G1, b"meta")).expect("there is space");
     (runtime, disk, engine)
 }
 
@@ -148,12 +149,13 @@ pub fn restarted_with(
 ) -> (TestRuntime, MemoryDisk, TestEngine, RecoveredPartition) {
     runtime.block_on(disk, engine.close()).expect("what is under way becomes durable");
     drop(engine);
-    let (runtime, disk) = (TestRuntime::new(2), disk.cut_power(|_, _, _| false));
-    let (engine, mut recovery) = open(&runtime, &disk, config).expect("the log is whole");
+    let runtime = TestRuntime::new(2);
+    let disk = disk.cut_power(|_, _, _| false);
+    let (engine, mut recovery) = open(&runtime, &disk, config).expect("the log is intact");
     (runtime, disk, engine, recovery.partitions.remove(0))
 }
 
 /// Everything in a partition, through pages of three.
 pub fn items(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine, id: PartitionId) -> Items {
-    try_items(runtime, disk, engine, id).expect("the partition is there, and its pages are whole")
+    try_items(runtime, disk, engine, id).expect("the partition is there, and its pages are intact")
 }

@@ -26,8 +26,8 @@ impl Shard {
         Shard::open(TestRuntime::new(self.runtime.random()), self.disk.power_off(), self.config.clone())
     }
 
-    pub fn run<T>(&self, work: impl Future<Output = T>) -> T {
-        self.runtime.block_on(&self.disk, work)
+    pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
+        self.runtime.block_on(&self.disk, future)
     }
 
     pub fn pass(&self, seconds: u64) {

@@ -41,7 +41,8 @@ impl Table {
             step_bytes: (step_bytes / 2).min(512 << 10),
             ..RunLimits::DEFAULT
         };
-        (config.pages.cache_bytes, config.pages.step_bytes) = (512 << 10, step_bytes);
+        config.pages.cache_bytes = 512 << 10;
+        config.pages.step_bytes = step_bytes;
         config.pages.limits = Limits { runs, ..Limits::default() };
         let mut table = Table { shard: Shard::new(config), random: Random(1), shapes: shapes.to_vec(), key };
         table.shard.run(table.shard.engine.create_partition(P1, G1, b"")).unwrap();
@@ -62,7 +63,8 @@ impl Table {
         for numbers in Vec::from_iter(numbers).chunks(((1 << 20) / largest).min(100)) {
             let operations = numbers.iter().map(|&number| {
                 let image_bytes = shapes[number as usize % shapes.len()];
-                let (key, mut image) = (key(number).into(), outline(image_bytes.0 as u32).to_vec());
+                let key = key(number).into();
+                let mut image = outline(image_bytes.0 as u32).to_vec();
                 image.truncate(8);
                 (0..image_bytes.1 / 8).for_each(|_| image.extend(random.bits().to_le_bytes()));
                 image.resize(image_bytes.0, 0);
@@ -96,14 +98,17 @@ impl Table {
 
     /// Reads all items in pages of 1 MiB, and returns their number and a hash.
     pub fn scan(&self) -> (u64, u128) {
-        let (mut next, mut count, mut hash) = (Some(Vec::new()), 0, 0);
+        let mut next = Some(Vec::new());
+        let mut count = 0;
+        let mut hash = 0;
         while let Some(lower) = next {
             let query = RangeQuery { items_max: usize::MAX, bytes_max: 1 << 20, ..first_item(lower, None) };
             let page = self.shard.run(self.shard.engine.reader().range(P1, query)).unwrap();
             for (key, image) in &page.items {
-                (count, hash) = (count + 1, hash ^ evenkeel_storage::tree::item_hash(key, image));
+                count += 1;
+                hash ^= evenkeel_storage::tree::item_hash(key, image);
             }
-            next = page.items.last().filter(|_| page.more).map(|(key, _)| [&key[..], &[0]].concat());
+            next = if page.more { page.items.last().map(|(key, _)| [&key[..], &[0]].concat()) } else { None };
         }
         (count, hash)
     }

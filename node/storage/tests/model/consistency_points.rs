@@ -16,33 +16,34 @@ fn content_hash(partition: &ModelPartition) -> u128 {
 
 impl World {
     /// Sets a consistency point at the applied slot.
-    pub fn mark(&mut self, id: PartitionId) {
+    pub fn set_consistency_point(&mut self, id: PartitionId) {
         let Some(generation) = self.newest.get(&id).map(|partition| partition.generation) else { return };
         if self.engine().trees().mark(id, &self.state(id)).is_err() {
-            self.coverage.marks_passed += 1;
+            self.coverage.points_skipped += 1;
             return;
         }
         let slot = self.applied[&id];
         let content_hash = content_hash(&self.at_slot(id, slot));
         self.checkpointed.insert(id);
-        self.marks.insert(id, (generation, ConsistencyPoint { slot, content_hash }));
+        self.consistency_points.insert(id, (generation, ConsistencyPoint { slot, content_hash }));
     }
 
     /// Checks flushed consistency points against the model.
-    pub fn compare_marks(&mut self) -> Result<(), End> {
+    pub fn compare_consistency_points(&mut self) -> Result<(), End> {
         let engine = self.engine();
-        let ended = |(id, (generation, mark)): (&PartitionId, &(_, ConsistencyPoint))| {
-            let same_life = engine.generation(*id) == Some(*generation);
-            let last = engine.trees().last_mark(*id).filter(|last| same_life && last.slot == mark.slot)?;
-            Some((*id, *mark, last))
+        let ended = |(id, (generation, point)): (&PartitionId, &(_, ConsistencyPoint))| {
+            let same_generation = engine.generation(*id) == Some(*generation);
+            let last =
+                engine.trees().last_mark(*id).filter(|last| same_generation && last.slot == point.slot)?;
+            Some((*id, *point, last))
         };
-        let ended: Vec<_> = self.marks.iter().filter_map(ended).collect();
-        for (id, mark, last) in ended {
-            self.marks.remove(&id);
-            self.coverage.marks += 1;
-            if mark != last {
+        let ended: Vec<_> = self.consistency_points.iter().filter_map(ended).collect();
+        for (id, point, last) in ended {
+            self.consistency_points.remove(&id);
+            self.coverage.points_compared += 1;
+            if point != last {
                 return Err(End::Broken(format!(
-                    "partition {id} is {last:?} after a merge, and was {mark:?}"
+                    "partition {id} is {last:?} after a merge, and was {point:?}"
                 )));
             }
         }

@@ -36,7 +36,7 @@ coverage! {
     crashes, cuts, cuts_with_whole_frames, kills, clean_stops, all_files, wraps, memtable_full, log_full, busy,
     too_large, above_share, lost_tail, sorted_runs, compactions, folds, merges, checkpoints, evictions, damage_reported, damage_harmless, reads_refused, reported,
     stopped, splits, splits_of_children, splits_found, wholes_cut, loads, loads_cut, installs, installs_continued,
-    installs_cut, marks, marks_passed, salvaged, salvaged_whole, salvaged_damaged, runs_with_everything;
+    installs_cut, points_compared, points_skipped, salvaged, salvaged_intact, salvaged_damaged, runs_with_everything;
     faults: power_offs, cache_sectors_lost, torn_writes, torn_sectors, lost_writes, misdirected_writes, corrupt_bits,
     read_errors, write_errors, sync_errors, no_space, reordered, slow
 }

@@ -61,9 +61,13 @@ impl World {
         if self.is_stopped() || !self.write_everything() {
             return Ok(());
         }
-        let (applied, end) = (self.applied[&id], known.last_slot);
+        let applied = self.applied[&id];
+        let end = known.last_slot;
         let slot = Slot((applied.0 + self.random.below(end.0 - applied.0 + 4)).max(1));
-        let continued = self.engine().position(id, slot).filter(|_| self.random.once_in(2));
+        let continued = match self.engine().position(id, slot) {
+            Some(base) if self.random.once_in(2) => Some(base),
+            _ => None,
+        };
         let (content, base) = match continued {
             // Entries after the base are kept.
             Some(base) => (self.at_slot(id, slot), base),

@@ -47,7 +47,7 @@ fn caught(seed: u64, fault_profile: FaultProfile, mutants: &'static [Mutant]) ->
 fn play(seeds: Range<u64>, is_encrypted: bool) -> (Coverage, Vec<String>) {
     let next = AtomicU64::new(seeds.start);
     let all = Mutex::new((Coverage::default(), Vec::new()));
-    let work = || {
+    let worker = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= seeds.end {
@@ -69,7 +69,7 @@ fn play(seeds: Range<u64>, is_encrypted: bool) -> (Coverage, Vec<String>) {
         }
     };
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
+    std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(worker))));
     all.into_inner().expect("nothing panics with it")
 }
 

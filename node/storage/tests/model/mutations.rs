@@ -45,7 +45,7 @@ static MUTANTS: [([Mutant; 1], &str, Option<Step>); 15] = [
 ];
 
 fn flush_past_a_consistency_point(world: &mut World, id: PartitionId) -> Result<(), End> {
-    world.mark(id);
+    world.set_consistency_point(id);
     world.apply_and_compare(id)?;
     world.checkpoint(id);
     world.runtime.pass(&world.disk, Duration::from_millis(20));

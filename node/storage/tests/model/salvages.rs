@@ -55,9 +55,10 @@ impl World {
                 Err(ReadError::Tree(_)) => continue,
                 Err(error) => return Err(broken(error)),
             };
-            self.coverage.salvaged_whole += 1;
+            self.coverage.salvaged_intact += 1;
             if !candidates.iter().any(|model| model.get(&partition.id) == Some(&found)) {
-                let (id, slot) = (partition.id, partition.last_slot);
+                let id = partition.id;
+                let slot = partition.last_slot;
                 return Err(broken(format!(
                     "partition {id} is taken for whole with {slot} as its last slot: {:?}, damage {:?}",
                     recovery.gaps,
@@ -68,7 +69,9 @@ impl World {
         let is_known = |id| recovery.partitions.iter().any(|found| found.id == id);
         let mut certain =
             candidates[0].keys().filter(|id| candidates.iter().all(|model| model.contains_key(id)));
-        if let Some(id) = certain.find(|id| !is_known(**id)).filter(|_| !recovery.may_lack_replicas) {
+        if let Some(id) = certain.find(|id| !is_known(**id))
+            && !recovery.may_lack_replicas
+        {
             return Err(broken(format!("partition {id} is gone without a report: {:?}", recovery.gaps)));
         }
         runtime.stop();

@@ -55,7 +55,8 @@ impl World {
         for PendingTreeSplit { parent, parts } in self.engine().trees().unsplit() {
             let states: Vec<Rc<[u8]>> = parts.into_iter().map(|part| Rc::from(self.state(part))).collect();
             let splitting = self.engine().trees().cut(parent, &states);
-            let (cuts, fault_profile) = (Rc::clone(&self.cuts), self.fault_profile);
+            let cuts = Rc::clone(&self.cuts);
+            let fault_profile = self.fault_profile;
             self.runtime.spawn(async move {
                 match splitting.await {
                     Ok(()) => cuts.set(cuts.get() + 1),

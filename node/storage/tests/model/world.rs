@@ -78,7 +78,7 @@ pub struct World {
     /// The WAL filled before its last frames were covered, so their corruption is undetectable.
     is_uncovered: bool,
     /// Each partition's newest unflushed consistency point, with its generation.
-    pub marks: BTreeMap<PartitionId, (Generation, ConsistencyPoint)>,
+    pub consistency_points: BTreeMap<PartitionId, (Generation, ConsistencyPoint)>,
     /// The keys that the children of splits may have, in order.
     pub keys: BTreeMap<Generation, Vec<Vec<u8>>>,
     /// Number of successful flushes and checkpoint commits.
@@ -127,7 +127,7 @@ impl World {
             pins: Vec::new(),
             checkpointed: BTreeSet::new(),
             is_uncovered: false,
-            marks: BTreeMap::new(),
+            consistency_points: BTreeMap::new(),
             keys: BTreeMap::new(),
             merges: Rc::default(),
             cuts: Rc::default(),
@@ -180,7 +180,8 @@ impl World {
             Err(error) => {
                 let end = self.end(error);
                 if matches!(end, End::Reported) {
-                    let (disk, candidates) = (self.disk.clone(), self.candidates(least));
+                    let disk = self.disk.clone();
+                    let candidates = self.candidates(least);
                     self.salvage(&disk, config, &candidates)?;
                 }
                 return Err(end);
@@ -200,7 +201,8 @@ impl World {
             Err(error) => return Err(broken(error)),
         };
         let mut model = self.base.clone();
-        let (mut matching, mut lesser) = (None, None);
+        let mut matching = None;
+        let mut lesser = None;
         for count in 0..=self.facts.len() {
             if model == found {
                 let known = if count >= least { &mut matching } else { &mut lesser };
@@ -228,7 +230,7 @@ impl World {
         self.base = model;
         self.is_uncovered = false;
         self.facts.clear();
-        self.marks.clear();
+        self.consistency_points.clear();
         self.acknowledged = Rc::default();
         self.engine = Some(engine);
         self.disk.set_faults(self.fault_profile.faults(self.seed));
@@ -243,7 +245,8 @@ impl World {
     ) {
         learn(&mut self.newest, &fact);
         self.facts.push(fact);
-        let (count, acknowledged) = (self.facts.len(), Rc::clone(&self.acknowledged));
+        let count = self.facts.len();
+        let acknowledged = Rc::clone(&self.acknowledged);
         let may_fail = self.fault_profile == FaultProfile::Errors;
         self.runtime.spawn(async move {
             match durable.await {
@@ -261,7 +264,8 @@ impl World {
             return;
         }
         let Some(partition) = self.newest.get(&id) else { return };
-        let (slot, generation) = (partition.last_slot.next(), partition.generation);
+        let slot = partition.last_slot.next();
+        let generation = partition.generation;
         let mut changes = Vec::new();
         for _ in 0..=self.random.below(3) {
             let key = self.some_key(generation);
@@ -356,7 +360,7 @@ impl World {
 
     /// Applies a part of what was appended and compares everything that can be read.
     pub fn apply_and_compare(&mut self, id: PartitionId) -> Result<(), End> {
-        self.compare_marks()?;
+        self.compare_consistency_points()?;
         let Some(partition) = self.newest.get(&id) else { return Ok(()) };
         let from = self.applied[&id];
         let to = Slot(from.0 + self.random.below(partition.last_slot.0 - from.0 + 1));
@@ -411,7 +415,8 @@ impl World {
         }
         let merge = self.engine().trees().checkpoint(id, &self.state(id));
         self.checkpointed.insert(id);
-        let (merges, fault_profile) = (Rc::clone(&self.merges), self.fault_profile);
+        let merges = Rc::clone(&self.merges);
+        let fault_profile = self.fault_profile;
         self.runtime.spawn(async move {
             match merge.await {
                 Ok(()) => merges.borrow_mut().0 += 1,
@@ -426,7 +431,9 @@ impl World {
     }
 
     pub fn commit_checkpoint(&mut self) {
-        let (engine, merges, fault_profile) = (self.engine(), Rc::clone(&self.merges), self.fault_profile);
+        let engine = self.engine();
+        let merges = Rc::clone(&self.merges);
+        let fault_profile = self.fault_profile;
         self.runtime.spawn(async move {
             match engine.committer().commit_checkpoint().await {
                 Ok(()) => merges.borrow_mut().1 += 1,
@@ -610,7 +617,7 @@ impl World {
             45 if self.random.once_in(2) => self.split(id),
             45 if self.random.once_in(2) => self.load(id)?,
             45 => self.install(id)?,
-            48..=50 => self.mark(id),
+            48..=50 => self.set_consistency_point(id),
             46 => self.checkpoint(id),
             47 => self.commit_checkpoint(),
             41..=44 => drop(self.disk.complete_oldest()),
