@@ -15,7 +15,7 @@ pub use budget::{DriveBudget, DriveLimits};
 pub use rates::{DEFAULT_RATE, PacedWork};
 
 use crate::mutants;
-use budget::{Direction, OPERATION_BYTES, Priority, TURN_BYTES, WAIT_NS_MIN, Work};
+use budget::{Direction, IoAmount, OPERATION_BYTES, Priority, TURN_BYTES, WAIT_NS_MIN};
 use evenkeel_host::{FillPace, Histogram, HistogramSnapshot, Runtime};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
@@ -91,16 +91,16 @@ pub struct IoCounts {
 struct Account {
     bytes: Cell<u64>,
     waits: Histogram,
-    /// The work since the class's last turn, by [`Direction`].
-    unpaid: [Cell<Work>; 2],
+    /// The I/O since the class's last turn, by [`Direction`].
+    unpaid: [Cell<IoAmount>; 2],
 }
 
 /// A shard's last report of its foreground I/O.
 #[derive(Clone, Copy)]
 struct Foreground {
     reported_ns: u64,
-    total: Work,
-    per_second: Work,
+    total: IoAmount,
+    per_second: IoAmount,
 }
 
 /// The queue through which all of a shard's background I/O passes.
@@ -144,7 +144,7 @@ impl<R: Runtime> BackgroundQueue<R> {
     /// Reports the totals of the shard's WAL and requests. Background work leaves their rate out of a drive's stated limits.
     pub fn report_foreground(&self, operations: u64, bytes: u64) {
         let now_ns = self.now_ns();
-        let mut per_second = Work::default();
+        let mut per_second = IoAmount::default();
         if let Some(last) = self.foreground.get() {
             let elapsed_ns = now_ns.saturating_sub(last.reported_ns);
             if elapsed_ns < FOREGROUND_INTERVAL_NS {
@@ -157,7 +157,7 @@ impl<R: Runtime> BackgroundQueue<R> {
         }
         self.foreground.set(Some(Foreground {
             reported_ns: now_ns,
-            total: Work { operations, bytes },
+            total: IoAmount { operations, bytes },
             per_second,
         }));
     }
@@ -218,27 +218,27 @@ impl<R: Runtime> BackgroundQueue<R> {
 
     /// Waits until the caller may submit `operations` reads, of `bytes` in all.
     pub(crate) async fn admit_reads(&self, class: IoClass, bytes: usize, operations: usize) -> Turn<'_, R> {
-        let work = Work { operations: operations as u64, bytes: bytes as u64 };
-        self.take_turn(class, Direction::Read, work, &|| self.urgency(class)).await
+        let amount = IoAmount { operations: operations as u64, bytes: bytes as u64 };
+        self.take_turn(class, Direction::Read, amount, &|| self.urgency(class)).await
     }
 
     /// Waits until the caller may submit `operations` writes, of `bytes` in all.
     pub(crate) async fn admit_writes(&self, class: IoClass, bytes: usize, operations: usize) -> Turn<'_, R> {
-        let work = Work { operations: operations as u64, bytes: bytes as u64 };
-        self.take_turn(class, Direction::Write, work, &|| self.urgency(class)).await
+        let amount = IoAmount { operations: operations as u64, bytes: bytes as u64 };
+        self.take_turn(class, Direction::Write, amount, &|| self.urgency(class)).await
     }
 
     /// Waits until the caller may submit one write of a zero-fill that knows its own urgency.
     pub(crate) async fn admit_fill(&self, bytes: usize, urgency: &dyn Fn() -> f64) -> Turn<'_, R> {
-        let work = Work { operations: 1, bytes: bytes as u64 };
-        self.take_turn(IoClass::ZeroFill, Direction::Write, work, urgency).await
+        let amount = IoAmount { operations: 1, bytes: bytes as u64 };
+        self.take_turn(IoClass::ZeroFill, Direction::Write, amount, urgency).await
     }
 
     /// Waits until the archive may read or write `bytes` of one of its own files.
     pub async fn admit_scratch(&self, bytes: usize) {
-        let work = Work { operations: 1, bytes: bytes as u64 };
-        self.take_turn(IoClass::Archive, Direction::Write, work, &|| 0.0).await;
-        self.drive.borrow().count_scratch(work.bytes);
+        let amount = IoAmount { operations: 1, bytes: bytes as u64 };
+        self.take_turn(IoClass::Archive, Direction::Write, amount, &|| 0.0).await;
+        self.drive.borrow().count_scratch(amount.bytes);
     }
 
     /// Adds to this shard's counts the drive's scratch bytes that no shard has counted yet.
@@ -251,15 +251,15 @@ impl<R: Runtime> BackgroundQueue<R> {
         &self,
         class: IoClass,
         direction: Direction,
-        work: Work,
+        amount: IoAmount,
         urgency: &dyn Fn() -> f64,
     ) -> Turn<'_, R> {
         let priority = class.priority();
         let account = &self.accounts[class as usize];
         let unpaid = &account.unpaid[direction as usize];
-        unpaid.update(|old| Work {
-            operations: old.operations + work.operations,
-            bytes: old.bytes + work.bytes,
+        unpaid.update(|old| IoAmount {
+            operations: old.operations + amount.operations,
+            bytes: old.bytes + amount.bytes,
         });
         let mut turn = Turn { queue: self, sample: None };
         let fills_turn = self.drive.borrow().fills_turn(priority, unpaid.get());
@@ -273,12 +273,13 @@ impl<R: Runtime> BackgroundQueue<R> {
             let began_ns = self.now_ns();
             account.waits.record(began_ns.saturating_sub(queued_ns));
             // A small operation shows the drive's latency instead of its bandwidth, and so do scattered reads.
-            let is_scattered = direction == Direction::Read && work.bytes < work.operations * OPERATION_BYTES;
-            if work.bytes >= TURN_BYTES && !is_scattered {
-                turn.sample = Some(Sample { direction, bytes: work.bytes, began_ns });
+            let is_scattered =
+                direction == Direction::Read && amount.bytes < amount.operations * OPERATION_BYTES;
+            if amount.bytes >= TURN_BYTES && !is_scattered {
+                turn.sample = Some(Sample { direction, bytes: amount.bytes, began_ns });
             }
         }
-        account.bytes.update(|total| total + work.bytes);
+        account.bytes.update(|total| total + amount.bytes);
         turn
     }
 

@@ -66,7 +66,7 @@ impl Direction {
 
 /// An amount of I/O, or an amount per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Work {
+pub(super) struct IoAmount {
     pub(super) operations: u64,
     pub(super) bytes: u64,
 }
@@ -143,42 +143,43 @@ impl DriveBudget {
     }
 
     /// Replaces one shard's part of the foreground I/O per second.
-    pub(super) fn replace_foreground(&self, old: Work, new: Work) {
+    pub(super) fn replace_foreground(&self, old: IoAmount, new: IoAmount) {
         self.foreground_operations_per_second.fetch_add(new.operations.wrapping_sub(old.operations), Relaxed);
         self.foreground_bytes_per_second.fetch_add(new.bytes.wrapping_sub(old.bytes), Relaxed);
     }
 
-    /// Whether `work` is enough for a turn of its own.
-    pub(super) fn fills_turn(&self, priority: Priority, work: Work) -> bool {
+    /// Whether `amount` is enough for a turn of its own.
+    pub(super) fn fills_turn(&self, priority: Priority, amount: IoAmount) -> bool {
         let counts_operations = self.limits.operations_per_second > 0;
-        self.charged_bytes(priority, work) >= TURN_BYTES
-            || (counts_operations && work.operations >= TURN_BYTES / OPERATION_BYTES)
+        self.charged_bytes(priority, amount) >= TURN_BYTES
+            || (counts_operations && amount.operations >= TURN_BYTES / OPERATION_BYTES)
     }
 
-    /// The bytes that `work` costs. Writers wait for required work, so it is not charged for operations by a guess.
-    fn charged_bytes(&self, priority: Priority, work: Work) -> u64 {
+    /// The bytes that `amount` costs. Writers wait for required work, so it is not charged for operations by a guess.
+    fn charged_bytes(&self, priority: Priority, amount: IoAmount) -> u64 {
         if priority == Priority::Required || self.limits.operations_per_second > 0 {
-            return work.bytes;
+            return amount.bytes;
         }
-        work.bytes.max(work.operations * OPERATION_BYTES)
+        amount.bytes.max(amount.operations * OPERATION_BYTES)
     }
 
-    /// Reserves a turn for `work`. Only required work has an `urgency` above 0.
+    /// Reserves a turn for `amount`. Only required work has an `urgency` above 0.
     pub(super) fn reserve(
         &self,
         now_ns: u64,
         priority: Priority,
         direction: Direction,
-        work: Work,
+        amount: IoAmount,
         urgency: f64,
     ) -> Ticket {
-        let stated_ns = self.stated_ns(priority, work);
-        let drive_ns = stated_ns.max(self.measured_ns(priority, direction, work));
-        let capped_ns = self.capped_ns(now_ns, priority, work.bytes);
+        let stated_ns = self.stated_ns(priority, amount);
+        let drive_ns = stated_ns.max(self.measured_ns(priority, direction, amount));
+        let capped_ns = self.capped_ns(now_ns, priority, amount.bytes);
         let turn_ns = match priority {
             Priority::Required => {
                 // The writes of one flush do not overlap, so they may hide most of a drive that copies can use.
-                let least_ns = stated_ns.max(self.measured_ns(priority, Direction::Read, work)).min(drive_ns);
+                let least_ns =
+                    stated_ns.max(self.measured_ns(priority, Direction::Read, amount)).min(drive_ns);
                 self.timeline(Priority::Copy).hold(now_ns, least_ns.max(capped_ns));
                 shorten(DRIVE_PART * drive_ns, urgency).max(stated_ns)
             }
@@ -242,28 +243,25 @@ impl DriveBudget {
         }
     }
 
-    /// The drive's time for `work`, by measurement.
-    fn measured_ns(&self, priority: Priority, direction: Direction, work: Work) -> u64 {
+    /// The drive's time for `amount`, by measurement.
+    fn measured_ns(&self, priority: Priority, direction: Direction, amount: IoAmount) -> u64 {
         if !self.follows_meters() {
             return 0;
         }
-        self.charged_bytes(priority, work) * self.measured_ns_per_mib(direction) / MIB
+        self.charged_bytes(priority, amount) * self.measured_ns_per_mib(direction) / MIB
     }
 
-    /// The drive's time for `work`, by the part of the stated limits that the foreground leaves.
-    fn stated_ns(&self, priority: Priority, work: Work) -> u64 {
+    /// The drive's time for `amount`, by the part of the stated limits that the foreground leaves.
+    fn stated_ns(&self, priority: Priority, amount: IoAmount) -> u64 {
         // Reads that saturate the drive must not stop flushes.
         let least_part = if priority == Priority::Required { DRIVE_PART } else { FLOOR_PART };
         let time_ns = |amount: u64, limit: u64, used: &AtomicU64| {
             duration_ns(amount, limit.saturating_sub(used.load(Relaxed)).max(limit.div_ceil(least_part)))
         };
-        let bytes = self.charged_bytes(priority, work);
+        let bytes = self.charged_bytes(priority, amount);
         let DriveLimits { operations_per_second, bytes_per_second, .. } = self.limits;
-        time_ns(work.operations, operations_per_second, &self.foreground_operations_per_second).max(time_ns(
-            bytes,
-            bytes_per_second,
-            &self.foreground_bytes_per_second,
-        ))
+        time_ns(amount.operations, operations_per_second, &self.foreground_operations_per_second)
+            .max(time_ns(bytes, bytes_per_second, &self.foreground_bytes_per_second))
     }
 
     /// The time for `bytes` under the cap. The floors of lower priorities come out of the cap while they are in use.

@@ -48,11 +48,11 @@ pub(super) struct CountedPeriods([Cell<u64>; 2]);
 
 impl BusyShards {
     /// Counts the caller as busy, and returns the number of busy shards.
-    fn join(&self, work: PacedWork, counted: &CountedPeriods, now_ns: u64) -> u64 {
+    fn join(&self, kind: PacedWork, counted: &CountedPeriods, now_ns: u64) -> u64 {
         // Period 0 means never.
         let period = now_ns / PERIOD_NS + 1;
-        let record = |period: u64| &self.0[work as usize][(period % 2) as usize];
-        if counted.0[work as usize].replace(period) != period {
+        let record = |period: u64| &self.0[kind as usize][(period % 2) as usize];
+        if counted.0[kind as usize].replace(period) != period {
             record(period).fetch_max(period << COUNT_BITS, Relaxed);
             record(period).fetch_add(1, Relaxed);
         }
@@ -66,14 +66,14 @@ impl BusyShards {
 impl<R: Runtime> BackgroundQueue<R> {
     /// The bytes per second that this shard may read now: `configured`, or its share if that is [`DEFAULT_RATE`]. A job
     /// calls this for each step, which marks the shard as busy.
-    pub fn rate(&self, work: PacedWork, configured: u64) -> u64 {
+    pub fn rate(&self, kind: PacedWork, configured: u64) -> u64 {
         if configured != DEFAULT_RATE {
             return configured;
         }
         let drive = self.drive.borrow();
-        work.default_rate(
+        kind.default_rate(
             drive.bandwidth(),
-            drive.busy_shards.join(work, &self.counted_periods, self.now_ns()),
+            drive.busy_shards.join(kind, &self.counted_periods, self.now_ns()),
         )
     }
 }
@@ -87,14 +87,15 @@ mod tests {
 
     #[test]
     fn busy_shards_divide_the_default_rate_of_their_drive() {
-        let (runtime, drive) = (TestRuntime::new(1), Arc::new(DriveBudget::default()));
+        let runtime = TestRuntime::new(1);
+        let drive = Arc::new(DriveBudget::default());
         let shards: Vec<_> = (0..64).map(|_| BackgroundQueue::new(runtime.clone())).collect();
         shards.iter().for_each(|shard| shard.share(Arc::clone(&drive), 0));
-        let total = |work, busy: usize, configured| {
+        let total = |kind, busy: usize, configured| {
             let mut total = 0;
             for _ in 0..10 {
                 runtime.pass(&MemoryDisk::automatic(), Duration::from_secs(1));
-                total = shards[..busy].iter().map(|shard| shard.rate(work, configured)).sum::<u64>();
+                total = shards[..busy].iter().map(|shard| shard.rate(kind, configured)).sum::<u64>();
             }
             total
         };
