@@ -117,7 +117,8 @@ impl Cipher {
 
     /// The current key id, which is not retired while the result exists.
     pub(crate) fn lease(&self) -> Rc<u32> {
-        let (mut leases, current) = (self.leases.borrow_mut(), self.keys.current_id());
+        let mut leases = self.leases.borrow_mut();
+        let current = self.keys.current_id();
         if leases.last().is_none_or(|last| **last != current) {
             leases.retain(|lease| Rc::strong_count(lease) > 1);
             leases.push(Rc::new(current));
@@ -152,8 +153,8 @@ impl Cipher {
     ) -> Result<(), KeyError> {
         for index in 0..blocks.len() / BLOCK_BYTES {
             let at = index * BLOCK_BYTES;
-            let (offset, (payload, seal)) =
-                (offset + at as u64, split_seal(&mut blocks[at..at + BLOCK_BYTES]));
+            let offset = offset + at as u64;
+            let (payload, seal) = split_seal(&mut blocks[at..at + BLOCK_BYTES]);
             let starts_frame = frame::claim(payload, usize::MAX)
                 .is_some_and(|claim| (claim.segment, u64::from(claim.offset)) == (segment, offset));
             let (header, data) = payload.split_at_mut(if starts_frame { FRAME_HEADER_BYTES } else { 0 });
@@ -184,8 +185,9 @@ impl Cipher {
     /// Restores the bytes that [`encrypt_extent`](Self::encrypt_extent) was given.
     pub(crate) fn decrypt_extent(&self, extent: Extent, bytes: &mut [u8]) -> Result<(), KeyError> {
         let (content, bounds, seal) = split_trailer(bytes);
-        let (start, end, seal) =
-            (u32_at(bounds, 0) as usize, u32_at(bounds, 4) as usize, Seal::from_bytes(seal));
+        let start = u32_at(bounds, 0) as usize;
+        let end = u32_at(bounds, 4) as usize;
+        let seal = Seal::from_bytes(seal);
         if start > end.min(CLEAR_PAGE_BYTES) || end > content.len() {
             return Err(KeyError::Wrong { key_id: seal.key_id });
         }
@@ -250,7 +252,8 @@ mod tests {
 
     #[test]
     fn an_extent_is_frozen_and_decrypts_only_in_its_place() {
-        let (extent, mut all) = (Extent { first_block: 64, blocks: 1 }, Vec::new());
+        let extent = Extent { first_block: 64, blocks: 1 };
+        let mut all = Vec::new();
         for used in [0, 3, 4, 256, 257, BLOCK_BYTES - TRAILER_BYTES] {
             let mut page: Vec<u8> = PAGE_MAGIC.to_le_bytes().into_iter().cycle().take(used).collect();
             page.resize(BLOCK_BYTES, 0);

@@ -41,7 +41,7 @@ impl Entry {
 
     /// The metadata kind, if it has one.
     pub(crate) fn kind(&self) -> Option<u8> {
-        self.note.first().copied().filter(|_| self.has_kind)
+        if self.has_kind { self.note.first().copied() } else { None }
     }
 
     pub(crate) fn header(&self, partition: PartitionId, generation: Generation) -> RecordHeader {

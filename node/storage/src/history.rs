@@ -74,8 +74,8 @@ mod tests {
     #[test]
     fn history_covers_its_own_runs_but_not_those_of_a_later_copy() {
         let known = LogEnd { run: 8, frame: 9 };
-        let whole = history(&[(7, 1), (7, 2), (8, 3), (8, 9), (9, 10)]);
-        assert!(whole.holds(known) && whole.holds(LogEnd { run: 7, frame: 2 }));
+        let complete = history(&[(7, 1), (7, 2), (8, 3), (8, 9), (9, 10)]);
+        assert!(complete.holds(known) && complete.holds(LogEnd { run: 7, frame: 2 }));
         // The disk was copied when frame 5 was the last one, and the copy is started again and again.
         let mut old = history(&[(7, 1), (8, 3), (8, 5), (20, 6)]);
         assert!(!old.holds(known));

@@ -20,8 +20,8 @@ impl KeyBounds {
         upper: Option<&'a [u8]>,
     ) -> (&'a [u8], Option<&'a [u8]>) {
         let upper = match (self.upper.as_deref(), upper) {
-            (Some(own), Some(asked)) => Some(own.min(asked)),
-            (own, asked) => own.or(asked),
+            (Some(own), Some(requested)) => Some(own.min(requested)),
+            (own, requested) => own.or(requested),
         };
         (lower.max(&self.lower), upper)
     }
@@ -39,7 +39,7 @@ impl KeyBounds {
             *lower = self.lower.to_vec();
         }
         if let Some(own) = self.upper.as_deref()
-            && upper.as_deref().is_none_or(|asked| own < asked)
+            && upper.as_deref().is_none_or(|requested| own < requested)
         {
             *upper = Some(own.to_vec());
         }
@@ -59,17 +59,17 @@ mod tests {
         #[test]
         fn a_range_keeps_the_keys_that_are_inside(
             own in (bound(), prop::option::of(bound())),
-            asked in (bound(), prop::option::of(bound())),
+            requested in (bound(), prop::option::of(bound())),
             key in bound(),
         ) {
             let clip = KeyBounds { lower: Rc::from(&own.0[..]), upper: own.1.as_deref().map(Rc::from) };
             let holds = |lower: &[u8], upper: Option<&[u8]>| {
                 &key[..] >= lower && upper.is_none_or(|upper| &key[..] < upper)
             };
-            let is_inside = holds(&own.0, own.1.as_deref()) && holds(&asked.0, asked.1.as_deref());
-            let (lower, upper) = clip.within(&asked.0, asked.1.as_deref());
+            let is_inside = holds(&own.0, own.1.as_deref()) && holds(&requested.0, requested.1.as_deref());
+            let (lower, upper) = clip.within(&requested.0, requested.1.as_deref());
             prop_assert_eq!(holds(lower, upper), is_inside);
-            let (mut lower, mut upper) = asked.clone();
+            let (mut lower, mut upper) = requested.clone();
             clip.narrow(&mut lower, &mut upper);
             prop_assert_eq!(holds(&lower, upper.as_deref()), is_inside);
         }

@@ -54,7 +54,8 @@ mod tests {
             one in prop::collection::vec(0u8..3, 0..12),
             other in prop::collection::vec(0u8..3, 0..12),
         ) {
-            let (of_one, of_other) = (head_of(&one), head_of(&other));
+            let of_one = head_of(&one);
+            let of_other = head_of(&other);
             prop_assert!(of_one == of_other || of_one.cmp(&of_other) == one.cmp(&other));
         }
 
@@ -68,8 +69,8 @@ mod tests {
             let heads = KeyPrefixes::of(keys.len(), |index| &keys[index], heads_max * HEAD_BYTES);
             prop_assert!(heads.heads.len() <= heads_max.max(1));
             let around = heads.around(&key, keys.len());
-            let (first, behind) =
-                (keys.partition_point(|other| *other < key), keys.partition_point(|other| *other <= key));
+            let first = keys.partition_point(|other| *other < key);
+            let behind = keys.partition_point(|other| *other <= key);
             prop_assert!(around.start <= first && behind <= around.end, "{around:?}, {first}, {behind}");
         }
     }

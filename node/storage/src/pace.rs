@@ -35,7 +35,8 @@ pub(crate) fn urgent(budget: u64) -> u64 {
 
 /// Flush urgency for this budget.
 pub(crate) fn pressure(used: u64, budget: u64) -> f64 {
-    let (due, urgent) = (due(budget), urgent(budget));
+    let due = due(budget);
+    let urgent = urgent(budget);
     used.saturating_sub(due) as f64 / (urgent - due).max(1) as f64
 }
 

@@ -59,7 +59,7 @@ impl Partition {
     pub(crate) fn from_checkpoint(checkpoint: ManifestRow, state: Option<Vec<u8>>) -> Self {
         let base = Position { slot: checkpoint.applied, checksum: checkpoint.checksum };
         let mut status = PartitionStatus::new(checkpoint.generation, checkpoint.meta.to_vec());
-        status.note(checkpoint.promised, checkpoint.timestamp);
+        status.observe(checkpoint.promised, checkpoint.timestamp);
         Partition {
             tail: Tail::behind(base, checkpoint.log.frame),
             status,
@@ -75,11 +75,19 @@ impl Partition {
     }
 
     /// Installs a checkpoint that includes the frozen state.
-    pub(crate) fn checkpointed(&mut self, frozen: &Pinned, row: ManifestRow, mark: Option<ConsistencyPoint>) {
+    pub(crate) fn checkpointed(
+        &mut self,
+        frozen: &Pinned,
+        row: ManifestRow,
+        point: Option<ConsistencyPoint>,
+    ) {
+        assert_eq!(row.generation, self.status.generation());
+        assert!(row.applied <= self.tail.applied().slot, "a tree holds only applied entries");
+        assert!(!self.status.is_sealed(), "a flush that began before a snapshot install is discarded");
         if row.is_spill() {
             self.status.isolation = Isolation::Spilled;
         }
-        self.content.flushed(frozen, row, mark);
+        self.content.flushed(frozen, row, point);
     }
 
     /// Drops the entries that are not applied from memory.
@@ -102,16 +110,18 @@ impl Partition {
         let Partition { content, status: parent, found, .. } = self;
         let part = |child: &Child<'_>, content| {
             let mut status = PartitionStatus::new(child.generation, child.meta.to_vec());
-            status.note(Ballot::default(), parent.last_timestamp());
+            status.observe(Ballot::default(), parent.last_timestamp());
             status.set_stage(Stage::Part(parent_incarnation));
             Partition { tail: Tail::behind(end, frame), content, status, found: found.clone() }
         };
-        let ([one, other], [left, right]) = (children, content.split(key));
+        let [one, other] = children;
+        let [left, right] = content.split(key);
         [part(one, left), part(other, right)]
     }
 
     /// Installs the tree from a physical split, which includes the frozen state.
     pub(crate) fn unshare(&mut self, frozen: &Pinned, checkpoint: ManifestRow) {
+        assert!(self.status.part_of().is_some(), "only a child of a split shares a tree");
         self.checkpointed(frozen, checkpoint, None);
         self.content.unshare();
         self.status.set_stage(Stage::Recorded);
@@ -159,7 +169,7 @@ impl Partition {
         }
         // A member that accepts an entry promises its ballot. A checkpoint must know that ballot when the record is
         // gone.
-        self.status.note(entry.ballot, entry.timestamp);
+        self.status.observe(entry.ballot, entry.timestamp);
         self.content.charge(entry);
         self.tail.append(entry, checksum, at);
     }
@@ -190,14 +200,14 @@ impl Partition {
         tree: Option<RootReference>,
     ) {
         self.tail.begin(base, frame);
-        self.status.note(Ballot::default(), timestamp);
+        self.status.observe(Ballot::default(), timestamp);
         self.content.replace(tree);
         self.recharge();
     }
 
     /// Marks everything up to `slot` as accepted under `ballot`.
     pub(crate) fn accept(&mut self, ballot: Ballot, slot: Slot) {
-        self.status.note_promise(ballot);
+        self.status.record_promise(ballot);
         self.tail.accept(ballot, slot);
     }
 
@@ -241,15 +251,15 @@ impl Partition {
         }
     }
 
-    /// Applies replayed entries that are chosen up to `slot`. Their metadata is retained for the caller, for `notes_ns`
-    /// of log time unless it is lasting.
-    pub(crate) fn replay_chosen(&mut self, slot: Slot, notes_ns: u64) {
+    /// Applies replayed entries that are chosen up to `slot`. Their metadata is retained for the caller, for
+    /// `metadata_ns` of log time unless it is lasting.
+    pub(crate) fn replay_chosen(&mut self, slot: Slot, metadata_ns: u64) {
         // A log replica keeps no per-write metadata.
-        let notes_ns = if self.content.is_absent() { 0 } else { notes_ns };
+        let metadata_ns = if self.content.is_log_replica() { 0 } else { metadata_ns };
         let mut found = std::mem::take(&mut self.found);
         let upto = slot.min(self.tail.end().slot).max(self.tail.applied().slot);
         self.apply(upto, |entry| {
-            found.keep_metadata(entry, notes_ns);
+            found.keep_metadata(entry, metadata_ns);
             ControlFlow::Continue(())
         });
         self.found = found;
@@ -270,7 +280,7 @@ impl Partition {
     }
 
     /// Records a WAL gap ending at this frame.
-    pub(crate) fn note_gap(&mut self, last_lost: u64) {
+    pub(crate) fn record_gap(&mut self, last_lost: u64) {
         let checkpoint = self.content.checkpoint();
         let is_flushed_since = checkpoint.is_some_and(|checkpoint| checkpoint.log.frame > last_lost);
         if !is_flushed_since {
@@ -285,13 +295,19 @@ impl Partition {
 
     /// Resumes at an entry that does not chain to the known log. Applies all earlier entries, since no later one will
     /// mark them chosen.
-    pub(crate) fn resume_at(&mut self, mut entry: Entry, checksum: u128, at: RecordLocation, notes_ns: u64) {
+    pub(crate) fn resume_at(
+        &mut self,
+        mut entry: Entry,
+        checksum: u128,
+        at: RecordLocation,
+        metadata_ns: u64,
+    ) {
         if entry.slot <= self.tail.applied().slot {
             // The entry belongs to an overwritten log suffix.
             return;
         }
         let before = Slot(entry.slot.0 - 1);
-        self.replay_chosen(before, notes_ns);
+        self.replay_chosen(before, metadata_ns);
         self.found.miss(self.tail.applied().slot.next().min(before), before);
         self.tail.begin(Position { slot: before, checksum: 0 }, at.frame);
         self.recharge();
@@ -300,9 +316,9 @@ impl Partition {
 
     /// Finishes replay before `next_frame`. Once a corrupt partition is flushed, its earlier records are never replayed
     /// again.
-    pub(crate) fn end_of_log(&mut self, next_frame: u64, notes_ns: u64) {
+    pub(crate) fn end_of_log(&mut self, next_frame: u64, metadata_ns: u64) {
         if self.found.missing().is_some() {
-            self.replay_chosen(self.tail.end().slot, notes_ns);
+            self.replay_chosen(self.tail.end().slot, metadata_ns);
             self.tail.pass_log(next_frame);
         }
     }

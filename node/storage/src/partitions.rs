@@ -1,5 +1,5 @@
-//! A shard's partitions: their totals, WAL replay (`replay`), and parents awaiting a physical split (`unsplit`). This
-//! module is unaware of frames, files and tasks.
+//! A shard's partitions: their totals, WAL replay (`replay`), and parents awaiting a physical split (`split_parents`).
+//! This module is unaware of frames, files and tasks.
 
 mod backlog;
 mod replay;
@@ -54,7 +54,7 @@ pub(crate) struct Partitions {
     flushing: Option<Rc<Progress>>,
     /// The largest memtable's part of all memtables, when flushes were last chosen by size.
     largest_part: f64,
-    notes_ns: u64,
+    metadata_ns: u64,
     /// Parents awaiting a physical split, by incarnation.
     unsplit: BTreeMap<u64, SplitParent>,
     /// Partitions with missing WAL records. A drop record must follow.
@@ -97,7 +97,7 @@ pub(crate) struct Orphan {
 }
 
 impl Partitions {
-    pub(crate) fn new(budget: u64, notes_ns: u64) -> Self {
+    pub(crate) fn new(budget: u64, metadata_ns: u64) -> Self {
         Partitions {
             map: FxHashMap::default(),
             last_incarnation: 0,
@@ -108,7 +108,7 @@ impl Partitions {
             reservations: Reservations::default(),
             flushing: None,
             largest_part: 0.0,
-            notes_ns,
+            metadata_ns,
             unsplit: BTreeMap::new(),
             orphans: FxHashMap::default(),
             is_salvage: false,
@@ -208,7 +208,8 @@ impl Partitions {
         if self.totals.bytes.saturating_add(most) <= for_all {
             return Ok(());
         }
-        let Some(partition) = self.map.get(&id).filter(|partition| !partition.content.is_absent()) else {
+        let Some(partition) = self.map.get(&id).filter(|partition| !partition.content.is_log_replica())
+        else {
             return Ok(());
         };
         let growth = partition.content.growth(operations);
@@ -216,7 +217,8 @@ impl Partitions {
         if growth == 0 || bytes <= for_all {
             return Ok(());
         }
-        let (used, share) = (partition.content.bytes() + growth, self.share(max));
+        let used = partition.content.bytes() + growth;
+        let share = self.share(max);
         if kept > 0 && used > share {
             return Err(Refused::AboveShare { of: SharedResource::Memtables, used, share });
         }
@@ -229,7 +231,8 @@ impl Partitions {
 
     /// Checks a partition's WAL share when only the reserve is left.
     pub(crate) fn check_log_share(&self, id: PartitionId, bytes: u64, log_max: u64) -> Result<(), Refused> {
-        let (kept, share) = (self.kept(log_max), self.share(log_max));
+        let kept = self.kept(log_max);
+        let share = self.share(log_max);
         let used = self.map.get(&id).map_or(0, |partition| partition.tail.logged_bytes() + bytes);
         if kept > 0 && used > share {
             return Err(Refused::AboveShare { of: SharedResource::Log, used, share });
@@ -240,7 +243,8 @@ impl Partitions {
     /// Soft memory limit of one log replica. It drops to a fair share if log replicas together hold much of the WAL, or
     /// of the memtable budget while that is scarce.
     pub(crate) fn waiting_max(&self, log_max: u64) -> u64 {
-        let (most, memory) = (WAITING_BYTES_MAX.min(log_max / WAITING_PART), self.bytes_max());
+        let most = WAITING_BYTES_MAX.min(log_max / WAITING_PART);
+        let memory = self.bytes_max();
         let least = memory.min(log_max);
         let together = if self.totals.bytes > urgent(memory) { least } else { log_max };
         let is_much = self.totals.waiting_bytes > together / WAITING_TOGETHER_PART;
@@ -292,7 +296,8 @@ impl Partitions {
 
     /// Adds a partition that is sealed until the next checkpoint commit.
     pub(crate) fn insert_sealed(&mut self, row: ManifestRow) {
-        let (id, mut partition) = (row.id, Partition::from_checkpoint(row, None));
+        let id = row.id;
+        let mut partition = Partition::from_checkpoint(row, None);
         partition.status.set_stage(Stage::Sealed);
         self.sealed.push(id);
         self.insert(id, partition);
@@ -380,12 +385,11 @@ impl Partitions {
         let mut partitions: Vec<_> =
             self.unsplit.values().filter_map(|parent| parent.checkpoint().cloned()).collect();
         partitions.sort_by_key(|checkpoint| checkpoint.id);
-        let (history, memo) = (self.history.clone(), self.memo.clone());
         let manifest = Manifest {
             log_frame: 0,
             may_lack_replicas: self.may_lack_replicas,
-            history,
-            memo,
+            history: self.history.clone(),
+            memo: self.memo.clone(),
             bookmarks: None,
             partitions,
         };
@@ -470,9 +474,10 @@ impl Partitions {
     /// The recovered partitions, by ascending id. Fails if a live partition has missing records. `next_frame` is the
     /// next WAL frame.
     pub(crate) fn recovered(&mut self, next_frame: u64) -> Result<Vec<RecoveredPartition>, &Orphan> {
-        let (ids, notes_ns): (Vec<PartitionId>, _) = (self.map.keys().copied().collect(), self.notes_ns);
+        let ids: Vec<PartitionId> = self.map.keys().copied().collect();
+        let metadata_ns = self.metadata_ns;
         for id in ids {
-            self.counted(id, |partition| partition.end_of_log(next_frame, notes_ns));
+            self.counted(id, |partition| partition.end_of_log(next_frame, metadata_ns));
         }
         if !self.orphans.is_empty() {
             return Err(self.orphans.values().min_by_key(|orphan| orphan.id).expect("an orphan exists"));

@@ -138,7 +138,8 @@ mod tests {
 
     /// Writes `bytes` as fast as the gate allows. Returns the time per byte, and the longest wait.
     fn write(throttle: &mut Throttle, bytes: u64, backlog: Backlog) -> (u64, u64) {
-        let (mut now_ns, mut longest_ns) = (0, 0);
+        let mut now_ns = 0;
+        let mut longest_ns = 0;
         for _ in 0..bytes / WRITE_BYTES {
             let opens_ns = throttle.closed_until_ns(now_ns).unwrap_or(now_ns);
             longest_ns = longest_ns.max(opens_ns - now_ns);

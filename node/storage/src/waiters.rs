@@ -89,7 +89,9 @@ impl<R: Runtime> Waiters<R> {
     pub(crate) fn wake_at(&self, at_ns: u64) {
         if at_ns < self.deadline_ns.get() {
             self.deadline_ns.set(at_ns);
-            self.timer.take().into_iter().for_each(Waker::wake);
+            if let Some(timer) = self.timer.take() {
+                timer.wake();
+            }
         }
     }
 
@@ -102,7 +104,9 @@ impl<R: Runtime> Waiters<R> {
         for _ in 0..count {
             // Waking may drop a task, which may report another event.
             let waker = self.wakers.borrow_mut().pop_front();
-            waker.into_iter().for_each(Waker::wake);
+            if let Some(waker) = waker {
+                waker.wake();
+            }
         }
     }
 
@@ -156,9 +160,11 @@ mod tests {
         }
 
         fn add_waiter(&self, index: usize) {
-            let (runtime, waiters) = (self.runtime.clone(), self.waiters.clone());
-            let (is_open, checks, resumed) =
-                (self.is_open.clone(), self.checks.clone(), self.resumed.clone());
+            let runtime = self.runtime.clone();
+            let waiters = self.waiters.clone();
+            let is_open = self.is_open.clone();
+            let checks = self.checks.clone();
+            let resumed = self.resumed.clone();
             self.runtime.spawn(async move {
                 let is_ready = || {
                     checks.update(|count| count + 1);

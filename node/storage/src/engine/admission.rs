@@ -285,7 +285,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             return Err(Refused::Sealed);
         }
         // A log replica flushes no items.
-        let has_items = partition.is_some_and(|partition| !partition.content.is_absent());
+        let has_items = partition.is_some_and(|partition| !partition.content.is_log_replica());
         let log = self.inner.state.log.borrow();
         let mut headroom = self.inner.reclaimer.watch();
         if source == Source::Leader {
@@ -360,7 +360,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         if !is_checked {
             return Ok(());
         }
-        let (state, item_bytes) = (&self.inner.state, largest_put_bytes(entry));
+        let state = &self.inner.state;
+        let item_bytes = largest_put_bytes(entry);
         if claim.source != Source::Proposal {
             state.await_runs_for(headroom, item_bytes);
         }

@@ -62,7 +62,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             partition.append(entry, checksum, RecordLocation { segment, frame });
         });
         if let Some(backlog) = partitions.backlog(id) {
-            let (state, growth) = (&self.inner.state, partitions.bytes().saturating_sub(bytes_before));
+            let state = &self.inner.state;
+            let growth = partitions.bytes().saturating_sub(bytes_before);
             if !state.runtime.mutant_enabled(mutants::FLUSH_RATE_IGNORED) {
                 state.throttle.borrow_mut().charge(state.runtime.now_ns(), growth, backlog);
             }
@@ -117,7 +118,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             write(&mut log, &header, at.checksum, 0, |_| ()).map_err(|full| self.inner.state.refuse(full))?;
         partitions.counted(id, |partition| {
             pin(&mut log, partition, segment, Slot(0));
-            partition.status.note_promise(ballot);
+            partition.status.record_promise(ballot);
             partition.accept(ballot, at.slot);
         });
         let durable = log.commits.wait(frame);

@@ -180,7 +180,7 @@ impl<D: Disk, R: Runtime> Replay for BoundedReplay<D, R> {
             self.record_creation(id, at);
         }
         if let Some(partition) = self.partitions.get_mut(id) {
-            partition.found.shrink_noted(self.shrink_noted);
+            partition.found.shrink_recent(self.shrink_noted);
         }
         Ok(())
     }

@@ -98,7 +98,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let _attribution = Attribution::enter(id);
         // The memtable is frozen now and not when the future is polled, so that it matches the caller's `state`.
         let begun = self.begin_flush(id, state).map(|flushing| {
-            let (of, writer) = (flushing.of, self.clone());
+            let of = flushing.of;
+            let writer = self.clone();
             (flushing, of, FlushGuard { writer, id, incarnation: of.incarnation })
         });
         async move {
@@ -135,6 +136,11 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
                 return Err(CheckpointError::InProgress { id });
             }
             let frozen = self.frozen(&mut log, id, partition, state)?;
+            assert_eq!(frozen.checkpoint.id, id);
+            assert!(
+                partition.content.checkpoint().is_none_or(|last| last.applied <= frozen.checkpoint.applied),
+                "the WAL before the last flush may be trimmed, so a flush never ends at an earlier slot"
+            );
             partition.content.begin_flush();
             Ok(ActiveFlush {
                 of: ContentVersion::of(id, partition),
@@ -152,7 +158,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         if matches!(flushing.frozen.isolation, Isolation::Spilled) {
             return Ok(());
         }
-        let (id, mut batch) = (flushing.of.id, self.state.pages.batch());
+        let id = flushing.of.id;
+        let mut batch = self.state.pages.batch();
         batch.set_owner(id);
         let plan = self.planner.plan(id, flushing.frozen.memtable.bytes(), &mut batch).await?;
         let flushed = self.write_flush(flushing, batch, plan.budget).await;
@@ -189,7 +196,9 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         };
         self.schedule.rewrite_bytes.update(|bytes| bytes.max(batch.rewrite_bytes));
         let replaced = flushing.replaced.as_ref();
-        if let Some(old) = replaced.and_then(|replaced| replaced.root).filter(|_| flushing.is_replacing()) {
+        if let Some(old) = replaced.and_then(|replaced| replaced.root)
+            && flushing.is_replacing()
+        {
             self.state.release_tree(&mut batch, &old).await;
         }
         if let Some(old) = replaced.and_then(|replaced| replaced.state) {
@@ -216,18 +225,28 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     ) -> Result<memtable::Pinned, CheckpointError> {
         let ActiveFlush { of, frozen, tree, pin, .. } = flushing;
         drop(pin);
-        let Frozen { memtable, memtable_bytes, checkpoint, moved_frame, logged_bytes, is_mark, .. } = frozen;
+        let Frozen {
+            memtable,
+            memtable_bytes,
+            checkpoint,
+            moved_frame,
+            logged_bytes,
+            is_consistency_point,
+            ..
+        } = frozen;
         let mut partitions = self.state.partitions.borrow_mut();
         let ContentVersion { id, incarnation, .. } = of;
-        let (segment, root) = (checkpoint.log.segment, checkpoint.root);
+        let segment = checkpoint.log.segment;
+        let root = checkpoint.root;
         let content_hash = root.map_or(0, |root| root.content_hash);
-        let mut mark = is_mark.then_some(ConsistencyPoint { slot: checkpoint.applied, content_hash });
+        let mut point =
+            is_consistency_point.then_some(ConsistencyPoint { slot: checkpoint.applied, content_hash });
         // The partition may have been split, dropped or replaced by a snapshot during the flush.
         if partitions.get(id).is_some_and(|partition| of.is_in(partition)) {
-            partitions.counted(id, |partition| partition.checkpointed(&memtable, checkpoint, mark));
+            partitions.counted(id, |partition| partition.checkpointed(&memtable, checkpoint, point));
         } else if partitions.flushed_before_split(incarnation, tree, &memtable, checkpoint) {
             // A partition that has been split gets no consistency check.
-            mark = None;
+            point = None;
         } else {
             self.state.free_in_background(memtable);
             return Err(CheckpointError::Gone { id });
@@ -236,10 +255,12 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         // needs both.
         self.schedule.add_trim(Trim { id, incarnation, segment, moved_frame, logged_bytes });
         self.committer.add_finished(finished);
-        mark.into_iter().for_each(|mark| self.pin_if_wanted(id, mark, root));
+        if let Some(point) = point {
+            self.pin_if_wanted(id, point, root);
+        }
         self.state.count(|counts| {
             counts.merges += 1;
-            counts.marks += u64::from(mark.is_some());
+            counts.marks += u64::from(point.is_some());
             counts.memtable_bytes += memtable_bytes;
         });
         Ok(memtable)

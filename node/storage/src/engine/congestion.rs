@@ -26,7 +26,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Whether a new write should wait for a flush or for WAL writes. False on a full disk, where waiting cannot help.
     #[inline]
     pub fn is_congested(&self, id: PartitionId, demand: WriteDemand) -> bool {
-        let (partitions, log) = (self.inner.state.partitions.borrow(), self.inner.state.log.borrow());
+        let partitions = self.inner.state.partitions.borrow();
+        let log = self.inner.state.log.borrow();
         let (WriteDemand::Light(bytes) | WriteDemand::Heavy(bytes)) = demand;
         let is_heavy = matches!(demand, WriteDemand::Heavy(_));
         let is_queue_long = |divisor| log.queued_frames() > log.config().frames_queued_max / divisor;
@@ -74,8 +75,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
         let room = if self.is_throttled() { 0 } else { partitions.room(true).saturating_sub(queued_bytes) };
         let max = partitions.bytes_max();
-        (room < max / REPORTED_ROOM_PART && !self.is_waiting_futile())
-            .then(|| room.next_multiple_of((max / ROOM_STEP_PART).next_power_of_two()))
+        if room >= max / REPORTED_ROOM_PART || self.is_waiting_futile() {
+            return None;
+        }
+        Some(room.next_multiple_of((max / ROOM_STEP_PART).next_power_of_two()))
     }
 
     /// The bytes that all memtables may take.

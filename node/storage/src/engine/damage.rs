@@ -91,7 +91,7 @@ impl<D: Disk, R: Runtime> DamageTracker<D, R> {
     pub(super) fn record_damage(&self, id: PartitionId, damage: Damage) {
         let epoch = self.state.partitions.borrow().get(id).map(|partition| ContentVersion::of(id, partition));
         if let Some(epoch) = epoch {
-            self.note_damage(epoch, || damage);
+            self.record_damage_with(epoch, || damage);
         }
     }
 
@@ -117,16 +117,16 @@ impl<D: Disk, R: Runtime> DamageTracker<D, R> {
         if let TreeError::Page(PageError::Disk(_) | PageError::Corrupt { .. }) | TreeError::Malformed { .. } =
             error
         {
-            self.note_damage(epoch, || Fault::from(error.clone()).into());
+            self.record_damage_with(epoch, || Fault::from(error.clone()).into());
         }
     }
 
     /// Records corruption, unless the affected data has since been replaced.
-    pub(super) fn note_damage(&self, epoch: ContentVersion, damage: impl FnOnce() -> Damage) {
+    pub(super) fn record_damage_with(&self, epoch: ContentVersion, damage: impl FnOnce() -> Damage) {
         let mut partitions = self.state.partitions.borrow_mut();
         let present = partitions.get_mut(epoch.id).filter(|partition| epoch.is_in(partition));
         let Some(partition) = present else { return };
-        if partition.content.note_damage(damage) {
+        if partition.content.record_damage(damage) {
             self.unreported.borrow_mut().partitions.push(epoch.id);
             self.wake_repairer();
         }
@@ -134,6 +134,8 @@ impl<D: Disk, R: Runtime> DamageTracker<D, R> {
 
     /// Wakes the repair task.
     pub(super) fn wake_repairer(&self) {
-        self.unreported.borrow_mut().repairer.take().into_iter().for_each(Waker::wake);
+        if let Some(repairer) = self.unreported.borrow_mut().repairer.take() {
+            repairer.wake();
+        }
     }
 }

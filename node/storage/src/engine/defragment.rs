@@ -29,8 +29,12 @@ pub(super) struct Defragmenter<D: Disk, R: Runtime> {
 
 impl<D: Disk, R: Runtime> Defragmenter<D, R> {
     pub fn new(trees: Rc<TreeWriter<D, R>>) -> Self {
-        let (next_block, pause_ns, retry_at_ns) = Default::default();
-        Defragmenter { trees, next_block, pause_ns, retry_at_ns }
+        Defragmenter {
+            trees,
+            next_block: Cell::default(),
+            pause_ns: Cell::default(),
+            retry_at_ns: Cell::default(),
+        }
     }
 
     /// Whether an extent has fitted no gap, although there is enough free space.
@@ -47,7 +51,8 @@ impl<D: Disk, R: Runtime> Defragmenter<D, R> {
 
     /// Clears one window, and commits that.
     pub async fn step(&self) -> Result<(), CheckpointError> {
-        let (state, pages) = (&self.trees.state, &self.trees.state.pages);
+        let state = &self.trees.state;
+        let pages = &self.trees.state.pages;
         pages.free_released().await;
         let Some(blocks) = self.window_blocks() else { return Ok(()) };
         pages.clear_wanted_run();
@@ -77,7 +82,9 @@ impl<D: Disk, R: Runtime> Defragmenter<D, R> {
     /// Returns whether the whole window is free afterwards. A snapshot, or a tree that cannot be rewritten, prevents that.
     async fn clear(&self, window: Range<u64>) -> Result<bool, CheckpointError> {
         let state = &self.trees.state;
-        let (fence, slicer, mut last) = (state.pages.fence(&window), state.pages.slicer(), None);
+        let fence = state.pages.fence(&window);
+        let slicer = state.pages.slicer();
+        let mut last = None;
         loop {
             slicer.yield_if_due().await;
             last = state.partitions.borrow().tree_after(last);

@@ -40,7 +40,8 @@ impl FoldAdvisor {
         state: &EngineState<D, R>,
         can_fold: impl Fn(PartitionId) -> bool,
     ) -> Option<PartitionId> {
-        let (partitions, now_ns) = (state.partitions.borrow(), state.runtime.now_ns());
+        let partitions = state.partitions.borrow();
+        let now_ns = state.runtime.now_ns();
         let shard_bytes = state.pages.used().used_blocks * BLOCK_BYTES as u64;
         let idle_ns = IDLE_SECONDS_MIN.max(shard_bytes / IDLE_BYTES_PER_SECOND) * 1_000_000_000;
         for _ in 0..PARTITIONS_PER_SEARCH {
@@ -58,7 +59,8 @@ impl FoldAdvisor {
             let writes = Writes { flushed, memtable_entries: content.memtable().len() };
             let (seen, since_ns) = self.unchanged.entry(id).or_insert((writes, now_ns));
             if *seen != writes {
-                (*seen, *since_ns) = (writes, now_ns);
+                *seen = writes;
+                *since_ns = now_ns;
             }
             // The count starts again with each flush, so steady writes keep their own schedule of folds.
             let wasted_bytes = content.memtable().skips().extra_leaves() * BYTES_PER_LEAF_READ;

@@ -59,20 +59,23 @@ impl<'a, D: Disk, R: Runtime> Frames<'a, D, R> {
     /// Advances over the next frame, returning its length in bytes and its records. `None` if it is gone or corrupt.
     pub(super) async fn pass(&mut self) -> Option<(u64, Records<'_>)> {
         // The first frame of each segment is indexed.
-        let noted = self.wal.indexed_at(self.next).filter(|place| place.frame == self.next);
-        if let Some(FrameLocation { segment, offset, .. }) = noted {
-            (self.segment, self.offset) = (self.wal.readable_segment(segment)?, offset);
+        let indexed = self.wal.indexed_at(self.next).filter(|location| location.frame == self.next);
+        if let Some(FrameLocation { segment, offset, .. }) = indexed {
+            self.segment = self.wal.readable_segment(segment)?;
+            self.offset = offset;
         }
         if self.offset >= self.segment_bytes {
             return None;
         }
-        let (segment, offset) = (self.segment, self.offset);
+        let segment = self.segment;
+        let offset = self.offset;
         let (header, _) = frame_at(&mut self.reader, self.segment_bytes, segment, offset).await.ok()?;
         if header.sequence != self.next {
             return None;
         }
         let frame_bytes = u64::from(header.frame_bytes);
-        (self.next, self.offset) = (self.next + 1, offset + frame_bytes);
+        self.next += 1;
+        self.offset = offset + frame_bytes;
         let bytes = self.reader.piece(segment.file, offset, header.frame_bytes as usize).await.ok()?;
         let cipher = self.wal.state.pages.cipher().map(AsRef::as_ref);
         Some((frame_bytes, Records(frame::records(cipher, &header, bytes, &mut self.plaintext).ok()?)))
@@ -124,9 +127,9 @@ pub(super) async fn frame_at<D: Disk>(
     segment: LiveSegment,
     offset: u64,
 ) -> Result<(FrameHeader, u128), String> {
-    let room = usize::try_from(segment_bytes - offset).unwrap_or(usize::MAX);
+    let remaining_bytes = usize::try_from(segment_bytes - offset).unwrap_or(usize::MAX);
     let block = reader.piece(segment.file, offset, BLOCK_BYTES).await.map_err(|error| error.to_string())?;
-    let claim = frame::claim(block, room).filter(|claim| claim.segment == segment.sequence);
+    let claim = frame::claim(block, remaining_bytes).filter(|claim| claim.segment == segment.sequence);
     let claim = claim.ok_or_else(|| "no valid frame header for its segment".to_owned())?;
     let bytes = reader.piece(segment.file, offset, claim.frame_bytes).await;
     match frame::open(bytes.map_err(|error| error.to_string())?) {

@@ -1,7 +1,7 @@
 //! Freezing fixes the state that a partition's next flush will write.
 //!
 //! ```text
-//! apply … ── mark ── freeze ── apply … ──────────────► the next merge ends at the mark
+//! apply … ── mark ── freeze ── apply … ──────────────► the next flush ends at the mark
 //! apply …                            ── checkpoint ──► or, without one, where the partition is
 //! ```
 //!
@@ -59,25 +59,25 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     /// The point is skipped: an earlier one is not flushed yet, the partition is sealed or awaits its physical split
     /// ([cut](crate::TreeWriter::cut)), or too many memtable snapshots are pinned.
     pub fn mark(&self, id: PartitionId, state: &[u8]) -> Result<(), CheckpointError> {
-        let marked = self.freeze_at_mark(id, state);
+        let marked = self.freeze_at_point(id, state);
         match &marked {
-            Ok(()) => self.schedule.add_marked(id),
+            Ok(()) => self.schedule.add_pending_point(id),
             Err(_) => self.skip_mark(),
         }
         self.schedule.wake_flusher();
         marked
     }
 
-    fn freeze_at_mark(&self, id: PartitionId, state: &[u8]) -> Result<(), CheckpointError> {
+    fn freeze_at_point(&self, id: PartitionId, state: &[u8]) -> Result<(), CheckpointError> {
         let mut partitions = self.state.partitions.borrow_mut();
         let mut log = self.state.log.borrow_mut();
         let marked = partitions.counted(id, |partition| {
             let status = &partition.status;
-            if partition.content.is_marked() || status.is_sealed() || status.part_of().is_some() {
+            if partition.content.has_pending_point() || status.is_sealed() || status.part_of().is_some() {
                 return Err(CheckpointError::InProgress { id });
             }
             let frozen = freeze(&mut log, id, partition, state)?;
-            partition.content.set_marked(Frozen { is_mark: true, ..frozen });
+            partition.content.set_pending_point(Frozen { is_consistency_point: true, ..frozen });
             Ok(())
         });
         marked.unwrap_or(Err(CheckpointError::Gone { id }))
@@ -90,13 +90,13 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
 
     /// The partition's last flushed consistency point since startup.
     pub fn last_mark(&self, id: PartitionId) -> Option<ConsistencyPoint> {
-        self.state.partitions.borrow().get(id)?.content.last_mark()
+        self.state.partitions.borrow().get(id)?.content.last_point()
     }
 
     /// Whether a flush that may end at a consistency point is due or in progress.
     pub fn may_reach_mark(&self, id: PartitionId) -> bool {
         let partitions = self.state.partitions.borrow();
-        let may = |content: &Content| content.is_marked() || content.is_flushing();
+        let may = |content: &Content| content.has_pending_point() || content.is_flushing();
         partitions.get(id).is_some_and(|partition| may(&partition.content))
     }
 
@@ -108,11 +108,13 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         partition: &mut Partition,
         state: &[u8],
     ) -> Result<Frozen, CheckpointError> {
-        let Some(mut marked) = partition.content.take_marked() else {
+        let Some(mut marked) = partition.content.take_pending_point() else {
             let runtime = &self.state.runtime;
-            let superseded = runtime
-                .mutant_enabled(mutants::SUPERSEDED_RECORDS_REPLAYED)
-                .then(|| partition.row(id, log.ring.current(), log.newest_frame()).log.frame);
+            let superseded = if runtime.mutant_enabled(mutants::SUPERSEDED_RECORDS_REPLAYED) {
+                Some(partition.row(id, log.ring.current(), log.newest_frame()).log.frame)
+            } else {
+                None
+            };
             let mut frozen = freeze(log, id, partition, state)?;
             if let Some(frame) = superseded {
                 frozen.checkpoint.log.frame = frame;
@@ -145,7 +147,7 @@ pub(super) fn freeze<D: Disk>(
         moved_frame: partition.tail.moved_frame(),
         logged_bytes: partition.tail.logged_bytes(),
         state: Rc::from(state),
-        is_mark: false,
+        is_consistency_point: false,
         isolation: partition.status.isolation.clone(),
     })
 }

@@ -127,9 +127,11 @@ impl Headroom {
 
 impl<D: Disk, R: Runtime> EngineState<D, R> {
     pub fn headroom(&self) -> Headroom {
-        let (pages, partitions) = (&self.pages, self.partitions.borrow());
-        let (memtable_bytes, used, growth) =
-            (partitions.flushable_bytes().0, pages.used(), pages.growth_bytes());
+        let pages = &self.pages;
+        let partitions = self.partitions.borrow();
+        let memtable_bytes = partitions.flushable_bytes().0;
+        let used = pages.used();
+        let growth = pages.growth_bytes();
         let data_bytes = used.used_blocks * BLOCK + memtable_bytes;
         // A file that cannot grow keeps its reserve when deletes shrink its data.
         let file_bytes = if growth == 0 {

@@ -86,7 +86,8 @@ pub async fn inspect<D: Disk, R: Runtime>(
         Ok(opened) => opened,
         Err(fault) => return fault_or_failure(found, fault),
     };
-    (found.space, found.manifest_blocks) = (pages.used(), pages.manifest_blocks());
+    found.space = pages.used();
+    found.manifest_blocks = pages.manifest_blocks();
     let mut partitions = Partitions::new(u64::MAX, u64::MAX);
     let log_frame = opened.manifest.log_frame;
     for checkpoint in opened.manifest.partitions {
@@ -185,7 +186,8 @@ async fn scrub_superblock<D: Disk>(
             let superblock = anchored.superblock;
             found.owner = Some((superblock.cluster, superblock.node, superblock.shard));
             found.manifest_offsets = superblock.pieces.iter().map(|piece| piece.extent.offset()).collect();
-            (found.checkpoint, found.blocks_total) = (superblock.sequence, superblock.blocks_total);
+            found.checkpoint = superblock.sequence;
+            found.blocks_total = superblock.blocks_total;
             Ok(Some(superblock))
         }
         Ok(None) => {

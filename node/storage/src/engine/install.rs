@@ -114,7 +114,8 @@ impl<D: Disk, R: Runtime> PreparedSnapshot<D, R> {
         timestamp: Timestamp,
     ) -> Result<InstalledSnapshot<D, R>, CheckpointError> {
         let PreparedSnapshot { root, state, finished, mut in_flight } = self;
-        let (writer, id) = (in_flight.writer.clone(), in_flight.id);
+        let writer = in_flight.writer.clone();
+        let id = in_flight.id;
         let mut partitions = writer.state.partitions.borrow_mut();
         let mut log = writer.state.log.borrow_mut();
         if let Some(reason) = log.stopped() {
@@ -124,11 +125,13 @@ impl<D: Disk, R: Runtime> PreparedSnapshot<D, R> {
             partitions.get(id).filter(|present| present.status.incarnation() == in_flight.incarnation);
         let present = present.ok_or(CheckpointError::Gone { id })?;
         assert!(base.slot >= present.tail.applied().slot.max(Slot(1)), "content never goes back");
+        assert!(present.content.is_flushing(), "flushes have been blocked since the snapshot was prepared");
         let logged_bytes = present.tail.logged_bytes();
         // All existing records now precede the next frame. Only those that chain to the base stay valid.
         log.end_frame();
         let frame = log.newest_frame();
-        let (mut segment, mut moved_frame) = (0, 0);
+        let mut segment = 0;
+        let mut moved_frame = 0;
         let incarnation = partitions.renew(id, frame, |partition| {
             let memtable = partition.content.retire_memtable();
             partition.begin(base, timestamp, frame, root);

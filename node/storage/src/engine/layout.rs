@@ -56,7 +56,10 @@ impl<'a, D: Disk, R: Runtime> LayoutPolicy<'a, D, R> {
             plain_bytes >= self.memtable_bytes_max.saturating_mul(layout.limits.runs.size_ratio_min);
         let has_format = self.log_version >= RUNS_FROM;
         // Only with runs can a flush avoid rewriting the base.
-        let budget = rewrite_bytes.filter(|_| has_format).map_or(RewriteBudget::UNLIMITED, RewriteBudget::of);
+        let budget = match rewrite_bytes {
+            Some(bytes) if has_format => RewriteBudget::of(bytes),
+            _ => RewriteBudget::UNLIMITED,
+        };
         Flush {
             pages: self.pages,
             batch,

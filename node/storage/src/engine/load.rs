@@ -151,10 +151,10 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         mut batch: Batch<D, R>,
         next: impl AsyncFnMut() -> Option<KeyAndImage>,
     ) -> Result<Content<D, R>, LoadError> {
-        let place = self.layout(id);
+        let layout = self.layout(id);
         let state = Rc::clone(&self.state);
         let pace = self.state.pace(move || state.pressure().max(LOAD_PRESSURE));
-        let load = tree::load(&mut batch, place, &pace, next);
+        let load = tree::load(&mut batch, layout, &pace, next);
         let root =
             self.state.pages.background().run_as(IoClass::Snapshot, load).await.map_err(
                 |fault| match fault {

@@ -10,8 +10,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// The WAL position for peers to remember. `None` until a checkpoint has recorded this run, since a later recovery
     /// might not know the run otherwise.
     pub fn log_end(&self) -> Option<LogEnd> {
+        if self.flush_counts().checkpoints == 0 {
+            return None;
+        }
         let frame = self.inner.state.log.borrow().commits.durable();
-        (self.flush_counts().checkpoints > 0).then(|| LogEnd { run: self.run(), frame })
+        Some(LogEnd { run: self.run(), frame })
     }
 
     /// This run's id, chosen randomly at startup and stored in each WAL frame.

@@ -83,16 +83,19 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
         let config = pages_config(&anchored.superblock);
         let (pages, opened) = Pages::open_with(disk.clone(), runtime.clone(), config, keys).await?;
         let mut partitions = Partitions::new(u64::MAX, 0);
-        (partitions.is_salvage, partitions.may_lack_replicas) =
-            (is_salvage, opened.manifest.may_lack_replicas);
+        partitions.is_salvage = is_salvage;
+        partitions.may_lack_replicas = opened.manifest.may_lack_replicas;
         for row in &opened.manifest.partitions {
             let partition = checkpointed(&pages, row.clone(), &mut partitions).await?;
             partitions.insert(row.id, partition);
         }
-        let (cluster, node, shard) = (config.cluster, config.node, config.shard);
+        let cluster = config.cluster;
+        let node = config.node;
+        let shard = config.shard;
         let identity =
             Identity { cluster, node, shard, run: runtime.random(), cipher: pages.cipher().cloned() };
-        let (segment_bytes, log_frame) = (segment_bytes(disk).await?, opened.manifest.log_frame);
+        let segment_bytes = segment_bytes(disk).await?;
+        let log_frame = opened.manifest.log_frame;
         let mut replay = ObservedReplay { partitions: &mut partitions, observer };
         let log = if is_salvage {
             salvage(disk, runtime, &identity, segment_bytes, log_frame, &mut replay).await?
@@ -107,7 +110,7 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
     /// The estimated size of a replica; `None` for a log replica.
     pub fn counts(&self, id: PartitionId) -> Option<Counts> {
         let content = &self.partitions.get(id)?.content;
-        (!content.is_absent()).then(|| content.counts())
+        if content.is_log_replica() { None } else { Some(content.counts()) }
     }
 
     /// The last entry in a replica's tree. `None` if it is unknown, as when a child still shares its parent's tree.

@@ -72,7 +72,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             pages.close().await;
         }
         let (mut replay, mut found, mut recovery) = replayed?;
-        let (manifest, mut checkpoint) = (opened.manifest, opened.sequence);
+        let manifest = opened.manifest;
+        let mut checkpoint = opened.sequence;
         let bookmarks = manifest.bookmarks.clone().unwrap_or_default();
         let limits = config.pages.limits;
         let wal = config.wal;
@@ -152,8 +153,10 @@ async fn replay_wal<D: Disk, R: Runtime>(
     let manifest = &opened.manifest;
     let begin_replay = async || {
         let mut partitions = Partitions::new(config.table_bytes_max, config.notes_ns);
-        (partitions.is_salvage, partitions.may_lack_replicas) = (is_salvage, manifest.may_lack_replicas);
-        (partitions.history, partitions.memo) = (manifest.history.clone(), manifest.memo.clone());
+        partitions.is_salvage = is_salvage;
+        partitions.may_lack_replicas = manifest.may_lack_replicas;
+        partitions.history = manifest.history.clone();
+        partitions.memo = manifest.memo.clone();
         for row in &manifest.partitions {
             let partition = checkpointed(pages, row.clone(), &mut partitions).await?;
             partitions.insert(row.id, partition);
@@ -239,7 +242,7 @@ pub(super) fn describe(found: &RecoveredWal, partitions: &mut Partitions) -> Res
         frames: found.frames,
         entries: partitions.entries_replayed,
         bytes: found.bytes,
-        cut: found.cut.clone(),
+        cut: found.torn_tail.clone(),
         incarnation: found.segment_next,
         gaps: found.gaps.clone(),
         may_lack_replicas: partitions.may_lack_replicas,
@@ -268,9 +271,9 @@ async fn find_space<D: Disk>(
     if !matches!(error.source.kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
         return Err(error);
     }
-    let Some(void) = found.void else { return end.map(Some).ok_or(error) };
-    found.leaving.retain(|&file| file != void);
-    found.free.push(void);
+    let Some(torn_file) = found.torn_file else { return end.map(Some).ok_or(error) };
+    found.leaving.retain(|&file| file != torn_file);
+    found.free.push(torn_file);
     Ok(None)
 }
 

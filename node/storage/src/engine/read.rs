@@ -154,10 +154,12 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
                 let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
                 if partition.content.tree() != leaves.as_ref().map(|leaves| leaves.root) {
                     // A flush has moved memtable items into the tree, so this leaf is stale.
-                    (leaves, deleted) = (present(&mut rest)?, None);
+                    leaves = present(&mut rest)?;
+                    deleted = None;
                     continue;
                 }
-                let (part, memtable) = (rest.within(&leaf), partition.content.memtable());
+                let part = rest.within(&leaf);
+                let memtable = partition.content.memtable();
                 let skipped_before = page.skips;
                 let step = page.take(&leaf, memtable.range(part.lower, part.upper, reverse), &part);
                 let excess = page.take_excess_skips();
@@ -224,7 +226,7 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
         Leaves { epoch: tree.epoch, root: tree.root, cursor }
     }
 
-    /// The first leaf of the remaining range; empty if the tree is. Read-ahead is limited to the page's room.
+    /// The first leaf of the remaining range; empty if the tree is. Read-ahead is limited to what fits the page.
     async fn next_leaf(
         &self,
         leaves: Option<&mut Leaves<D, R>>,
@@ -235,7 +237,7 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
             return Ok(leaf);
         }
         let Some(Leaves { epoch, cursor, .. }) = leaves else { return Ok(Leaf::default()) };
-        let (items, bytes) = page.room();
+        let (items, bytes) = page.remaining();
         let RemainingRange { lower, upper, reverse, .. } = rest;
         let wanted = RangeHint { lower, upper: upper.as_deref(), reverse: *reverse, items, bytes };
         let found = cursor.next(wanted).await;
@@ -339,7 +341,8 @@ struct Part<'a> {
 impl Part<'_> {
     /// Extends a range that the read has passed by this part.
     fn extend<'r>(&self, range: &'r mut Option<Box<KeyRange>>) -> &'r KeyRange {
-        let (lower, upper) = (self.lower.to_vec(), self.upper.map(<[u8]>::to_vec));
+        let lower = self.lower.to_vec();
+        let upper = self.upper.map(<[u8]>::to_vec);
         let Some(known) = range else { return range.insert(Box::new(KeyRange { lower, upper })) };
         if self.reverse {
             known.lower = lower
@@ -360,7 +363,10 @@ struct DeletedStart {
 impl DeletedStart {
     /// Adds a part that was read. Returns the range if it is complete so far, and its items were costly to fetch.
     fn extend(&mut self, page: &PageBuilder, part: &Part<'_>, step: &Step) -> Option<&KeyRange> {
-        let range = page.page.items.is_empty().then(|| part.extend(&mut self.range))?;
+        if !page.page.items.is_empty() {
+            return None;
+        }
+        let range = part.extend(&mut self.range);
         let least_bytes = if self.is_known { 0 } else { page.skips * HIDDEN_BYTES_PER_SKIP };
         (matches!(step, Step::LeafDone) && page.hidden_bytes > least_bytes).then_some(range)
     }
@@ -375,8 +381,8 @@ impl RemainingRange {
     fn within<'a>(&'a self, leaf: &'a Leaf) -> Part<'a> {
         let lower = leaf.lower.as_deref().unwrap_or_default().max(&self.lower);
         let upper = match (leaf.upper.as_deref(), self.upper.as_deref()) {
-            (Some(leaf), Some(asked)) => Some(leaf.min(asked)),
-            (leaf, asked) => leaf.or(asked),
+            (Some(leaf), Some(requested)) => Some(leaf.min(requested)),
+            (leaf, requested) => leaf.or(requested),
         };
         Part { lower, upper, reverse: self.reverse }
     }

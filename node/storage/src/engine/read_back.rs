@@ -73,7 +73,8 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
     pub fn may_read_back(&self, id: PartitionId, after: Slot, always_bytes: u64) -> bool {
         let partitions = self.state.partitions.borrow();
         let Some(partition) = partitions.get(id) else { return false };
-        let (waypoints, data) = (partition.tail.waypoints(), partition.content.counts());
+        let waypoints = partition.tail.waypoints();
+        let data = partition.content.counts();
         let entry_bytes =
             record_bytes(0) as u64 + waypoints.mean_bytes(after).unwrap_or(data.bytes / data.items.max(1));
         let log_bytes = partition.tail.applied().slot.0.saturating_sub(after.0).saturating_mul(entry_bytes);
@@ -83,7 +84,8 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
 
     /// The partition's generation and the waypoints around the entries after a slot, if their records are indexed.
     fn indexed_range(&self, id: PartitionId, after: Slot) -> Option<(Generation, IndexPoint, IndexPoint)> {
-        let (partitions, log) = (self.state.partitions.borrow(), self.state.log.borrow());
+        let partitions = self.state.partitions.borrow();
+        let log = self.state.log.borrow();
         let partition = partitions.get(id)?;
         let (from, to) = partition.tail.waypoints().around(after)?;
         let first_frame = log.records.first_frame().max(log.ring.index().first()?);
@@ -102,7 +104,8 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
                 && (one.offset..one.end + SECTOR_BYTES as u64).contains(&next.offset)
         };
         let runs: Vec<_> = records.chunk_by(is_adjacent).collect();
-        let (mut found, slicer) = (CandidateEntries::new(), self.state.pages.slicer());
+        let mut found = CandidateEntries::new();
+        let slicer = self.state.pages.slicer();
         for runs in runs.chunks(READS_AT_ONCE) {
             if self.state.log.borrow().closing() {
                 return None;
@@ -123,7 +126,10 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
                     let of = &record.header;
                     let is_wanted =
                         (of.partition, of.generation, of.kind) == (id, generation, RecordKind::Entry);
-                    Some(((of.slot, record.checksum), is_wanted.then(|| read_entry(&record))?.ok()?))
+                    if !is_wanted {
+                        return None;
+                    }
+                    Some(((of.slot, record.checksum), read_entry(&record).ok()?))
                 }));
                 slicer.yield_if_due().await;
             }
@@ -133,7 +139,9 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
 
     /// Reads adjacent records. Also returns the offset at which the buffer starts.
     async fn read_run(&self, run: &[RecordExtent]) -> Option<(u64, D::Buffer)> {
-        let (first, last, disk) = (run.first()?, run.last()?, self.state.pages.disk());
+        let first = run.first()?;
+        let last = run.last()?;
+        let disk = self.state.pages.disk();
         let file = self.readable_segment(first.segment)?.file;
         let aligned = |unit: usize| {
             let start = first.offset - first.offset % unit as u64;
@@ -162,7 +170,8 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
         to: Position,
     ) -> Option<ReadBack> {
         let mutant_enabled = self.state.runtime.mutant_enabled(mutants::RIVAL_READ_BACK);
-        let (mut entries, mut next) = (Vec::new(), to);
+        let mut entries = Vec::new();
+        let mut next = to;
         while next.slot > after {
             let entry = rivals.remove(&(next.slot, next.checksum))?;
             let slot = Slot(next.slot.0 - 1);

@@ -66,16 +66,15 @@ pub struct Reclaimer<D: Disk, R: Runtime> {
 
 impl<D: Disk, R: Runtime> Reclaimer<D, R> {
     pub(super) fn new(trees: Rc<TreeWriter<D, R>>) -> Rc<Self> {
-        let (advisor, is_polling, pass, incomplete, rejected, flush_at_ns) = Default::default();
         Rc::new(Self {
             defragmenter: Defragmenter::new(Rc::clone(&trees)),
             trees,
-            advisor,
-            is_polling,
-            pass,
-            incomplete,
-            rejected,
-            flush_at_ns,
+            advisor: RefCell::default(),
+            is_polling: Cell::default(),
+            pass: RefCell::default(),
+            incomplete: RefCell::default(),
+            rejected: Cell::default(),
+            flush_at_ns: Cell::default(),
         })
     }
 
@@ -131,9 +130,11 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
     pub(super) fn watch(self: &Rc<Self>) -> Headroom {
         let headroom = self.trees.state.update_headroom();
         let is_watched = headroom.is_kept() || headroom.is_capped() || self.trees.schedule.is_out_of_space();
-        if is_watched && !self.is_polling.replace(true) {
+        if is_watched && !self.is_polling.get() {
+            self.is_polling.set(true);
             // A sleeping task must not keep the engine open.
-            let (weak, runtime) = (Rc::downgrade(self), self.trees.state.runtime.clone());
+            let weak = Rc::downgrade(self);
+            let runtime = self.trees.state.runtime.clone();
             self.trees.state.runtime.spawn(async move {
                 runtime.set_task_name("flush");
                 loop {
@@ -171,7 +172,8 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
     }
 
     async fn poll_space(&self) {
-        let (state, pages) = (&self.trees.state, &self.trees.state.pages);
+        let state = &self.trees.state;
+        let pages = &state.pages;
         // A snapshot may have ended, or the disk may have been enlarged. No rejected put would notice either.
         pages.free_released().await;
         let headroom = state.headroom();
@@ -198,7 +200,9 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
     /// Whether the memtables delete enough of the trees' items that a fold would follow their flush.
     async fn has_many_deletes(&self) -> bool {
         let state = &self.trees.state;
-        let (slicer, mut last, mut deleted_bytes) = (state.pages.slicer(), None, 0);
+        let slicer = state.pages.slicer();
+        let mut last = None;
+        let mut deleted_bytes = 0;
         loop {
             slicer.yield_if_due().await;
             let partitions = state.partitions.borrow();
@@ -214,7 +218,8 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
 
     /// Makes a step due, if one is worth taking.
     async fn request_step(&self) {
-        let (state, headroom) = (&self.trees.state, self.trees.state.headroom());
+        let state = &self.trees.state;
+        let headroom = self.trees.state.headroom();
         // A fold for reads may take space, and must not delay one that frees some.
         let is_short = headroom.is_capped() && headroom.is_short();
         self.pass
@@ -242,7 +247,8 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
     }
 
     fn end_pauses(&self) {
-        let (partitions, now_ns) = (self.trees.state.partitions.borrow(), self.trees.state.runtime.now_ns());
+        let partitions = self.trees.state.partitions.borrow();
+        let now_ns = self.trees.state.runtime.now_ns();
         self.incomplete.borrow_mut().retain(|&id, pass| {
             partitions.get(id).is_some_and(|one| now_ns < pass.retry_at_ns || one.content.tree() == pass.root)
         });
@@ -251,14 +257,20 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
     /// A partition's root, if a pass over it may start. Under a lasting pin it would take space and free none.
     fn may_start(&self, id: PartitionId) -> Option<RootReference> {
         let is_paused = self.incomplete.borrow().contains_key(&id);
-        self.foldable_root(id).filter(|_| !is_paused && !self.trees.state.pages.has_lasting_pin(id))
+        let root = self.foldable_root(id)?;
+        if is_paused || self.trees.state.pages.has_lasting_pin(id) {
+            return None;
+        }
+        Some(root)
     }
 
     /// The partition whose fold frees the most for what it writes.
     async fn choose(&self) -> Option<PartitionId> {
         let state = &self.trees.state;
-        let (headroom, slicer) = (state.headroom(), state.pages.slicer());
-        let (mut best, mut last) = (None::<(f64, PartitionId)>, None);
+        let headroom = state.headroom();
+        let slicer = state.pages.slicer();
+        let mut best: Option<(f64, PartitionId)> = None;
+        let mut last = None;
         loop {
             slicer.yield_if_due().await;
             last = state.partitions.borrow().tree_after(last);
@@ -287,17 +299,22 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
 
     /// Folds the next range of a pass and installs the new root.
     async fn fold(&self, pass: &mut Pass) -> Result<Progress, CheckpointError> {
-        let (trees, state, id) = (&self.trees, &self.trees.state, pass.id);
+        let trees = &self.trees;
+        let state = &self.trees.state;
+        let id = pass.id;
         state.pages.free_released().await;
         // After a failed commit, the last step's space is not free yet.
         if trees.committer.has_finished() || !state.partitions.borrow().can_flush(id) {
             return Ok(Progress::Blocked);
         }
-        let is_foldable = self.foldable_root(id).is_some() && !state.pages.has_lasting_pin(id);
-        let Some(mut rewrite) = is_foldable.then(|| trees.begin_rewrite(id)).flatten() else {
+        if self.foldable_root(id).is_none() || state.pages.has_lasting_pin(id) {
+            return Ok(Progress::Done);
+        }
+        let Some(mut rewrite) = trees.begin_rewrite(id) else {
             return Ok(Progress::Done);
         };
-        let (root, headroom) = (rewrite.root, state.headroom());
+        let root = rewrite.root;
+        let headroom = state.headroom();
         let step_bytes = state.pages.step_blocks() * BLOCK_BYTES as u64;
         let budget = ((headroom.free() / BUDGET_PART).min(step_bytes / 2) >> pass.halvings).max(1);
         let fold = async { rewrite.flush(budget).fold_from(root, pass.next_key.clone()).await };
@@ -308,7 +325,8 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
             pass.pause_ns = RECLAIM_PAUSE_NS_MAX.min(pass.pause_ns + budget * PAUSE_NS_PER_WASTED_BYTE);
         }
         let Some(next_key) = next_key else { return Ok(Progress::Done) };
-        (pass.next_key, pass.halvings) = (next_key, 0);
+        pass.next_key = next_key;
+        pass.halvings = 0;
         Ok(Progress::More)
     }
 

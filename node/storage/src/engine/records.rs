@@ -36,27 +36,29 @@ pub(super) fn rewrite_pending<D: Disk>(
 ) -> Result<(), Refused> {
     let pending: Vec<_> =
         partition.tail.pending().map(|(entry, checksum, _)| (entry.clone(), checksum)).collect();
-    let mut places = Vec::with_capacity(pending.len());
+    let mut locations = Vec::with_capacity(pending.len());
     for (entry, checksum) in &pending {
         let header = RecordHeader { again: true, ..entry.header(id, partition.status.generation()) };
         let (frame, segment) = write_entry(log, &header, *checksum, entry)?;
         pin(log, partition, segment, entry.slot);
-        places.push((entry.slot, RecordLocation { segment, frame }));
+        locations.push((entry.slot, RecordLocation { segment, frame }));
     }
-    places.into_iter().for_each(|(slot, at)| partition.tail.moved(slot, at));
+    locations.into_iter().for_each(|(slot, at)| partition.tail.moved(slot, at));
     Ok(())
 }
 
 /// Whether the pending entries are small enough to rewrite. A log replica may hold them for long; its leader limits
 /// their size.
 pub(super) fn can_move(partition: &Partition) -> bool {
-    partition.content.is_absent() || partition.tail.pending_bytes() <= MOVED_BYTES_MAX
+    partition.content.is_log_replica() || partition.tail.pending_bytes() <= MOVED_BYTES_MAX
 }
 
 /// Whether entries have been pending for a whole segment, and the WAL has space to rewrite them. Otherwise a replica that
 /// waits for a snapshot or a quorum would let the WAL fill up, which stops all partitions of the shard.
 pub(super) fn can_move_stalled<D: Disk>(log: &Log<D>, partition: &Partition) -> bool {
-    let (tail, config, current) = (&partition.tail, log.config(), log.ring.current());
+    let tail = &partition.tail;
+    let config = log.config();
+    let current = log.ring.current();
     tail.segment_after_applied(current) + 1 < current
         && tail.pending_bytes() <= WAITING_BYTES_MAX.min(config.wal_bytes_max / STALLED_PART)
         && log.admit_together(Class::Entry, pending_record_bytes(partition) + config.frame_bytes).is_ok()
@@ -65,7 +67,8 @@ pub(super) fn can_move_stalled<D: Disk>(log: &Log<D>, partition: &Partition) -> 
 /// Whether stalled entries pin the oldest segment of a nearly full WAL. They must move whatever their size: resolving them
 /// takes WAL space, so replicas with full WALs would wait for each other forever.
 pub(super) fn blocks_wal<D: Disk>(log: &Log<D>, partition: &Partition) -> bool {
-    let (ring, needed) = (&log.ring, partition.tail.segment_after_applied(log.ring.current()));
+    let ring = &log.ring;
+    let needed = partition.tail.segment_after_applied(log.ring.current());
     ring.is_nearly_full()
         && !ring.is_starved()
         && ring.oldest() == Some(needed)
@@ -105,7 +108,7 @@ pub(super) fn pin<D: Disk>(log: &mut Log<D>, partition: &mut Partition, segment:
     if partition.tail.oldest_records_in().is_none() {
         log.ring.pin(segment);
     }
-    partition.tail.note_segment(segment, slot);
+    partition.tail.track_segment(segment, slot);
 }
 
 pub(crate) fn control_record(

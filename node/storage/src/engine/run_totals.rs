@@ -11,7 +11,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Reads the stack pages that are new since the last call.
     pub async fn count_runs(&self) {
-        let (partitions, slicer) = (&self.inner.state.partitions, self.inner.state.pages.slicer());
+        let partitions = &self.inner.state.partitions;
+        let slicer = self.inner.state.pages.slicer();
         let next = || partitions.borrow_mut().run_counts().pop_stale();
         while let Some((id, stack)) = next() {
             // Reads and the scrub report an unreadable page.

@@ -113,12 +113,12 @@ impl ScrubState {
     }
 
     fn bad(&self, wanted: impl Fn(&FaultLocation) -> bool) -> u64 {
-        self.bad.keys().filter(|place| wanted(place)).count() as u64
+        self.bad.keys().filter(|location| wanted(location)).count() as u64
     }
 }
 
 impl ScrubFault {
-    fn place(&self) -> FaultLocation {
+    fn location(&self) -> FaultLocation {
         match *self {
             ScrubFault::Page { block, .. } => FaultLocation::Page(block),
             ScrubFault::Frame { file, block, .. } => FaultLocation::Frame(file, block),
@@ -192,13 +192,15 @@ impl<D: Disk, R: Runtime> Scrubber<D, R> {
     pub fn stop_scrub(&self) {
         let mut scrubbed = self.progress.borrow_mut();
         scrubbed.closed = true;
-        scrubbed.sleeper.take().into_iter().for_each(Waker::wake);
+        if let Some(sleeper) = scrubbed.sleeper.take() {
+            sleeper.wake();
+        }
     }
 
     pub fn scrub_counts(&self) -> ScrubCounts {
         let scrubbed = self.progress.borrow();
-        let bad_pages = scrubbed.bad(|place| matches!(place, FaultLocation::Page(_)));
-        let bad_frames = scrubbed.bad(|place| matches!(place, FaultLocation::Frame(..)));
+        let bad_pages = scrubbed.bad(|location| matches!(location, FaultLocation::Page(_)));
+        let bad_frames = scrubbed.bad(|location| matches!(location, FaultLocation::Frame(..)));
         ScrubCounts { bad_pages, bad_frames, ..scrubbed.counts }
     }
 
@@ -253,7 +255,8 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
 
     /// Records progress. Requests a checkpoint at intervals, and at the end of a round.
     fn advance(&mut self, position: ScrubPosition) {
-        let (Some(saved_ns), now_ns) = (self.saved_ns, self.scrubber.state.runtime.now_ns()) else { return };
+        let now_ns = self.scrubber.state.runtime.now_ns();
+        let Some(saved_ns) = self.saved_ns else { return };
         let is_due = position == ScrubPosition::Start || now_ns.saturating_sub(saved_ns) >= SCRUB_SAVE_NS;
         self.scrubber.progress.borrow_mut().position = position;
         if is_due && self.scrubber.is_scrub_position_unsaved() {
@@ -350,10 +353,10 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
                 match &fault {
                     Fault::Unreadable(error) => self.scrubber.damage.on_error(epoch, error),
                     Fault::OutOfPlace { .. } => {
-                        self.scrubber.damage.note_damage(epoch, || fault.clone().into())
+                        self.scrubber.damage.record_damage_with(epoch, || fault.clone().into())
                     }
                 }
-                self.note(ScrubFault::Page { partition: id, block: page.extent.first_block, fault });
+                self.record_fault(ScrubFault::Page { partition: id, block: page.extent.first_block, fault });
             }
             self.throttle(page.extent.bytes(), walk.take_reads()).await?;
             // Each layer has a leaf that begins before the stretch. The time starts after those, or a slow scrub of a tree
@@ -368,13 +371,13 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         Some(())
     }
 
-    fn note(&mut self, fault: ScrubFault) {
-        let place = fault.place();
-        let before = self.scrubber.progress.borrow_mut().bad.insert(place, fault.clone());
+    fn record_fault(&mut self, fault: ScrubFault) {
+        let location = fault.location();
+        let before = self.scrubber.progress.borrow_mut().bad.insert(location, fault.clone());
         if before.as_ref() != Some(&fault) {
             (self.report)(&fault);
         }
-        self.found.insert(place, fault);
+        self.found.insert(location, fault);
     }
 
     /// Charges bytes just checked, and the overhead of their reads, to the rate limit. A rate of 0 ends the walk, which would
@@ -474,7 +477,8 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         end: u64,
     ) -> Option<Option<u128>> {
         // After a bad frame, the next sequence number is unknown.
-        let (mut next, mut previous) = (Some(first), previous);
+        let mut next = Some(first);
+        let mut previous = previous;
         while offset < segment_bytes && next.is_none_or(|next| next < end) {
             let read = Self::read_frame(reader, segment_bytes, segment, offset).await;
             let follows = |header: &FrameHeader| {
@@ -489,7 +493,8 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
                     self.advance(ScrubPosition::Log(at));
                     self.throttle(header.frame_bytes as usize, ReadTotals::default()).await?;
                     offset += u64::from(header.frame_bytes);
-                    (next, previous) = (Some(header.sequence + 1), Some(checksum));
+                    next = Some(header.sequence + 1);
+                    previous = Some(checksum);
                     continue;
                 }
                 Ok((header, _)) => format!("frame {}", header.sequence),
@@ -500,11 +505,13 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
                 return Some(None);
             }
             if let Some(next) = next {
-                let (block, expected) = (offset / BLOCK_BYTES as u64, format!("frame {next}"));
-                self.note(ScrubFault::Frame { file: segment.file, block, expected, found });
+                let block = offset / BLOCK_BYTES as u64;
+                let expected = format!("frame {next}");
+                self.record_fault(ScrubFault::Frame { file: segment.file, block, expected, found });
                 self.scrubber.state.log.borrow_mut().ring.stop_retaining(segment.sequence);
             }
-            (next, previous) = (None, None);
+            next = None;
+            previous = None;
             self.throttle(BLOCK_BYTES, ReadTotals::default()).await?;
             offset += BLOCK_BYTES as u64;
         }

@@ -29,7 +29,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     pub async fn spill(&self, entries: &[(Entry, u128)]) -> Result<Spilled<D, R>, SpaceError> {
         let mut bytes = Vec::new();
         for (entry, checksum) in entries {
-            let (start, length) = (bytes.len(), payload_bytes(&entry.operations, &entry.note));
+            let start = bytes.len();
+            let length = payload_bytes(&entry.operations, &entry.note);
             bytes.resize(start + record_bytes(length), 0);
             // The caller knows the partition; these two fields are never read.
             let header = entry.header(PartitionId(0), Generation(0));

@@ -51,7 +51,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         if parent.status.is_sealed() {
             return Err(self.inner.state.refuse(Refused::Sealed).into());
         }
-        let (end, damage) = (parent.tail.end(), parent.content.damage().cloned());
+        let end = parent.tail.end();
+        let damage = parent.content.damage().cloned();
         assert_eq!(parent.tail.applied(), end, "a partition is split behind its last entry");
         let mut log = self.inner.state.log.borrow_mut();
         if let Some(reason) = log.stopped() {

@@ -52,7 +52,9 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
     /// The key of the first item with at least `half` bytes before it; failing that, of the last one. This reads all
     /// items up to there.
     async fn middle_item(&self, id: PartitionId, half: u64) -> Result<Option<Vec<u8>>, ReadError> {
-        let (mut lower, mut before, mut last) = (Vec::new(), None, None);
+        let mut lower = Vec::new();
+        let mut before = None;
+        let mut last = None;
         loop {
             let items_max = ITEMS_AT_ONCE;
             let query = RangeQuery { lower, upper: None, reverse: false, items_max, bytes_max: usize::MAX };
@@ -67,8 +69,9 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
                 }
                 before = Some(before.unwrap_or(0) + stored_item_bytes(image));
             }
-            let Some((key, _)) = page.items.last().filter(|_| page.more) else {
-                return Ok(last.map(|key| key.to_vec()));
+            let key = match page.items.last() {
+                Some((key, _)) if page.more => key,
+                _ => return Ok(last.map(|key| key.to_vec())),
             };
             lower = [&key[..], &[0]].concat();
             self.state.runtime.yield_if_due().await;

@@ -33,7 +33,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let mut partitions = self.inner.state.partitions.borrow_mut();
         let present = partitions.get(id).filter(|present| present.status.generation() == generation);
         let present = present.ok_or(PartitionError::Unknown { id, generation })?;
-        assert!(!present.content.is_absent(), "there is no content to go on with");
+        assert!(!present.content.is_log_replica(), "there is no content to go on with");
         if present.status.is_sealed() {
             return Err(self.inner.state.refuse(Refused::Sealed).into());
         }

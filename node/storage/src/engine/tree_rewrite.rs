@@ -35,18 +35,22 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let Partition { content, status, .. } = partitions.get(id)?;
         let is_own = status.part_of().is_none() && content.checkpoint()?.root == content.tree();
         let is_intact = self.damage.damage(id).is_none() && !self.state.is_quarantined(id);
-        content.tree().filter(|_| is_own && is_intact)
+        if is_own && is_intact { content.tree() } else { None }
     }
 
     /// Starts a rewrite, unless the partition has no such root or cannot be flushed now.
     pub(super) fn begin_rewrite(self: &Rc<Self>, id: PartitionId) -> Option<TreeRewrite<D, R>> {
-        let root = self.rewritable_root(id).filter(|_| self.state.partitions.borrow().can_flush(id))?;
+        let root = self.rewritable_root(id)?;
+        if !self.state.partitions.borrow().can_flush(id) {
+            return None;
+        }
         let of = self.state.partitions.borrow_mut().counted(id, |partition| {
             partition.content.begin_flush();
             ContentVersion::of(id, partition)
         })?;
         let in_flight = FlushGuard { writer: Rc::clone(self), id, incarnation: of.incarnation };
-        let (state, mut batch) = (Rc::clone(&self.state), self.state.pages.batch());
+        let state = Rc::clone(&self.state);
+        let mut batch = self.state.pages.batch();
         batch.set_owner(id);
         batch.use_headroom();
         let least = if state.headroom().is_capped() { PRESSURE_MIN } else { 0.0 };
@@ -73,7 +77,9 @@ impl<D: Disk, R: Runtime> TreeRewrite<D, R> {
         root: Option<RootReference>,
         growth_bytes_max: u64,
     ) -> Result<bool, CheckpointError> {
-        let (finished, writer, id) = (self.batch.finish().await?, &self.in_flight.writer, self.of.id);
+        let finished = self.batch.finish().await?;
+        let writer = &self.in_flight.writer;
+        let id = self.of.id;
         if finished.growth_bytes() > growth_bytes_max {
             return Ok(false);
         }

@@ -82,27 +82,28 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     ) -> impl Future<Output = Result<(), CheckpointError>> + use<D, R> {
         let begun = self.begin_split(parent, states).map(|splitting| {
             let guard = |id, incarnation| FlushGuard { writer: self.clone(), id, incarnation };
-            let parts: Vec<_> =
+            let part_guards: Vec<_> =
                 splitting.parts.iter().map(|part| guard(part.of.id, part.of.incarnation)).collect();
-            let whole = guard(splitting.parent, splitting.incarnation);
-            (splitting, whole, parts)
+            let parent_guard = guard(splitting.parent, splitting.incarnation);
+            (splitting, parent_guard, part_guards)
         });
         async move {
-            let (splitting, whole, _parts) = begun?;
-            let (writer, incarnation) = (&whole.writer, whole.incarnation);
+            let (splitting, parent_guard, _part_guards) = begun?;
+            let writer = &parent_guard.writer;
+            let incarnation = parent_guard.incarnation;
             // The parent is gone, so work on the shared tree is attributed to its first child.
             let queue = writer.state.pages.background();
-            let cut = attributed(
+            let split = attributed(
                 splitting.parts[0].of.id,
                 queue.run_as(IoClass::Flush, writer.run_split(splitting)),
             )
             .await;
-            if cut.as_ref().is_err_and(|error| error.unreadable().is_some()) {
+            if split.as_ref().is_err_and(|error| error.unreadable().is_some()) {
                 let until_ns = writer.state.runtime.now_ns().saturating_add(FLUSH_RETRY_NS);
                 writer.state.partitions.borrow_mut().defer_split(incarnation, until_ns);
             }
-            writer.after_flush(&cut).await;
-            cut
+            writer.after_flush(&split).await;
+            split
         }
     }
 
@@ -122,10 +123,13 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             });
         };
         assert_eq!(states.len(), ids.len(), "there is a state for each part");
-        let (mut parts, mut items, mut tree) = (Vec::with_capacity(ids.len()), 0, None);
+        let mut parts = Vec::with_capacity(ids.len());
+        let mut items = 0;
+        let mut tree = None;
         for (&id, state) in ids.iter().zip(states) {
             let part = partitions.counted(id, |partition| {
-                (items, tree) = (items + partition.content.memtable().len(), partition.content.tree());
+                items += partition.content.memtable().len();
+                tree = partition.content.tree();
                 let frozen = freeze(&mut log, id, partition, state)?;
                 Ok::<Part, CheckpointError>(Part { of: ContentVersion::of(id, partition), frozen })
             });
@@ -136,7 +140,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     }
 
     async fn run_split(&self, splitting: ActiveTreeSplit<D, R>) -> Result<(), CheckpointError> {
-        let (id, mut batch) = (splitting.parent, self.state.pages.batch());
+        let id = splitting.parent;
+        let mut batch = self.state.pages.batch();
         batch.set_owner(id);
         let memtable_bytes = splitting.parts.iter().map(|part| part.frozen.memtable_bytes).sum();
         let plan = self.planner.plan(id, memtable_bytes, &mut batch).await?;
@@ -152,7 +157,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         mut batch: Batch<D, R>,
         budget: Option<u64>,
     ) -> Result<(), CheckpointError> {
-        let (pages, limits) = (&self.state.pages, self.layout(splitting.parent).limits);
+        let pages = &self.state.pages;
+        let limits = self.layout(splitting.parent).limits;
         let state = Rc::clone(&self.state);
         let pace = self.state.pace(move || state.pressure());
         let ranges: Vec<_> =
@@ -173,7 +179,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
                 part.frozen.checkpoint.root = piece;
                 continue;
             }
-            let (of, Frozen { memtable, checkpoint, state, .. }) = (part.of, &mut part.frozen);
+            let of = part.of;
+            let Frozen { memtable, checkpoint, state, .. } = &mut part.frozen;
             let flush = self.tree_flush(of.id, &mut batch, &pace, budget);
             let passed = || progress.pass();
             let flushed = attributed(of.id, flush.run(piece, memtable, &passed)).await;
@@ -202,10 +209,10 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         splitting: ActiveTreeSplit<D, R>,
         finished: FinishedBatch<D, R>,
     ) -> Result<Vec<memtable::Pinned>, CheckpointError> {
-        let ActiveTreeSplit { parent, incarnation: whole, parts, tree, pin, .. } = splitting;
+        let ActiveTreeSplit { parent, incarnation: parent_incarnation, parts, tree, pin, .. } = splitting;
         drop(pin);
         let mut partitions = self.state.partitions.borrow_mut();
-        if !partitions.has_children(whole, parts.iter().map(|part| part.of.id)) {
+        if !partitions.has_children(parent_incarnation, parts.iter().map(|part| part.of.id)) {
             return Err(CheckpointError::Gone { id: parent });
         }
         let mut flushed = Vec::with_capacity(parts.len());
@@ -225,7 +232,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             });
             flushed.push(memtable);
         }
-        partitions.end_split(whole);
+        partitions.end_split(parent_incarnation);
         self.committer.add_finished(finished);
         Ok(flushed)
     }

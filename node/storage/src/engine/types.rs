@@ -52,11 +52,11 @@ pub struct PageSettings {
 
 impl EngineConfig {
     /// A small engine in cluster 1, as tests open it on a disk in memory.
-    pub fn small(place: ShardAddr, notes_ns: u64) -> EngineConfig {
+    pub fn small(addr: ShardAddr, notes_ns: u64) -> EngineConfig {
         EngineConfig {
             cluster: ClusterId(1),
-            node: place.node,
-            shard: place.shard,
+            node: addr.node,
+            shard: addr.shard,
             wal: WalConfig::new(8 << 20, 64 << 20),
             table_bytes_max: 1 << 20,
             pages: PageSettings {

@@ -44,12 +44,12 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
 
     /// Buffers up to `bytes_max` of the newest records in memory until read. The batch being read takes as much again.
     pub fn cache_tail(&self, bytes_max: usize) {
-        self.state.log.borrow_mut().fresh = TailCache::new(bytes_max);
+        self.state.log.borrow_mut().tail_cache = TailCache::new(bytes_max);
     }
 
     /// Resolves when the records [kept in memory](Self::cache_tail) should be read; never if buffering is off.
     pub async fn wait_for_tail(&self) {
-        poll_fn(|context| self.state.log.borrow_mut().fresh.poll_enough(context)).await;
+        poll_fn(|context| self.state.log.borrow_mut().tail_cache.poll_enough(context)).await;
     }
 
     /// Visits the records of durable frames in order, from the given frame (0: the oldest needed), for about `bytes_max`
@@ -63,22 +63,24 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
         let (from, end, next) = {
             let log = self.state.log.borrow();
             let oldest = log.ring.tail_frame();
-            let (end, next) = (log.unreadable_from(), log.commits.durable() + 1);
+            let end = log.unreadable_from();
+            let next = log.commits.durable() + 1;
             (if from == 0 { oldest } else { from }, end, next)
         };
         if from >= end {
             return LogRead::Upto(from.max(next));
         }
-        let fresh = self.state.log.borrow_mut().fresh.take(from, next);
-        if let Some(fresh) = fresh {
-            return self.read_cached(fresh, from, visit).await;
+        let cached = self.state.log.borrow_mut().tail_cache.take(from, next);
+        if let Some(cached) = cached {
+            return self.read_cached(cached, from, visit).await;
         }
         let is_long = self.log_bytes_from(from).min(bytes_max) >= 2 * TAIL_READ_BYTES as u64;
         let read_bytes = if is_long { TAIL_READ_BYTES } else { SHORT_READ_BYTES };
         let Some(mut frames) = Frames::before(self, from, read_bytes) else {
             return self.broken_at(from, next);
         };
-        let (pace, mut bytes) = (self.state.pace(|| 0.0), 0);
+        let pace = self.state.pace(|| 0.0);
+        let mut bytes = 0;
         while frames.next() < end && bytes < bytes_max.max(1) {
             if self.state.log.borrow().closing() {
                 return LogRead::Upto(frames.next().max(from));
@@ -104,25 +106,25 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
 
     async fn read_cached(
         &self,
-        fresh: Batch,
+        cached: Batch,
         from: u64,
         mut visit: impl FnMut(u64, &RecordView<'_>),
     ) -> LogRead {
         let pace = self.state.pace(|| 0.0);
-        for (frame, records) in fresh.frames(from) {
+        for (frame, records) in cached.frames(from) {
             let visited = visit_frame(frame, Records(records), &pace, &mut visit).await;
             visited.expect("encoded by this process and never stored");
             pace.yield_if_due().await;
         }
-        let next = fresh.next();
-        self.state.log.borrow_mut().fresh.recycle(fresh);
+        let next = cached.next();
+        self.state.log.borrow_mut().tail_cache.recycle(cached);
         LogRead::Upto(next)
     }
 
     /// Skips an unreadable frame: resumes at the next indexed frame, or at `next`.
     fn broken_at(&self, frame: u64, next: u64) -> LogRead {
-        let noted = self.state.log.borrow().ring.index().behind(frame);
-        LogRead::Broken(noted.map_or(next, |noted| noted.min(next)))
+        let indexed = self.state.log.borrow().ring.index().behind(frame);
+        LogRead::Broken(indexed.map_or(next, |indexed| indexed.min(next)))
     }
 
     /// Retains the WAL from this frame on, while its total size is within

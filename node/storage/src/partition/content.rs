@@ -14,8 +14,7 @@ use std::rc::Rc;
 
 #[derive(Debug, Default)]
 pub(crate) struct Content {
-    /// The partition is a log replica.
-    is_absent: bool,
+    is_log_replica: bool,
     memtable: Memtable,
     pending: Pending,
     tree: Option<RootReference>,
@@ -23,32 +22,31 @@ pub(crate) struct Content {
     checkpoint: Option<ManifestRow>,
     checkpoint_version: u64,
     is_flushing: bool,
-    marked: Option<Frozen>,
-    last_mark: Option<ConsistencyPoint>,
+    pending_point: Option<Frozen>,
+    last_point: Option<ConsistencyPoint>,
     retry_at_ns: u64,
     damage: Option<Damage>,
 }
 
 impl Content {
     pub(super) fn new(kind: MemberKind) -> Content {
-        Content { is_absent: kind == MemberKind::Log, ..Content::default() }
+        Content { is_log_replica: kind == MemberKind::Log, ..Content::default() }
     }
 
     /// The content as a checkpoint has recorded it.
     pub(super) fn of(checkpoint: ManifestRow) -> Content {
         let mut memtable = Memtable::default();
         memtable.set_has_tree();
-        let (tree, kind) = (checkpoint.root, checkpoint.kind);
-        Content { memtable, tree, checkpoint: Some(checkpoint), ..Content::new(kind) }
+        let kind = checkpoint.kind;
+        Content { memtable, tree: checkpoint.root, checkpoint: Some(checkpoint), ..Content::new(kind) }
     }
 
-    /// Whether the partition is a log replica.
-    pub(crate) fn is_absent(&self) -> bool {
-        self.is_absent
+    pub(crate) fn is_log_replica(&self) -> bool {
+        self.is_log_replica
     }
 
     pub(super) fn kind(&self) -> MemberKind {
-        if self.is_absent { MemberKind::Log } else { MemberKind::Storage }
+        if self.is_log_replica { MemberKind::Log } else { MemberKind::Storage }
     }
 
     pub(crate) fn memtable(&self) -> &Memtable {
@@ -72,7 +70,7 @@ impl Content {
 
     /// Memory of a log replica's retained entries.
     pub(crate) fn waiting_bytes(&self) -> u64 {
-        if self.is_absent { self.bytes() } else { 0 }
+        if self.is_log_replica { self.bytes() } else { 0 }
     }
 
     /// Item count and size; an estimate while the memtable may shadow tree items.
@@ -105,7 +103,7 @@ impl Content {
 
     /// Charges the memory of a pending or retained entry.
     pub(super) fn charge(&mut self, entry: &Entry) {
-        if self.is_absent {
+        if self.is_log_replica {
             self.pending.hold(entry.operations.iter().map(waiting_bytes).sum());
         } else {
             self.pending.charge(entry, &self.memtable);
@@ -119,7 +117,7 @@ impl Content {
 
     /// Applies an operation that was pending.
     pub(crate) fn apply(&mut self, operation: Operation) {
-        if self.is_absent {
+        if self.is_log_replica {
             self.pending.release(waiting_bytes(&operation));
             return;
         }
@@ -133,20 +131,23 @@ impl Content {
 
     /// Splits at `key` into two children that share memtable and tree. Nothing may be pending.
     pub(super) fn split(self, key: &[u8]) -> [Content; 2] {
-        assert!(!self.is_absent, "only content is split");
+        assert!(!self.is_log_replica, "only content is split");
         let tree = self.tree;
         self.memtable.split(key).map(|memtable| Content { memtable, tree, ..Content::default() })
     }
 
     /// Replaces the content.
     pub(crate) fn replace(&mut self, tree: Option<RootReference>) {
-        (self.memtable, self.tree) = (Memtable::default(), tree);
+        self.memtable = Memtable::default();
+        self.tree = tree;
         if tree.is_some() {
             self.memtable.set_has_tree();
         }
         self.epoch += 1;
-        (self.marked, self.last_mark) = (None, None);
-        (self.damage, self.retry_at_ns) = (None, 0);
+        self.pending_point = None;
+        self.last_point = None;
+        self.damage = None;
+        self.retry_at_ns = 0;
     }
 
     /// Shares all of a memtable that is about to be discarded, so that it can be freed gradually.
@@ -169,7 +170,7 @@ impl Content {
         self.checkpoint_version
     }
 
-    /// Call it within `Partitions::counted`, which notes the change for the next manifest.
+    /// Call it within `Partitions::counted`, which records the change for the next manifest.
     pub(crate) fn set_checkpoint(&mut self, checkpoint: ManifestRow) {
         self.checkpoint_version += 1;
         self.checkpoint = Some(checkpoint);
@@ -199,15 +200,17 @@ impl Content {
         &mut self,
         frozen: &Pinned,
         checkpoint: ManifestRow,
-        mark: Option<ConsistencyPoint>,
+        point: Option<ConsistencyPoint>,
     ) {
+        assert!(self.is_flushing, "only the flush in progress installs a tree");
         self.take_tree(frozen, checkpoint.root);
-        self.last_mark = mark.or(self.last_mark);
+        self.last_point = point.or(self.last_point);
         self.set_checkpoint(checkpoint);
     }
 
     /// Installs a tree with the same items as that of the manifest row. Call it within `Partitions::counted`.
     pub(crate) fn rewritten(&mut self, tree: Option<RootReference>) {
+        assert!(self.is_flushing, "a rewrite blocks flushes, which would replace the same tree");
         let row = self.checkpoint.take().expect("only the tree of a manifest row is rewritten");
         self.set_checkpoint(ManifestRow { root: tree, ..row });
         self.tree = tree;
@@ -234,24 +237,26 @@ impl Content {
     }
 
     /// Whether a consistency point is pending.
-    pub(crate) fn is_marked(&self) -> bool {
-        self.marked.is_some()
+    pub(crate) fn has_pending_point(&self) -> bool {
+        self.pending_point.is_some()
     }
 
-    pub(crate) fn set_marked(&mut self, marked: Frozen) {
-        self.marked = Some(marked);
+    pub(crate) fn set_pending_point(&mut self, pending_point: Frozen) {
+        assert!(pending_point.is_consistency_point);
+        assert!(self.pending_point.is_none(), "the earlier consistency point is flushed first");
+        self.pending_point = Some(pending_point);
     }
 
     /// Takes the pending consistency point's state, minus what has been flushed since.
-    pub(crate) fn take_marked(&mut self) -> Option<Frozen> {
-        let mut marked = self.marked.take()?;
-        marked.memtable = self.memtable.unflushed(marked.memtable);
-        Some(marked)
+    pub(crate) fn take_pending_point(&mut self) -> Option<Frozen> {
+        let mut pending_point = self.pending_point.take()?;
+        pending_point.memtable = self.memtable.unflushed(pending_point.memtable);
+        Some(pending_point)
     }
 
     /// The last flushed consistency point.
-    pub(crate) fn last_mark(&self) -> Option<ConsistencyPoint> {
-        self.last_mark
+    pub(crate) fn last_point(&self) -> Option<ConsistencyPoint> {
+        self.last_point
     }
 
     pub(crate) fn damage(&self) -> Option<&Damage> {
@@ -259,7 +264,7 @@ impl Content {
     }
 
     /// Records corruption; returns whether it is new.
-    pub(crate) fn note_damage(&mut self, damage: impl FnOnce() -> Damage) -> bool {
+    pub(crate) fn record_damage(&mut self, damage: impl FnOnce() -> Damage) -> bool {
         let is_new = self.damage.is_none();
         self.damage.get_or_insert_with(damage);
         is_new

@@ -27,7 +27,7 @@ pub(crate) struct Frozen {
     pub(crate) logged_bytes: u64,
     /// The caller's partition state.
     pub(crate) state: Rc<[u8]>,
-    pub(crate) is_mark: bool,
+    pub(crate) is_consistency_point: bool,
     pub(crate) isolation: Isolation,
 }
 

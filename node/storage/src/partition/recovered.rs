@@ -45,7 +45,7 @@ pub(crate) struct RecoveredState {
     begun: Option<Vec<u8>>,
     lasting: Vec<Entry>,
     /// Each with its log time.
-    noted: VecDeque<(u64, Entry)>,
+    recent: VecDeque<(u64, Entry)>,
     /// How many of the newest have not been shrunk.
     unshrunk_count: usize,
     time: LogTime,
@@ -80,38 +80,39 @@ impl RecoveredState {
 
     /// Restarts the log with the caller's recorded state.
     pub(crate) fn begin(&mut self, state: &[u8]) {
-        (self.begun, self.time) = (Some(state.to_vec()), LogTime::default());
+        self.begun = Some(state.to_vec());
+        self.time = LogTime::default();
         self.lasting.clear();
-        self.noted.clear();
+        self.recent.clear();
     }
 
-    /// Retains an applied entry's metadata for the caller: the latest lasting one per kind, and others for `notes_ns`
+    /// Retains an applied entry's metadata for the caller: the latest lasting one per kind, and others for `metadata_ns`
     /// of log time.
-    pub(crate) fn keep_metadata(&mut self, entry: &Entry, notes_ns: u64) {
+    pub(crate) fn keep_metadata(&mut self, entry: &Entry, metadata_ns: u64) {
         let now_ns = self.time.advance(entry.timestamp);
         if entry.lasting {
             self.lasting.retain(|before| before.kind() != entry.kind());
             self.lasting.push(Entry { operations: Operations::new(), ..entry.clone() });
         } else if !entry.note.is_empty() {
-            self.noted.push_back((now_ns, entry.clone()));
+            self.recent.push_back((now_ns, entry.clone()));
             self.unshrunk_count += 1;
         }
-        let old = |noted: &(u64, Entry)| noted.0.saturating_add(notes_ns) < now_ns;
-        while self.noted.front().is_some_and(old) {
-            self.noted.pop_front();
+        let old = |recent: &(u64, Entry)| recent.0.saturating_add(metadata_ns) < now_ns;
+        while self.recent.front().is_some_and(old) {
+            self.recent.pop_front();
         }
     }
 
     /// Passes the entries that were retained since the last call to `shrink`.
-    pub(crate) fn shrink_noted(&mut self, shrink: fn(&mut Entry)) {
+    pub(crate) fn shrink_recent(&mut self, shrink: fn(&mut Entry)) {
         let count = std::mem::take(&mut self.unshrunk_count);
-        self.noted.iter_mut().rev().take(count).for_each(|(_, entry)| shrink(entry));
+        self.recent.iter_mut().rev().take(count).for_each(|(_, entry)| shrink(entry));
     }
 
     /// Takes the base state, the lasting metadata and the other metadata.
     pub(super) fn take_metadata(&mut self) -> (Option<Vec<u8>>, Vec<Entry>, Vec<Entry>) {
-        let noted = std::mem::take(&mut self.noted).into_iter().map(|(_, entry)| entry).collect();
-        (self.begun.take(), std::mem::take(&mut self.lasting), noted)
+        let recent = std::mem::take(&mut self.recent).into_iter().map(|(_, entry)| entry).collect();
+        (self.begun.take(), std::mem::take(&mut self.lasting), recent)
     }
 
     /// Acknowledged data that was lost. Such a partition must not be trusted.

@@ -29,17 +29,15 @@ pub(crate) struct PartitionStatus {
 
 impl PartitionStatus {
     pub(crate) fn new(generation: Generation, meta: Vec<u8>) -> PartitionStatus {
-        let (promised, last_timestamp) = (Ballot::default(), Timestamp(0));
-        let (stage, isolation) = (Stage::Recorded, Isolation::InService);
         PartitionStatus {
             generation,
             incarnation: 0,
             meta,
-            promised,
-            last_timestamp,
-            stage,
+            promised: Ballot::default(),
+            last_timestamp: Timestamp(0),
+            stage: Stage::Recorded,
             remembered_bytes: 0,
-            isolation,
+            isolation: Isolation::InService,
         }
     }
 
@@ -79,7 +77,7 @@ impl PartitionStatus {
     }
 
     /// Records a logged promise.
-    pub(crate) fn note_promise(&mut self, ballot: Ballot) {
+    pub(crate) fn record_promise(&mut self, ballot: Ballot) {
         self.promised = self.promised.max(ballot);
     }
 
@@ -89,8 +87,8 @@ impl PartitionStatus {
     }
 
     /// Records the ballot and timestamp of an entry or checkpoint.
-    pub(crate) fn note(&mut self, ballot: Ballot, timestamp: Timestamp) {
-        self.note_promise(ballot);
+    pub(crate) fn observe(&mut self, ballot: Ballot, timestamp: Timestamp) {
+        self.record_promise(ballot);
         self.last_timestamp = self.last_timestamp.max(timestamp);
     }
 

@@ -162,9 +162,12 @@ impl Tail {
         let is_kept = self.kept_bytes_max > 0 || self.waypoints.end() != self.applied;
         let index = self.index(self.applied.slot.next());
         let held = &self.entries[index];
-        let (flow, bytes, frame) = (visit(&held.entry), entry_bytes(&held.entry), held.at.frame);
+        let flow = visit(&held.entry);
+        let bytes = entry_bytes(&held.entry);
+        let frame = held.at.frame;
         self.pending_bytes -= bytes;
-        (self.applied, self.applied_frame) = (held.position(), frame);
+        self.applied = held.position();
+        self.applied_frame = frame;
         if is_kept {
             held.entry.operations.iter().cloned().for_each(change);
             self.kept_bytes += bytes;
@@ -181,10 +184,10 @@ impl Tail {
     pub(super) fn begin(&mut self, base: Position, frame: u64) {
         let continues = self.position(base.slot) == Some(base);
         // Entries that chain to an entry follow its record in the WAL.
-        self.applied_frame = match self.held(base.slot).filter(|_| continues) {
-            Some(held) => held.at.frame,
-            None if continues => self.applied_frame,
-            None => frame,
+        self.applied_frame = if continues {
+            self.held(base.slot).map_or(self.applied_frame, |held| held.at.frame)
+        } else {
+            frame
         };
         if continues {
             let drop = self.index(base.slot.next());
@@ -193,7 +196,8 @@ impl Tail {
             self.entries.clear();
             self.end = base;
         }
-        (self.applied, self.kept_bytes) = (base, 0);
+        self.applied = base;
+        self.kept_bytes = 0;
         self.waypoints = EntryIndex::from(IndexPoint { at: base, frame: self.applied_frame });
         self.count_pending();
     }
@@ -210,6 +214,7 @@ impl Tail {
 
     /// Records the new location of a rewritten pending entry.
     pub(crate) fn moved(&mut self, slot: Slot, at: RecordLocation) {
+        assert!(self.applied.slot < slot && slot <= self.end.slot, "only pending entries are rewritten");
         let index = self.index(slot);
         self.entries[index].at = at;
         self.moved_frame = at.frame;
@@ -260,7 +265,7 @@ impl Tail {
     }
 
     /// Tracks the segment of a record; `slot` is the entry's, or 0.
-    pub(crate) fn note_segment(&mut self, segment: u32, slot: Slot) {
+    pub(crate) fn track_segment(&mut self, segment: u32, slot: Slot) {
         match self.segments.back_mut() {
             Some((last, upto)) if *last == segment => *upto = slot.max(*upto),
             _ => self.segments.push_back((segment, slot)),

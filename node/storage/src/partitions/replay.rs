@@ -19,7 +19,9 @@ impl Partitions {
     fn replay_created(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault> {
         let RecordHeader { partition: id, generation, .. } = record.header;
         if self.is_superseded(id, generation) && !(self.is_salvage && self.is_newer(id, at)) {
-            self.map.get_mut(&id).into_iter().for_each(|partition| partition.pass_creation(at));
+            if let Some(partition) = self.map.get_mut(&id) {
+                partition.pass_creation(at);
+            }
             return Ok(());
         }
         if self.is_salvage {
@@ -88,7 +90,8 @@ impl Partitions {
     /// Replays a record about a partition's log.
     fn replay_logged(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault> {
         let RecordHeader { partition: id, generation, .. } = record.header;
-        let (notes_ns, is_salvage) = (self.notes_ns, self.is_salvage);
+        let metadata_ns = self.metadata_ns;
+        let is_salvage = self.is_salvage;
         if is_salvage && self.get(id).is_none_or(|present| present.status.generation() < generation) {
             // Its create record and the previous incarnation's drop record are lost.
             self.remove(id, at);
@@ -114,7 +117,7 @@ impl Partitions {
                 found: format!("generation {generation}"),
             });
         }
-        let replayed = self.counted(id, |partition| replay(partition, at, record, notes_ns, is_salvage));
+        let replayed = self.counted(id, |partition| replay(partition, at, record, metadata_ns, is_salvage));
         let is_listed = self.get(id).is_some_and(|partition| partition.content.checkpoint().is_some());
         match replayed.expect("it is there, by the lines above") {
             Err(ReplayFault::Corrupt { expected, found }) if !is_listed => {
@@ -155,7 +158,7 @@ impl Replay for Partitions {
 
     fn gap(&mut self, last: u64) {
         self.may_lack_replicas = true;
-        self.map.values_mut().for_each(|partition| partition.note_gap(last));
+        self.map.values_mut().for_each(|partition| partition.record_gap(last));
     }
 }
 
@@ -163,7 +166,7 @@ fn replay(
     partition: &mut Partition,
     at: RecordLocation,
     record: &RecordView<'_>,
-    notes_ns: u64,
+    metadata_ns: u64,
     is_salvage: bool,
 ) -> Result<(), ReplayFault> {
     let header = &record.header;
@@ -173,24 +176,24 @@ fn replay(
             partition.content.checkpoint().is_some_and(|checkpoint| at.frame == checkpoint.log.frame);
         if is_last && header.ballot > partition.status.promised() {
             // The promise was made after the flush started, in the frame open at that time, so this is its only record.
-            partition.tail.note_segment(at.segment, Slot(0));
-            partition.status.note_promise(header.ballot);
+            partition.tail.track_segment(at.segment, Slot(0));
+            partition.status.record_promise(header.ballot);
         }
         return Ok(());
     }
     let of_a_slot = matches!(header.kind, RecordKind::Entry | RecordKind::Begin);
-    partition.tail.note_segment(at.segment, if of_a_slot { header.slot } else { Slot(0) });
+    partition.tail.track_segment(at.segment, if of_a_slot { header.slot } else { Slot(0) });
     let may_lack = is_salvage || partition.found.missing().is_some();
     match header.kind {
         RecordKind::Entry => {
             match replay_entry(partition, at, record) {
                 Err(ReplayFault::Corrupt { .. }) if may_lack => {
                     let entry = read_entry(record)?;
-                    partition.resume_at(entry, record.checksum, at, notes_ns);
+                    partition.resume_at(entry, record.checksum, at, metadata_ns);
                 }
                 other => other?,
             }
-            partition.replay_chosen(header.chosen, notes_ns);
+            partition.replay_chosen(header.chosen, metadata_ns);
         }
         RecordKind::Accepted => {
             let position = partition.tail.position(header.slot);
@@ -200,13 +203,13 @@ fn replay(
                     return Err(out_of_place(partition, header));
                 }
                 partition.found.miss(partition.tail.end().slot.next().min(header.slot), header.slot);
-                partition.status.note_promise(header.ballot);
+                partition.status.record_promise(header.ballot);
                 return Ok(());
             }
             partition.accept(header.ballot, header.slot);
-            partition.replay_chosen(header.chosen, notes_ns);
+            partition.replay_chosen(header.chosen, metadata_ns);
         }
-        RecordKind::Promise => partition.status.note_promise(header.ballot),
+        RecordKind::Promise => partition.status.record_promise(header.ballot),
         RecordKind::Begin if header.slot < partition.tail.applied().slot => {
             if !may_lack {
                 return Err(out_of_place(partition, header));
@@ -221,7 +224,7 @@ fn replay(
                 }
                 partition.found.miss(partition.tail.end().slot.next().min(header.slot), header.slot);
             }
-            partition.replay_chosen(header.slot, notes_ns);
+            partition.replay_chosen(header.slot, metadata_ns);
             if header.kind == RecordKind::TakenOver {
                 partition.hand_over(record.payload);
             }
@@ -242,8 +245,7 @@ fn replay_entry(
         // A later record has already shown that the entry is chosen.
         return Ok(());
     }
-    let known = partition.tail.position(slot).filter(|_| header.again);
-    if known.is_some_and(|known| known.checksum == record.checksum) {
+    if header.again && partition.tail.position(slot).is_some_and(|known| known.checksum == record.checksum) {
         partition.accept(ballot, slot);
         partition.tail.moved(slot, at);
         return Ok(());
@@ -272,7 +274,8 @@ fn replay_entry(
 pub(crate) fn read_entry(record: &RecordView<'_>) -> Result<Entry, RecordFault> {
     let RecordHeader { slot, ballot, timestamp, lasting, has_kind, .. } = record.header;
     let (operations, note) = read_payload(record.payload)?;
-    let (operations, note) = (Operations::from(operations), MetadataBytes::from_slice(note));
+    let operations = Operations::from(operations);
+    let note = MetadataBytes::from_slice(note);
     Ok(Entry { slot, ballot, timestamp, operations, note, lasting, has_kind, chosen: Slot(0) })
 }
 

@@ -37,12 +37,26 @@ pub(crate) struct SplitParent {
     pub(super) parts: Vec<PartitionId>,
     /// The caller has the current list of children.
     is_reported: bool,
-    /// A physical split, or a flush started before the split, is in progress.
-    is_flushing: bool,
-    is_splitting: bool,
+    activity: Activity,
     /// The incarnation of its own parent, if that is being physically split.
     inside: Option<u64>,
     retry_at_ns: u64,
+}
+
+/// What is writing a split parent's tree.
+///
+/// ```text
+///                                    ┌────── it fails ──────┐
+///                                    ▼                      │
+/// FinishingFlush ── it ends ──────► Idle ── begin_split ──► Splitting ── end_split ──► the parent is removed
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Activity {
+    /// Work that blocked the partition's flushes before the logical split is still in progress.
+    FinishingFlush,
+    Idle,
+    /// The physical split is in progress.
+    Splitting,
 }
 
 impl SplitParent {
@@ -52,8 +66,8 @@ impl SplitParent {
 
     /// Replaces a child with other partitions.
     fn replace_child(&mut self, of: PartitionId, others: &[PartitionId]) {
-        let place = self.parts.iter().position(|part| *part == of).expect("it is a part, if not all of it");
-        drop(self.parts.splice(place..=place, others.iter().copied()));
+        let index = self.parts.iter().position(|part| *part == of).expect("it is a part, if not all of it");
+        drop(self.parts.splice(index..=index, others.iter().copied()));
         self.is_reported = false;
     }
 }
@@ -71,9 +85,13 @@ impl Partitions {
     ) {
         let parent = self.take(id).expect("only a partition that is here is split");
         let ancestor = parent.status.part_of();
-        let inside = ancestor
-            .filter(|incarnation| self.unsplit.get(incarnation).is_some_and(|pending| pending.is_splitting));
-        let incarnation = ancestor.filter(|_| inside.is_none()).unwrap_or(parent.status.incarnation());
+        let inside = ancestor.filter(|incarnation| {
+            self.unsplit.get(incarnation).is_some_and(|pending| pending.activity == Activity::Splitting)
+        });
+        let incarnation = match ancestor {
+            Some(ancestor) if inside.is_none() => ancestor,
+            _ => parent.status.incarnation(),
+        };
         let new = children.iter().map(|child| child.id).filter(|child| !self.map.contains_key(child));
         let new: Vec<PartitionId> = new.collect();
         let pending = self.unsplit.entry(incarnation).or_insert_with(|| SplitParent {
@@ -84,8 +102,7 @@ impl Partitions {
             frame: at.frame,
             parts: vec![id],
             is_reported: false,
-            is_flushing: parent.content.is_flushing(),
-            is_splitting: false,
+            activity: if parent.content.is_flushing() { Activity::FinishingFlush } else { Activity::Idle },
             inside,
             retry_at_ns: 0,
         });
@@ -134,7 +151,10 @@ impl Partitions {
                 && !others().any(|other| other.split.contains(part))
         };
         let is_stuck = now_ns < parent.retry_at_ns;
-        !parent.is_flushing && parent.inside.is_none() && !is_stuck && parent.parts.iter().all(is_free)
+        parent.activity == Activity::Idle
+            && parent.inside.is_none()
+            && !is_stuck
+            && parent.parts.iter().all(is_free)
     }
 
     /// Whether a physical split can start now.
@@ -144,9 +164,9 @@ impl Partitions {
 
     /// Reports the parents ready for a physical split, oldest first.
     pub(crate) fn report_pending_splits(&mut self, now_ns: u64) -> Vec<PendingTreeSplit> {
-        let may_be_cut = |(_, parent): &(&u64, &SplitParent)| self.can_split_now(parent, now_ns);
+        let can_split = |(_, parent): &(&u64, &SplitParent)| self.can_split_now(parent, now_ns);
         let incarnations: Vec<u64> =
-            self.unsplit.iter().filter(may_be_cut).map(|(incarnation, _)| *incarnation).collect();
+            self.unsplit.iter().filter(can_split).map(|(incarnation, _)| *incarnation).collect();
         let report = |incarnation: u64| {
             let parent = self.unsplit.get_mut(&incarnation).expect("it was found on the line above");
             parent.is_reported = true;
@@ -170,9 +190,13 @@ impl Partitions {
     /// Starts a physical split. Returns the row that it replaces.
     pub(crate) fn begin_split(&mut self, incarnation: u64) -> Option<ManifestRow> {
         let parent = self.unsplit.get_mut(&incarnation)?;
-        (parent.is_flushing, parent.is_splitting) = (true, true);
+        assert_eq!(parent.activity, Activity::Idle, "a tree has one writer at a time");
+        assert!(parent.inside.is_none(), "the enclosing physical split ends first");
+        parent.activity = Activity::Splitting;
         for part in &parent.parts {
-            self.map.get_mut(part).into_iter().for_each(|partition| partition.content.begin_flush());
+            if let Some(partition) = self.map.get_mut(part) {
+                partition.content.begin_flush();
+            }
         }
         parent.checkpoint.clone()
     }
@@ -187,7 +211,7 @@ impl Partitions {
 
     fn end_parent_flush(&mut self, incarnation: u64) {
         let Some(parent) = self.unsplit.get_mut(&incarnation) else { return };
-        (parent.is_flushing, parent.is_splitting) = (false, false);
+        parent.activity = Activity::Idle;
         // The physical split failed. Children that split meanwhile are replaced by their own children.
         let is_inside = |(_, parent): &(&u64, &SplitParent)| parent.inside == Some(incarnation);
         let inside: Vec<u64> =
@@ -209,7 +233,9 @@ impl Partitions {
 
     /// Defers the physical split until `until_ns`, after an unreadable page.
     pub(crate) fn defer_split(&mut self, incarnation: u64, until_ns: u64) {
-        self.unsplit.get_mut(&incarnation).into_iter().for_each(|parent| parent.retry_at_ns = until_ns);
+        if let Some(parent) = self.unsplit.get_mut(&incarnation) {
+            parent.retry_at_ns = until_ns;
+        }
     }
 
     /// Whether a parent still has exactly these children.
@@ -219,8 +245,9 @@ impl Partitions {
 
     /// Finishes a physical split: every child has its own tree, and the parent's pages are released.
     pub(crate) fn end_split(&mut self, incarnation: u64) {
-        let SplitParent { frame, segments, .. } =
+        let SplitParent { frame, segments, activity, .. } =
             self.unsplit.remove(&incarnation).expect("a parent exists until its tree is split");
+        assert_eq!(activity, Activity::Splitting);
         self.gone.push(DroppedPartition { unreleased: None, frame, segments });
     }
 
@@ -238,8 +265,10 @@ impl Partitions {
         if !parent.parts.iter().all(|part| self.map.get(part).is_some_and(|part| fits(part))) {
             return false;
         }
-        let (parts, tree) = (parent.parts.clone(), checkpoint.root);
-        (parent.checkpoint, parent.inside) = (Some(checkpoint), None);
+        let parts = parent.parts.clone();
+        let tree = checkpoint.root;
+        parent.checkpoint = Some(checkpoint);
+        parent.inside = None;
         for part in parts {
             self.counted(part, |partition| partition.content.take_tree(memtable, tree));
         }

@@ -46,12 +46,12 @@ impl Commits {
 
     /// A future that resolves when `sequence` is durable.
     pub(crate) fn wait(self: &Rc<Self>, sequence: u64) -> Durable {
-        Durable { commits: Rc::clone(self), sequence, place: None, refused: None }
+        Durable { commits: Rc::clone(self), sequence, waker_index: None, refused: None }
     }
 
     /// A failed future, for a record not appended because the WAL has stopped.
     pub(crate) fn refused(self: &Rc<Self>, reason: WalFailed) -> Durable {
-        Durable { commits: Rc::clone(self), sequence: u64::MAX, place: None, refused: Some(reason) }
+        Durable { commits: Rc::clone(self), sequence: u64::MAX, waker_index: None, refused: Some(reason) }
     }
 
     /// Marks frames up to `durable` as durable and moves their waiters to `woken`.
@@ -80,17 +80,17 @@ impl Commits {
 
 impl Waits {
     /// Registers a waiter for `sequence`, reusing its slot if it has one.
-    fn register(&mut self, sequence: u64, place: &mut Option<usize>, waker: &Waker) {
+    fn register(&mut self, sequence: u64, waker_index: &mut Option<usize>, waker: &Waker) {
         let ahead = usize::try_from(sequence - self.durable - 1).expect("few frames wait to be durable");
         while self.lists.len() <= ahead {
             let list = self.spare.pop().unwrap_or_default();
             self.lists.push_back(list);
         }
         let list = &mut self.lists[ahead];
-        match *place {
+        match *waker_index {
             Some(index) => list[index].clone_from(waker),
             None => {
-                *place = Some(list.len());
+                *waker_index = Some(list.len());
                 list.push(waker.clone());
             }
         }
@@ -104,7 +104,7 @@ pub struct Durable {
     commits: Rc<Commits>,
     sequence: u64,
     /// Index of this future's waker in its frame's list; lists are emptied only as a whole.
-    place: Option<usize>,
+    waker_index: Option<usize>,
     refused: Option<WalFailed>,
 }
 
@@ -120,7 +120,7 @@ impl Future for Durable {
         if let Some(reason) = this.refused.as_ref().or(waits.failed.as_ref()) {
             return Poll::Ready(Err(reason.clone()));
         }
-        waits.register(this.sequence, &mut this.place, context.waker());
+        waits.register(this.sequence, &mut this.waker_index, context.waker());
         Poll::Pending
     }
 }

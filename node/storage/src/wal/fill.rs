@@ -34,8 +34,14 @@ pub(crate) struct WaitingFill {
 
 impl<'a, D: Disk, R: Runtime> SegmentFill<'a, D, R> {
     pub(super) fn new(log: &'a RefCell<Log<D>>, queue: &'a BackgroundQueue<R>, runtime: &'a R) -> Self {
-        let (began_ns, began_at_bytes) = (runtime.now_ns(), log.borrow().ring.written_bytes());
-        SegmentFill { log, queue, runtime, began_ns, began_at_bytes, filled_bytes: Cell::new(0) }
+        SegmentFill {
+            log,
+            queue,
+            runtime,
+            began_ns: runtime.now_ns(),
+            began_at_bytes: log.borrow().ring.written_bytes(),
+            filled_bytes: Cell::new(0),
+        }
     }
 
     async fn until_due(&self, bytes: u64) {
@@ -86,7 +92,9 @@ pub(super) fn wake_if_due<D: Disk>(log: &RefCell<Log<D>>) {
     let due = {
         let log = &mut *log.borrow_mut();
         let is_due = log.waiting_fill.as_ref().is_some_and(|fill| is_due(log, fill.due_at_bytes));
-        log.waiting_fill.take_if(|_| is_due)
+        if is_due { log.waiting_fill.take() } else { None }
     };
-    due.into_iter().for_each(|fill| fill.waker.wake());
+    if let Some(fill) = due {
+        fill.waker.wake();
+    }
 }

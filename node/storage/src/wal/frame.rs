@@ -9,7 +9,7 @@
 //!     12      4  shard
 //!     16     16  cluster
 //!     32      8  run                  drawn at random by each start
-//!     40      4  segment              place of the segment in the log's order, never used twice
+//!     40      4  segment              position of the segment in the log's order, never used twice
 //!     44      4  frame bytes          all of the frame, a multiple of 4096
 //!     48      8  frame sequence       rises by one from frame to frame, over runs too
 //!     56      8  durable              highest sequence known durable when this frame was built
@@ -231,13 +231,16 @@ pub fn open(frame: &[u8]) -> Result<(FrameHeader, u128), FrameFault> {
     if expected != found {
         return Err(FrameFault::Broken { expected, found });
     }
-    let (version, flags) = (u16_at(frame, 4), u16_at(frame, 6));
-    let (key_id, records_bytes) = (u32_at(frame, 8), u32_at(frame, 80));
-    let room = (BlockLayout::of(key_id != 0).content_bytes(frame.len()) - FRAME_HEADER_BYTES) as u64;
+    let version = u16_at(frame, 4);
+    let flags = u16_at(frame, 6);
+    let key_id = u32_at(frame, 8);
+    let records_bytes = u32_at(frame, 80);
+    let records_bytes_max =
+        (BlockLayout::of(key_id != 0).content_bytes(frame.len()) - FRAME_HEADER_BYTES) as u64;
     for (what, value, known) in [
         ("format version", u64::from(version), u64::from(version.clamp(FRAME_VERSION_MIN, FRAME_VERSION))),
         ("flag", u64::from(flags & !(FLAG_RUN_START | FLAG_RESUMES)), 0),
-        ("records length", u64::from(records_bytes), u64::from(records_bytes).min(room)),
+        ("records length", u64::from(records_bytes), u64::from(records_bytes).min(records_bytes_max)),
     ] {
         if value != known {
             return Err(FrameFault::Unsupported { what, found: value });
@@ -396,9 +399,9 @@ mod tests {
                 like[..4].copy_from_slice(&FRAME_MAGIC.to_le_bytes());
                 like[44..48].copy_from_slice(&length.to_le_bytes());
                 let _ = open(&like);
-                let whole = like.len() / BLOCK_BYTES * BLOCK_BYTES;
-                like[44..48].copy_from_slice(&(whole as u32).to_le_bytes());
-                let _ = open(&like[..whole]);
+                let aligned_bytes = like.len() / BLOCK_BYTES * BLOCK_BYTES;
+                like[44..48].copy_from_slice(&(aligned_bytes as u32).to_le_bytes());
+                let _ = open(&like[..aligned_bytes]);
             }
         }
     }

@@ -25,6 +25,7 @@ use super::{
 use crate::{
     engine::EngineStatistics,
     error::{Refused, WalFailed},
+    limits::WRITES_IN_FLIGHT_MAX,
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Histogram};
 use std::{
@@ -76,12 +77,12 @@ enum InFlightFrame {
         records: u32,
     },
     /// The last, empty frame, rewritten in place.
-    Again,
+    Rewrite,
 }
 
 /// One device write.
 pub(crate) struct Write<B> {
-    pub(crate) place: WriteLocation,
+    pub(crate) location: WriteLocation,
     pub(crate) buffer: B,
     pub(crate) bytes: usize,
     /// The lane of the write: the first or second of the two in flight.
@@ -95,7 +96,7 @@ pub(crate) struct Log<D: Disk> {
     identity: Identity,
     pub(crate) ring: SegmentRing,
     pub(crate) commits: Rc<Commits>,
-    pub(crate) fresh: TailCache,
+    pub(crate) tail_cache: TailCache,
     pub(crate) records: RecordIndex,
     /// Frames that wait to be written, in order; the last one takes records.
     queue: VecDeque<OpenFrame<D::Buffer>>,
@@ -112,7 +113,7 @@ pub(crate) struct Log<D: Disk> {
     quiet_since_ns: u64,
     /// Buffer and location of the empty frame, while it is the last frame.
     empty: Option<D::Buffer>,
-    empty_place: Option<WriteLocation>,
+    empty_location: Option<WriteLocation>,
     run_started: bool,
     /// Whether a frame is needed to announce released segments.
     release_wanted: bool,
@@ -142,6 +143,7 @@ impl<D: Disk> Log<D> {
         checkpoint: u64,
     ) -> Self {
         let RecoveredWal { last, previous, version, .. } = *found;
+        assert!(found.checkpoint <= checkpoint, "recovery has rejected a page file that is behind the WAL");
         Log {
             empty: Some(disk.buffer(BLOCK_BYTES)),
             records: RecordIndex::new(config.layout()),
@@ -150,7 +152,7 @@ impl<D: Disk> Log<D> {
             identity,
             ring,
             commits: Commits::new(last),
-            fresh: TailCache::default(),
+            tail_cache: TailCache::default(),
             queue: VecDeque::new(),
             pool: Vec::new(),
             flights: [None, None],
@@ -160,7 +162,7 @@ impl<D: Disk> Log<D> {
             covered: last,
             to_cover: last,
             quiet_since_ns: 0,
-            empty_place: None,
+            empty_location: None,
             run_started: false,
             release_wanted: false,
             checkpoint,
@@ -195,6 +197,7 @@ impl<D: Disk> Log<D> {
             self.queue.push_back(OpenFrame { buffer, used: FRAME_HEADER_BYTES, records: 0, is_ended: false });
         }
         let frame = self.queue.back_mut().expect("a frame takes records");
+        assert!(!frame.is_ended, "replay relies on the frame boundary that `end_frame` set");
         let space = &mut frame.buffer[frame.used..frame.used + bytes];
         write_record(space, header, checksum, payload_bytes, fill);
         frame.used += bytes;
@@ -241,7 +244,7 @@ impl<D: Disk> Log<D> {
         Ok(joins)
     }
 
-    /// Whether the frame being built has room for `bytes` more.
+    /// Whether the frame being built has space for `bytes` more.
     fn joins(&self, bytes: usize) -> bool {
         self.queue.back().is_some_and(|frame| {
             !frame.is_ended && self.stored_bytes(frame.used + bytes) <= frame.buffer.len()
@@ -256,7 +259,8 @@ impl<D: Disk> Log<D> {
     /// The reserve that this class must leave: bytes in the last segment, and unused files, since the next start needs
     /// one on a full disk.
     fn reserve_for(&self, class: Class) -> (usize, usize) {
-        let (starved, reserve) = (self.ring.is_starved(), self.config.reserve_bytes());
+        let starved = self.ring.is_starved();
+        let reserve = self.config.reserve_bytes();
         let segment_bytes = self.config.segment_bytes as usize;
         let system = segment_bytes / SYSTEM_SEGMENT_PART / BLOCK_BYTES * BLOCK_BYTES;
         let for_higher = match class {
@@ -326,8 +330,9 @@ impl<D: Disk> Log<D> {
 
     /// The next write, if one may be submitted now.
     pub(crate) fn next_write(&mut self, now_ns: u64) -> Option<Write<D::Buffer>> {
-        let again = self.flights.iter().flatten().any(|flight| matches!(flight, InFlightFrame::Again));
-        if again
+        let is_rewriting =
+            self.flights.iter().flatten().any(|flight| matches!(flight, InFlightFrame::Rewrite));
+        if is_rewriting
             || self.in_flight() >= self.config.writes_in_flight_max as u64
             || self.is_gathering()
             || self.commits.failed().is_some()
@@ -357,11 +362,11 @@ impl<D: Disk> Log<D> {
 
     fn next_full(&mut self) -> Option<Write<D::Buffer>> {
         let bytes = self.stored_bytes(self.queue.front()?.used);
-        let place = self.ring.place(self.sequence_next, bytes)?;
+        let location = self.ring.allocate(self.sequence_next, bytes)?;
         let frame = self.queue.pop_front().expect("the queue is not empty");
-        self.empty_place = None;
+        self.empty_location = None;
         self.to_cover = self.sequence_next;
-        Some(self.seal(place, frame.buffer, frame.used, frame.records))
+        Some(self.seal(location, frame.buffer, frame.used, frame.records))
     }
 
     /// The next empty frame: the first frame of the run, one that covers the last frame, or the last empty frame again.
@@ -369,74 +374,84 @@ impl<D: Disk> Log<D> {
         if self.in_flight() > 0 {
             return None;
         }
+        assert!(self.queue.is_empty(), "records go before an empty frame");
+        assert!(self.flights.iter().all(Option::is_none));
         let uncovered = self.covered < self.to_cover;
-        let now = !self.run_started || self.release_wanted || (self.closing && uncovered);
-        if !now && (self.closing || now_ns < self.idle_at_ns()) {
+        let is_urgent = !self.run_started || self.release_wanted || (self.closing && uncovered);
+        if !is_urgent && (self.closing || now_ns < self.idle_at_ns()) {
             return None;
         }
         if self.run_started && !uncovered && !self.release_wanted {
-            let place = self.empty_place?;
+            let location = self.empty_location?;
             let buffer = self.empty.take().expect("the empty frame is not being written");
-            self.flights[0] = Some(InFlightFrame::Again);
+            self.flights[0] = Some(InFlightFrame::Rewrite);
             self.statistics.rewritten_bytes += BLOCK_BYTES as u64;
-            return Some(Write { place, buffer, bytes: BLOCK_BYTES, lane: 0 });
+            return Some(Write { location, buffer, bytes: BLOCK_BYTES, lane: 0 });
         }
-        let place = self.ring.place(self.sequence_next, BLOCK_BYTES)?;
-        self.empty_place = Some(place);
+        let location = self.ring.allocate(self.sequence_next, BLOCK_BYTES)?;
+        self.empty_location = Some(location);
         if !self.run_started {
             self.to_cover = self.sequence_next;
         }
         let buffer = self.empty.take().expect("the empty frame is not being written");
         self.statistics.frames_empty += 1;
-        Some(self.seal(place, buffer, FRAME_HEADER_BYTES, 0))
+        Some(self.seal(location, buffer, FRAME_HEADER_BYTES, 0))
     }
 
     /// Fills in the header of the next frame.
     fn seal(
         &mut self,
-        place: WriteLocation,
+        location: WriteLocation,
         mut buffer: D::Buffer,
         used: usize,
         records: u32,
     ) -> Write<D::Buffer> {
+        let sequence = self.sequence_next;
+        let durable = self.commits.durable();
+        let lane = self.lane(sequence);
+        // Recovery takes damage further back than this for corruption, and not for a torn write.
+        assert!(self.in_flight() < WRITES_IN_FLIGHT_MAX as u64, "frame N+2 waits until N is durable");
+        assert!(self.flights[lane].is_none());
+        assert!(self.commits.failed().is_none(), "a WAL that has failed writes nothing more");
+        assert!(self.covered <= durable, "a frame never records less as durable than the one before");
+        assert_eq!(records == 0, used == FRAME_HEADER_BYTES);
         let bytes = self.stored_bytes(used);
         buffer[used..bytes].fill(0);
-        let sequence = self.sequence_next;
         let header = FrameHeader {
             version: self.versions.present(),
-            run_start: !self.run_started && place.offset == 0,
-            resumes: !self.run_started && place.offset > 0,
+            run_start: !self.run_started && location.offset == 0,
+            resumes: !self.run_started && location.offset > 0,
             key_id: self.identity.cipher.as_ref().map_or(0, |cipher| cipher.keys.current_id()),
             shard: self.identity.shard.0.into(),
             cluster: self.identity.cluster,
             run: self.identity.run,
-            segment: place.segment,
+            segment: location.segment,
             frame_bytes: u32::try_from(bytes).expect("frames are at most a few MiB"),
             sequence,
-            durable: self.commits.durable(),
+            durable,
             previous: self.previous,
             records_bytes: u32::try_from(used - FRAME_HEADER_BYTES).expect("frames are at most a few MiB"),
             record_count: records,
-            offset: u32::try_from(place.offset).expect("segments are at most 4 GiB"),
+            offset: u32::try_from(location.offset).expect("segments are at most 4 GiB"),
             oldest_segment: self.ring.release(sequence),
             node: self.identity.node,
             checkpoint: self.checkpoint,
         };
         self.release_wanted = false;
-        self.fresh.note(sequence, &buffer[FRAME_HEADER_BYTES..used]);
-        let location = FrameLocation { frame: sequence, segment: place.segment, offset: place.offset };
-        self.records.add_frame(location, &buffer[FRAME_HEADER_BYTES..used]);
+        self.tail_cache.add_frame(sequence, &buffer[FRAME_HEADER_BYTES..used]);
+        let frame_location =
+            FrameLocation { frame: sequence, segment: location.segment, offset: location.offset };
+        self.records.add_frame(frame_location, &buffer[FRAME_HEADER_BYTES..used]);
         self.records.trim(self.ring.index().first().unwrap_or(0));
         self.previous = frame::seal_with(self.identity.cipher.as_deref(), &header, &mut buffer[..bytes]);
         self.covered = header.durable;
         self.run_started = true;
         self.sequence_next += 1;
-        let lane = self.lane(sequence);
         self.flights[lane] = Some(InFlightFrame::Frame { sequence, records });
         self.statistics.frames += 1;
         self.statistics.records += u64::from(records);
         self.statistics.frame_bytes += bytes as u64;
-        Write { place, buffer, bytes, lane }
+        Write { location, buffer, bytes, lane }
     }
 
     /// Marks the write on `lane` as durable and moves its waiters to `woken`.
@@ -447,12 +462,15 @@ impl<D: Disk> Log<D> {
         } else if buffer.len() == self.config.frame_bytes {
             self.pool.push(buffer);
         }
-        let InFlightFrame::Frame { .. } = flight else { return };
-        let still = |flight: &Option<InFlightFrame>| match flight {
+        let InFlightFrame::Frame { sequence, .. } = flight else { return };
+        assert!(sequence > self.commits.durable(), "a frame is not acknowledged before its write completes");
+        assert!(sequence < self.sequence_next);
+        let sequence_of = |flight: &Option<InFlightFrame>| match flight {
             Some(InFlightFrame::Frame { sequence, .. }) => Some(*sequence),
             _ => None,
         };
-        let durable = self.flights.iter().filter_map(still).min().unwrap_or(self.sequence_next) - 1;
+        let durable = self.flights.iter().filter_map(sequence_of).min().unwrap_or(self.sequence_next) - 1;
+        assert!(durable >= self.commits.durable());
         if durable > self.commits.durable() && self.commits.failed().is_none() {
             self.commits.advance(durable, woken);
             while self.unpins.front().is_some_and(|&(frame, _)| frame <= durable) {
@@ -499,19 +517,23 @@ impl<D: Disk> Log<D> {
 
     /// Removes a pin on `segment` once `frame` is durable.
     pub(crate) fn unpin_when_durable(&mut self, frame: u64, segment: u32) {
+        // `written` takes them from the front, and only when a further frame becomes durable.
+        assert!(frame > self.commits.durable());
+        assert!(self.unpins.back().is_none_or(|&(last, _)| last <= frame));
         self.unpins.push_back((frame, segment));
     }
 
     /// Records a durable checkpoint. The segments it freed are released in an upcoming frame.
     pub(crate) fn checkpointed(&mut self, checkpoint: u64) {
+        assert!(checkpoint >= self.checkpoint, "checkpoints become durable in order");
         self.checkpoint = checkpoint;
         self.announce_soon();
     }
 
     /// Retains the WAL from this frame on for a tailing reader.
     pub(crate) fn hold_from(&mut self, frame: u64) {
-        let place = self.ring.index().before(frame);
-        self.ring.hold_from(place.map_or(0, |place| place.segment));
+        let location = self.ring.index().before(frame);
+        self.ring.hold_from(location.map_or(0, |location| location.segment));
         self.announce_soon();
     }
 
@@ -537,7 +559,7 @@ impl<D: Disk> Log<D> {
 
     /// The first frame that is not yet readable. A trailing empty frame may be being rewritten in place.
     pub(crate) fn unreadable_from(&self) -> u64 {
-        let last = self.sequence_next - u64::from(self.empty_place.is_some());
+        let last = self.sequence_next - u64::from(self.empty_location.is_some());
         last.min(self.commits.durable() + 1)
     }
 
@@ -571,6 +593,7 @@ impl<D: Disk> Log<D> {
 
     /// Records that the writer has exited, so nothing more will become durable.
     pub(crate) fn finish(&mut self, woken: &mut Vec<Waker>) {
+        assert!(self.ended(), "the writer exits only after a failure, or with all frames durable");
         self.finished = true;
         self.fail(WalFailed::Closed, woken);
         woken.append(&mut self.closers);
@@ -587,7 +610,10 @@ impl<D: Disk> Log<D> {
 
     /// Why the WAL has stopped, if it has.
     pub(crate) fn stopped(&self) -> Option<WalFailed> {
-        self.commits.failed().or(self.closing.then_some(WalFailed::Closed))
+        match self.commits.failed() {
+            None if self.closing => Some(WalFailed::Closed),
+            failed => failed,
+        }
     }
 
     pub(crate) fn set_writer(&mut self, waker: &Waker) {

@@ -2,8 +2,8 @@
 //!
 //! [`record`] and [`frame`] define the format, and `split` the payload of split records. `segment` manages the files
 //! and `index` locates frames. `log` and `writer` write; `commit` wakes waiters. `recovery` replays through `reader`,
-//! and `salvage` reads what remains of a corrupt WAL. `later` rejects newer formats. `fresh` buffers the newest records
-//! for a tailing reader.
+//! and `salvage` reads what remains of a corrupt WAL. `newer_version` rejects newer formats. `tail_cache` buffers the
+//! newest records for a tailing reader.
 //!
 //! The WAL sees partitions only as ids and does not interpret entries.
 
@@ -109,11 +109,12 @@ impl WalConfig {
 
     pub(crate) fn check(&self) -> Result<(), OpenError> {
         let block = BLOCK_BYTES as u64;
-        let whole = |bytes: u64| bytes != 0 && bytes.is_multiple_of(block);
-        let (frame_bytes, frame_bytes_max) = (self.frame_bytes as u64, self.frame_bytes_max as u64);
+        let is_aligned = |bytes: u64| bytes != 0 && bytes.is_multiple_of(block);
+        let frame_bytes = self.frame_bytes as u64;
+        let frame_bytes_max = self.frame_bytes_max as u64;
         for (holds, reason) in [
             (
-                whole(self.segment_bytes) && whole(frame_bytes) && whole(frame_bytes_max),
+                is_aligned(self.segment_bytes) && is_aligned(frame_bytes) && is_aligned(frame_bytes_max),
                 "sizes must be multiples of 4096",
             ),
             (self.segment_bytes <= u64::from(u32::MAX), "a segment must be smaller than 4 GiB"),

@@ -21,8 +21,10 @@ pub async fn reject_newer<D: Disk>(disk: &D) -> Result<(), OpenError> {
         }
         let mut reader = Reader::new(disk.clone(), file_bytes, BLOCK_BYTES);
         let block = reader.piece(file, 0, BLOCK_BYTES).await?;
-        let claim = frame::claim(block, STORED_FRAME_BYTES_MAX).filter(|_| u16_at(block, 4) > FRAME_VERSION);
-        let Some(claim) = claim.filter(|claim| claim.frame_bytes as u64 <= file_bytes) else { continue };
+        let Some(claim) = frame::claim(block, STORED_FRAME_BYTES_MAX) else { continue };
+        if u16_at(block, 4) <= FRAME_VERSION || claim.frame_bytes as u64 > file_bytes {
+            continue;
+        }
         // A corrupt frame proves nothing.
         if let Err(FrameFault::Unsupported { what, found }) =
             frame::open(reader.piece(file, 0, claim.frame_bytes).await?)
@@ -70,7 +72,8 @@ mod tests {
     }
 
     fn refused(content: Vec<u8>) -> Option<OpenError> {
-        let (disk, runtime) = (MemoryDisk::automatic(), TestRuntime::new(1));
+        let disk = MemoryDisk::automatic();
+        let runtime = TestRuntime::new(1);
         runtime.block_on(&disk, disk.create(FILE, FILE_BYTES as u64, &evenkeel_host::Unpaced)).unwrap();
         disk.set_content(FILE, content.clone());
         let result = runtime.block_on(&disk, reject_newer(&disk));

@@ -82,7 +82,8 @@ impl<D: Disk> Reader<D> {
             Some(window) if window.covers(file, offset, bytes) => window,
             Some(window) if window.covers(file, offset, 1) => {
                 let mut buffer = window.rest(offset).to_vec();
-                let (from, missing) = (offset + buffer.len() as u64, bytes - buffer.len());
+                let from = offset + buffer.len() as u64;
+                let missing = bytes - buffer.len();
                 let next = self.load(file, from, missing, Some(window.buffer)).await?;
                 buffer.extend_from_slice(&self.window.insert(next).rest(from)[..missing]);
                 return Ok(&self.joined.insert(Window { file, start: offset, buffer }).buffer);

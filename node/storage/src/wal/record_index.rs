@@ -78,8 +78,10 @@ fn abbreviate(id: PartitionId) -> u16 {
 impl Chunk {
     /// The relative offset of a record, if it fits into this chunk.
     fn relative(&self, at: FrameLocation) -> Option<u16> {
-        let fits = self.start.segment == at.segment && self.entries.len() < CHUNK_ENTRIES;
-        u16::try_from(fits.then(|| at.offset - self.start.offset)? / RECORD_ALIGN_BYTES as u64).ok()
+        if self.start.segment != at.segment || self.entries.len() >= CHUNK_ENTRIES {
+            return None;
+        }
+        u16::try_from((at.offset - self.start.offset) / RECORD_ALIGN_BYTES as u64).ok()
     }
 
     fn extent(&self, entry: &IndexedEntry) -> RecordExtent {
@@ -110,18 +112,21 @@ impl RecordIndex {
         let mut used = FRAME_HEADER_BYTES;
         while let Ok((record, bytes)) = read_record(records) {
             if record.header.kind == RecordKind::Entry {
-                let (first, last) =
-                    (self.layout.stored_offset(used), self.layout.stored_offset(used + bytes - 1));
+                let first = self.layout.stored_offset(used);
+                let last = self.layout.stored_offset(used + bytes - 1);
                 let at = FrameLocation { offset: at.offset + first as u64, ..at };
                 self.add_entry(at, record.header.partition, record.header.slot, last + 1 - first);
             }
-            (records, used) = (&records[bytes..], used + bytes);
+            records = &records[bytes..];
+            used += bytes;
         }
     }
 
     fn add_entry(&mut self, at: FrameLocation, id: PartitionId, slot: Slot, bytes: usize) {
         let offset = self.chunks.back().and_then(|chunk| chunk.relative(at)).unwrap_or_else(|| {
-            self.chunks.back_mut().into_iter().for_each(|chunk| chunk.entries.shrink_to_fit());
+            if let Some(full) = self.chunks.back_mut() {
+                full.entries.shrink_to_fit();
+            }
             let entries = Vec::with_capacity(CHUNK_ENTRIES);
             self.chunks.push_back(Chunk { start: at, last_frame: at.frame, entries });
             0
@@ -140,7 +145,8 @@ impl RecordIndex {
             self.chunks.pop_front_if(|chunk| chunk.last_frame < oldest_frame || self.bytes > bytes_max)
         {
             self.bytes -= size_of_val(&chunk.entries[..]) as u64;
-            (self.first_frame, self.trimmed) = (Some(chunk.last_frame + 1), self.trimmed + 1);
+            self.first_frame = Some(chunk.last_frame + 1);
+            self.trimmed += 1;
             self.close();
         }
     }
@@ -157,7 +163,8 @@ impl RecordIndex {
 
     /// Adds the index of the frames just before the first.
     pub(crate) fn prepend(&mut self, earlier: RecordIndex) {
-        (self.first_frame, self.bytes) = (earlier.first_frame, self.bytes + earlier.bytes);
+        self.first_frame = earlier.first_frame;
+        self.bytes += earlier.bytes;
         for mut chunk in earlier.chunks.into_iter().rev() {
             chunk.entries.shrink_to_fit();
             self.chunks.push_front(chunk);
@@ -181,7 +188,8 @@ impl RecordIndex {
     pub(crate) fn advance(&self, search: &mut Search) -> bool {
         let chunk = search.next_chunk.checked_sub(self.trimmed).and_then(|at| self.chunks.get(at));
         let Some(chunk) = chunk.filter(|chunk| chunk.start.frame <= search.last_frame) else { return false };
-        let (first, last) = (search.slots.start().0, search.slots.end().0);
+        let first = search.slots.start().0;
+        let last = search.slots.end().0;
         let matches = chunk.entries.iter().filter(|entry| {
             entry.partition == search.partition
                 && u64::from(entry.slot.wrapping_sub(first as u16)) <= last - first

@@ -62,7 +62,7 @@ pub(crate) struct RecoveredWal {
     /// A file number that is not in use.
     pub(crate) file_next: u32,
     /// The unacknowledged tail.
-    pub(crate) cut: Option<TornTail>,
+    pub(crate) torn_tail: Option<TornTail>,
     /// Frames in the chain.
     pub(crate) frames: u64,
     /// Their bytes.
@@ -77,7 +77,7 @@ pub(crate) struct RecoveredWal {
     /// The end of the last live segment, if a run may resume there.
     pub(crate) end: Option<End>,
     /// A file in `leaving` that holds only a frame of the unacknowledged tail.
-    pub(crate) void: Option<FileId>,
+    pub(crate) torn_file: Option<FileId>,
 }
 
 /// Where a run can resume the last segment.
@@ -207,7 +207,8 @@ pub(crate) async fn recover<D: Disk, R: Runtime>(
     recovery.read_heads().await?;
     let start = recovery.oldest_needed().await?;
     let (mut found, _) = recovery.walk(start, replay).await?;
-    (found.index, found.read_bytes) = (recovery.index, recovery.reader.read_bytes());
+    found.index = recovery.index;
+    found.read_bytes = recovery.reader.read_bytes();
     make_durable(disk, &found).await?;
     Ok(found)
 }
@@ -243,7 +244,6 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         files.sort_unstable();
         let reader = Reader::new(disk.clone(), segment_bytes, RECOVERY_READ_BYTES);
         let runtime = runtime.clone();
-        let (heads, index) = Default::default();
         Ok(Recovery {
             runtime,
             identity: identity.clone(),
@@ -252,8 +252,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             segment_bytes,
             files,
             file_next,
-            heads,
-            index,
+            heads: Vec::new(),
+            index: FrameIndex::default(),
             incarnation: 0,
             skipped: None,
         })
@@ -375,12 +375,12 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         self.add_retained(oldest, &mut found.live);
         // A torn write and a damaged frame look alike. Taking damage for the end of the log would silently drop
         // acknowledged writes, so the rest of the WAL is searched for proof.
-        found.cut = self.check_end(&at, &found.live).await?;
+        found.torn_tail = self.check_end(&at, &found.live).await?;
         self.sort_files(oldest, &mut found);
         found.segment_next = found.segment_next.max(self.incarnation + 1);
-        found.void = self.heads.last().map(|newest| newest.file).filter(|&file| file != at.head.file);
+        found.torn_file = self.heads.last().map(|newest| newest.file).filter(|&file| file != at.head.file);
         found.end =
-            found.void.is_none().then_some(End { offset: at.offset, incarnation: self.incarnation + 1 });
+            found.torn_file.is_none().then_some(End { offset: at.offset, incarnation: self.incarnation + 1 });
         Ok((found, oldest))
     }
 
@@ -398,7 +398,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         let mut stated_at = 0;
         while let Some((header, checksum)) = self.next_frame(&at).await? {
             if header.oldest_segment > oldest {
-                (oldest, stated_at) = (header.oldest_segment, at.offset);
+                oldest = header.oldest_segment;
+                stated_at = at.offset;
             }
             at.pass(&header, checksum);
         }
@@ -474,8 +475,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         self.incarnation = self.incarnation.max(header.segment) + u32::from(header.resumes);
         let offset = u64::from(header.offset);
         let bytes = self.reader.piece(file, offset, header.frame_bytes as usize).await?;
-        let place = RecordLocation { segment: header.segment, frame: header.sequence };
-        self.index.note(FrameLocation { frame: place.frame, segment: place.segment, offset });
+        let location = RecordLocation { segment: header.segment, frame: header.sequence };
+        self.index.add(FrameLocation { frame: location.frame, segment: location.segment, offset });
         let cipher = self.identity.cipher.as_deref();
         if cipher.is_some_and(|cipher| header.key_id < cipher.oldest_key_id.get()) {
             // Its key is retired, so its segment was released, even if the frames that said so are lost.
@@ -493,7 +494,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
                 if is_split && self.runtime.mutant_enabled(mutants::SPLIT_RECORD_IGNORED) {
                     return Ok(());
                 }
-                replay.record(place, &record)
+                replay.record(location, &record)
             });
         }
         if result.is_ok() && count != u64::from(header.record_count) {
@@ -524,7 +525,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         // A later start found a chain that this replay has not reached, so frames have been lost since.
         let newer = |head: &&Head| head.header.run_start && head.header.segment > at.head.header.segment;
         if let Some(head) = self.heads.iter().find(newer) {
-            let (file, sequence) = (head.file, head.header.sequence);
+            let file = head.file;
+            let sequence = head.header.sequence;
             return Err(corrupt(format!(
                 "a run in {file} that begins with frame {sequence}, after a different frame"
             )));
@@ -540,13 +542,13 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         if behind.intact > 0 && self.runtime.mutant_enabled(mutants::CUT_TAKEN_FOR_DAMAGE) {
             return Err(corrupt("a cut that is taken for damage".to_owned()));
         }
-        let cut = TornTail {
+        let torn_tail = TornTail {
             file: at.head.file,
             offset: at.offset,
             frame_sequence: at.sequence,
             frames_intact: behind.intact,
         };
-        Ok((behind.intact > 0 || behind.torn).then_some(cut))
+        Ok((behind.intact > 0 || behind.torn).then_some(torn_tail))
     }
 
     /// Searches past the chain's end, and in files outside it, for intact frames that record `sequence` as durable.
@@ -585,13 +587,13 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         let in_place = u64::from(claim.offset) == offset;
         // Writes in flight can complete in any order, so an intact later frame proves nothing by itself. It is evidence
         // only if it was written after the missing one was durable.
-        let cut = in_place && same_run && claim.sequence >= sequence;
+        let is_tail = in_place && same_run && claim.sequence >= sequence;
         let is_evidence = claim.durable >= sequence && (in_place || same_run);
-        if !cut && !is_evidence {
+        if !is_tail && !is_evidence {
             return Ok(step);
         }
         let Ok((header, _)) = self.claimed(file, offset, &claim).await? else {
-            behind.torn |= cut;
+            behind.torn |= is_tail;
             return Ok(step);
         };
         let same = header.cluster == self.identity.cluster
@@ -609,7 +611,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
                 ),
             });
         }
-        behind.intact += u64::from(same && cut);
+        behind.intact += u64::from(same && is_tail);
         Ok(u64::from(header.frame_bytes))
     }
 

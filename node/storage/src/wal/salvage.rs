@@ -75,12 +75,14 @@ struct Walk<'a, P> {
 impl<P: Replay> Walk<'_, P> {
     /// Records the frames from the next one to `last` as lost.
     fn miss(&mut self, last: u64) {
-        let ((file, offset), first) = (self.at, self.next);
+        let (file, offset) = self.at;
+        let first = self.next;
         self.found.gaps.push(Gap { file, offset, first, last, had_records: true });
         if !self.ignores_gaps {
             self.replay.gap(last);
         }
-        (self.next, self.previous) = (last + 1, None);
+        self.next = last + 1;
+        self.previous = None;
     }
 }
 
@@ -100,7 +102,8 @@ pub(crate) async fn salvage<D: Disk, R: Runtime>(
     let mut recovery = Recovery::new(disk, runtime, identity, segment_bytes).await?;
     let survey = recovery.survey().await?;
     let mut found = recovery.replay_segments(&survey, survey.durable.max(durable), replay).await?;
-    (found.index, found.read_bytes) = (recovery.index, recovery.reader.read_bytes());
+    found.index = recovery.index;
+    found.read_bytes = recovery.reader.read_bytes();
     make_durable(disk, &found).await?;
     Ok(found)
 }
@@ -171,8 +174,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         }
         for (index, scan) in log.iter().enumerate() {
             let later = log[index..].iter().filter(|later| later.first.run != scan.first.run);
-            let void = later.map(|later| later.first.sequence).min().unwrap_or(u64::MAX);
-            if !self.replay_frames(scan, void, durable, &mut walk).await? {
+            let superseded_from = later.map(|later| later.first.sequence).min().unwrap_or(u64::MAX);
+            if !self.replay_frames(scan, superseded_from, durable, &mut walk).await? {
                 break;
             }
         }
@@ -185,7 +188,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         let is_intact = log.last().is_some_and(|newest| newest.file == last)
             && found.gaps.iter().all(|gap| gap.file != last);
         found.end = is_intact.then_some(End { offset, incarnation: self.incarnation + 1 });
-        (found.last, found.previous) = (walk.next - 1, walk.previous.unwrap_or(0));
+        found.last = walk.next - 1;
+        found.previous = walk.previous.unwrap_or(0);
         for &file in self.files.iter().filter(|file| found.live.iter().all(|live| live.file != **file)) {
             let is_needed = |((segment, of), _): (&(u32, FileId), &SegmentFrames)| {
                 *of == file && *segment >= survey.oldest
@@ -197,16 +201,16 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         Ok(found)
     }
 
-    /// Replays a segment's frames up to `void`; returns whether the WAL may continue after it.
+    /// Replays a segment's frames up to `superseded_from`; returns whether the WAL may continue after it.
     async fn replay_frames<P: Replay>(
         &mut self,
         scan: &SegmentFrames,
-        void: u64,
+        superseded_from: u64,
         durable: u64,
         walk: &mut Walk<'_, P>,
     ) -> Result<bool, OpenError> {
         let SegmentFrames { file, mut first, .. } = *scan;
-        if first.sequence >= void {
+        if first.sequence >= superseded_from {
             return Ok(true);
         }
         walk.found.live.push(LiveSegment { sequence: first.segment, file, first_frame: first.sequence });
@@ -219,21 +223,23 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             let is_empty = is_empty_frame(block, &first, offset, walk.next);
             let claim =
                 frame::claim(block, STORED_FRAME_BYTES_MAX).filter(|claim| u64::from(claim.offset) == offset);
-            let whole = match claim {
+            let intact = match claim {
                 Some(claim) => self.claimed(file, offset, &claim).await?.ok(),
                 None => None,
             };
-            let Some((header, checksum)) = whole.filter(|(header, _)| header.segment == first.segment) else {
+            let Some((header, checksum)) = intact.filter(|(header, _)| header.segment == first.segment)
+            else {
                 if is_empty {
                     let frame = walk.next;
                     walk.found.gaps.push(Gap { file, offset, first: frame, last: frame, had_records: false });
-                    (walk.next, walk.previous) = (frame + 1, None);
+                    walk.next = frame + 1;
+                    walk.previous = None;
                     walk.at = (file, offset + BLOCK_BYTES as u64);
                 }
                 offset += BLOCK_BYTES as u64;
                 continue;
             };
-            if header.sequence >= void {
+            if header.sequence >= superseded_from {
                 return Ok(true);
             }
             offset += u64::from(header.frame_bytes);
@@ -243,7 +249,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             let continues = header.sequence == walk.next
                 && walk.previous.is_none_or(|previous| previous == header.previous);
             if !continues {
-                if walk.next > durable && void == u64::MAX {
+                if walk.next > durable && superseded_from == u64::MAX {
                     // Two frames were being written, and the first of them is torn.
                     return Ok(false);
                 }
@@ -259,7 +265,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             walk.found.version = header.version;
             walk.found.bytes += u64::from(header.frame_bytes);
             walk.found.checkpoint = walk.found.checkpoint.max(header.checkpoint);
-            (walk.next, walk.previous) = (header.sequence + 1, Some(checksum));
+            walk.next = header.sequence + 1;
+            walk.previous = Some(checksum);
             walk.at = (file, offset);
         }
         Ok(true)

@@ -64,18 +64,40 @@ pub(crate) struct SegmentRing {
     /// The files released since startup, and how many were recycled.
     released: Vec<FileId>,
     recycled: u64,
-    /// The file that is being created.
-    preparing: Option<FileId>,
+    next_file: NextFile,
     /// Whether this run has had all its spare files at some point.
     was_ready: bool,
-    /// File creation failed on a full disk and is being retried.
-    starved: bool,
     held: Option<RetainedSegments>,
     retains: bool,
     /// The newest segment that must not be retained, or 0.
     unretained: u32,
     /// Bytes of all frames so far; an estimate for those of earlier runs.
     written: u64,
+}
+
+/// The creation of a segment file. At most one is in progress.
+///
+/// ```text
+/// Idle ── wanted ──► Creating ── preparation_failed ──► Retrying
+///  ▲                    │                                  │
+///  └───── prepared ─────┴──────────────────────────────────┘
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum NextFile {
+    #[default]
+    Idle,
+    Creating(FileId),
+    /// An attempt has failed, so the disk counts as full.
+    Retrying(FileId),
+}
+
+impl NextFile {
+    fn file(self) -> Option<FileId> {
+        match self {
+            NextFile::Idle => None,
+            NextFile::Creating(file) | NextFile::Retrying(file) => Some(file),
+        }
+    }
 }
 
 /// Segment retention for a tailing reader.
@@ -113,6 +135,7 @@ impl SegmentRing {
 
     /// Continues the last live segment at `offset`. The start uses up the sequence `incarnation`, as if it had opened a segment.
     pub(crate) fn resume(&mut self, offset: u64, incarnation: u32) {
+        assert!(offset < self.segment_bytes, "a run resumes only a segment with free space");
         self.offset = offset;
         self.sequence_next = self.sequence_next.max(incarnation + 1);
     }
@@ -157,7 +180,7 @@ impl SegmentRing {
     }
 
     /// Allocates space for `frame`, opening a new segment if needed. `None` while no file is ready.
-    pub(crate) fn place(&mut self, frame: u64, frame_bytes: usize) -> Option<WriteLocation> {
+    pub(crate) fn allocate(&mut self, frame: u64, frame_bytes: usize) -> Option<WriteLocation> {
         let frame_bytes = frame_bytes as u64;
         assert!(frame_bytes <= self.segment_bytes, "a frame fits into a segment");
         if self.offset + frame_bytes > self.segment_bytes {
@@ -171,11 +194,11 @@ impl SegmentRing {
             self.offset = 0;
         }
         let current = self.live.back().expect("a segment was opened").segment;
-        let place = WriteLocation { file: current.file, offset: self.offset, segment: current.sequence };
-        self.index.note(FrameLocation { frame, segment: place.segment, offset: place.offset });
+        let location = WriteLocation { file: current.file, offset: self.offset, segment: current.sequence };
+        self.index.add(FrameLocation { frame, segment: location.segment, offset: location.offset });
         self.offset += frame_bytes;
         self.written += frame_bytes;
-        Some(place)
+        Some(location)
     }
 
     /// Bytes of the last live segment that are not used.
@@ -191,23 +214,24 @@ impl SegmentRing {
     /// Forgets a recycled file's segment and all earlier ones, which are no longer contiguous with the WAL.
     fn overwrite(&mut self, file: FileId) {
         if let Some(at) = self.past.iter().position(|past| past.file == file) {
-            self.past.drain(..=at).next_back().into_iter().for_each(|last| self.index.forget(last.sequence));
+            self.index.forget(self.past[at].sequence);
+            self.past.drain(..=at);
         }
     }
 
-    /// Whether [`place`](Self::place) would succeed now.
+    /// Whether [`allocate`](Self::allocate) would succeed now.
     pub(crate) fn is_ready(&self, frame_bytes: usize) -> bool {
         self.offset + frame_bytes as u64 <= self.segment_bytes || !self.free.is_empty()
     }
 
     /// Whether a file is being created without problems so far.
     pub(crate) fn is_preparing(&self) -> bool {
-        self.preparing.is_some() && !self.starved
+        matches!(self.next_file, NextFile::Creating(_))
     }
 
     /// The file that is being created, if a frame of this size has to wait for it.
     pub(crate) fn awaited(&self, frame_bytes: usize) -> Option<FileId> {
-        self.preparing.filter(|_| !self.is_ready(frame_bytes))
+        if self.is_ready(frame_bytes) { None } else { self.next_file.file() }
     }
 
     /// Retains segments for a tailing reader while at most `live_max` are live.
@@ -217,7 +241,9 @@ impl SegmentRing {
 
     /// The reader needs no segment before this one.
     pub(crate) fn hold_from(&mut self, segment: u32) {
-        self.held.iter_mut().for_each(|held| held.from = segment);
+        if let Some(held) = &mut self.held {
+            held.from = segment;
+        }
     }
 
     /// The oldest segment that a tailing reader or a partition needs.
@@ -243,7 +269,7 @@ impl SegmentRing {
 
     /// Whether unneeded segments are retained. Never on a full disk.
     pub(crate) fn is_retaining(&self) -> bool {
-        self.retains && !self.starved
+        self.retains && !self.is_starved()
     }
 
     /// The oldest pinned segment, or else the current one. Recovery needs no earlier one.
@@ -267,15 +293,21 @@ impl SegmentRing {
     /// Whether the oldest segment is retained for the reader. Never on a full disk.
     fn is_held(&self) -> bool {
         let is_in_time = |held: RetainedSegments| {
-            self.live.len() <= held.live_max && self.live[0].segment.sequence >= held.from && !self.starved
+            self.live.len() <= held.live_max
+                && self.live[0].segment.sequence >= held.from
+                && !self.is_starved()
         };
         self.held.is_some_and(is_in_time)
     }
 
     /// Releases unneeded segments as of `frame`, and returns the oldest one kept.
     pub(crate) fn release(&mut self, frame: u64) -> u32 {
+        // `durable` frees files from the front of the queue, and stops at the first that must wait.
+        assert!(self.leaving.back().is_none_or(|&(released_by, _)| released_by <= frame));
         while self.can_release() {
             let gone = self.live.pop_front().expect("two segments are live");
+            assert_eq!(gone.pins, 0, "a segment with needed records stays live");
+            assert!(!self.live.is_empty(), "the segment being written stays live");
             self.leaving.push_back((frame, gone.segment.file));
             self.past.push_back(gone.segment);
         }
@@ -296,17 +328,21 @@ impl SegmentRing {
     /// The next file to create, so that it is ready before the present segment is full.
     pub(crate) fn wanted(&mut self) -> Option<FileId> {
         self.was_ready |= self.free.len() >= READY_FILES;
-        if self.preparing.is_some() || self.free.len() >= READY_FILES || self.files() >= self.files_max {
+        if self.next_file != NextFile::Idle
+            || self.free.len() >= READY_FILES
+            || self.files() >= self.files_max
+        {
             return None;
         }
-        self.preparing = Some(FileId::Segment(self.file_next));
+        let file = FileId::Segment(self.file_next);
+        self.next_file = NextFile::Creating(file);
         self.file_next = self.file_next.checked_add(1).expect("2^32 files outlast the device");
-        self.preparing
+        Some(file)
     }
 
     /// Whether the next file should not wait for its schedule: at a start, without a spare one, and after a full disk.
     pub(crate) fn needs_file_soon(&self) -> bool {
-        !self.was_ready || self.free.is_empty() || self.starved
+        !self.was_ready || self.free.is_empty() || self.is_starved()
     }
 
     /// Bytes of all frames so far.
@@ -316,23 +352,23 @@ impl SegmentRing {
 
     /// Records that the file was created.
     pub(crate) fn prepared(&mut self, file: FileId) {
-        let wanted = self.preparing.take();
-        assert_eq!(wanted, Some(file), "only a wanted file is made");
-        self.starved = false;
+        assert_eq!(self.next_file.file(), Some(file), "only a wanted file is made");
+        self.next_file = NextFile::Idle;
         self.free.push_back(file);
     }
 
     /// Records that file creation failed; it will be retried.
     pub(crate) fn preparation_failed(&mut self) {
-        self.starved = true;
+        let file = self.next_file.file().expect("a file is being created");
+        self.next_file = NextFile::Retrying(file);
     }
 
     /// Whether frames of these sizes fit in sequence, leaving `reserve` bytes in the last segment or a whole further
     /// segment. Files not yet created or freed count, since frames can wait for them. `kept` existing files are
     /// excluded.
     pub(crate) fn has_space(&self, frames: impl Iterator<Item = usize>, reserve: usize, kept: usize) -> bool {
-        let to_make = self.files_max().saturating_sub(self.files() - usize::from(self.preparing.is_some()));
-        let mut segments = self.free.len() + self.leaving.len() + to_make;
+        let to_create = self.files_max().saturating_sub(self.existing_files());
+        let mut segments = self.free.len() + self.leaving.len() + to_create;
         let mut left = self.segment_bytes - self.offset;
         for frame_bytes in frames {
             let frame_bytes = frame_bytes as u64;
@@ -350,12 +386,16 @@ impl SegmentRing {
 
     /// Whether the disk is too full for another file.
     pub(crate) fn is_starved(&self) -> bool {
-        self.starved
+        matches!(self.next_file, NextFile::Retrying(_))
     }
 
     /// Number of files that exist or are being created.
     fn files(&self) -> usize {
-        self.live.len() + self.leaving.len() + self.free.len() + usize::from(self.preparing.is_some())
+        self.existing_files() + usize::from(self.next_file != NextFile::Idle)
+    }
+
+    fn existing_files(&self) -> usize {
+        self.live.len() + self.leaving.len() + self.free.len()
     }
 
     /// Bytes in live segments and in released ones that cannot be overwritten yet.
@@ -376,7 +416,7 @@ impl SegmentRing {
 
     /// Maximum number of segments; on a full disk, the number of those that exist.
     pub(crate) fn files_max(&self) -> usize {
-        if self.starved { self.files() - usize::from(self.preparing.is_some()) } else { self.files_max }
+        if self.is_starved() { self.existing_files() } else { self.files_max }
     }
 
     /// Allows one segment beyond the budget.
@@ -400,9 +440,9 @@ impl SegmentRing {
 
     /// Approximate WAL bytes from `frame` on; `None` if it is gone.
     pub(crate) fn bytes_from(&self, frame: u64) -> Option<u64> {
-        let place = self.index.before(frame)?;
-        let segments = u64::from(self.current().checked_sub(place.segment)?);
-        Some((segments * self.segment_bytes + self.offset).saturating_sub(place.offset))
+        let location = self.index.before(frame)?;
+        let segments = u64::from(self.current().checked_sub(location.segment)?);
+        Some((segments * self.segment_bytes + self.offset).saturating_sub(location.offset))
     }
 
     /// The live segments, oldest first.
@@ -432,25 +472,25 @@ mod tests {
     #[test]
     fn frames_fill_a_segment_and_then_the_next_one_that_is_ready() {
         let mut ring = ring(3);
-        let place =
+        let location =
             |file, offset, segment| Some(WriteLocation { file: FileId::Segment(file), offset, segment });
-        assert_eq!(ring.place(1, 32_768), place(0, 0, 1));
-        assert_eq!(ring.place(1, 8192), place(0, 32_768, 1));
-        assert_eq!(ring.place(1, 4096), None);
+        assert_eq!(ring.allocate(1, 32_768), location(0, 0, 1));
+        assert_eq!(ring.allocate(1, 8192), location(0, 32_768, 1));
+        assert_eq!(ring.allocate(1, 4096), None);
         let file = ring.wanted().unwrap();
         assert_eq!(ring.wanted(), None, "one at a time");
         ring.prepared(file);
-        assert_eq!(ring.place(1, 4096), place(1, 0, 2));
+        assert_eq!(ring.allocate(1, 4096), location(1, 0, 2));
     }
 
     #[test]
     fn a_released_file_is_free_once_the_frame_that_says_so_is_durable() {
         let mut ring = ring(2);
-        ring.place(1, 40_960);
+        ring.allocate(1, 40_960);
         ring.pin(1);
         let file = ring.wanted().unwrap();
         ring.prepared(file);
-        ring.place(1, 4096);
+        ring.allocate(1, 4096);
         assert_eq!((ring.release(10), ring.free_count()), (1, 0));
         ring.unpin(1);
         assert_eq!(ring.release(11), 2);
@@ -459,9 +499,9 @@ mod tests {
         ring.durable(11);
         assert_eq!(ring.free_count(), 1);
         assert_eq!(ring.wanted(), None);
-        ring.place(1, 36_864);
+        ring.allocate(1, 36_864);
         assert_eq!(
-            ring.place(1, 4096),
+            ring.allocate(1, 4096),
             Some(WriteLocation { file: FileId::Segment(0), offset: 0, segment: 3 })
         );
     }
@@ -469,17 +509,17 @@ mod tests {
     #[test]
     fn free_space_includes_segments_not_yet_created() {
         let mut ring = ring(2);
-        let room = |ring: &SegmentRing, frames: &[usize]| ring.has_space(frames.iter().copied(), 8192, 0);
-        assert!(room(&ring, &[40_960, 32_768]));
-        assert!(!room(&ring, &[40_960, 36_864]), "the reserve would be used");
-        assert!(!room(&ring, &[36_864, 36_864]), "what does not fit behind a frame is lost");
-        ring.place(1, 40_960);
+        let fits = |ring: &SegmentRing, frames: &[usize]| ring.has_space(frames.iter().copied(), 8192, 0);
+        assert!(fits(&ring, &[40_960, 32_768]));
+        assert!(!fits(&ring, &[40_960, 36_864]), "the reserve would be used");
+        assert!(!fits(&ring, &[36_864, 36_864]), "what does not fit behind a frame is lost");
+        ring.allocate(1, 40_960);
         let file = ring.wanted().unwrap();
-        assert!(room(&ring, &[32_768]));
+        assert!(fits(&ring, &[32_768]));
         ring.preparation_failed();
-        assert!(!room(&ring, &[4096]));
+        assert!(!fits(&ring, &[4096]));
         ring.prepared(file);
-        assert!(room(&ring, &[32_768]));
+        assert!(fits(&ring, &[32_768]));
     }
 
     /// Appends a full segment.
@@ -487,7 +527,7 @@ mod tests {
         if let Some(file) = ring.wanted() {
             ring.prepared(file);
         }
-        ring.place(frame, 40_960).unwrap();
+        ring.allocate(frame, 40_960).unwrap();
     }
 
     #[test]
@@ -511,16 +551,16 @@ mod tests {
     #[test]
     fn on_a_full_disk_the_last_file_is_kept() {
         let mut ring = ring(9);
-        let room = |ring: &SegmentRing, kept| ring.has_space([4096].into_iter(), 4096, kept);
+        let fits = |ring: &SegmentRing, kept| ring.has_space([4096].into_iter(), 4096, kept);
         let second = ring.wanted().unwrap();
         ring.prepared(second);
         assert_eq!(ring.wanted(), None, "two stand ready");
-        ring.place(1, 36_864);
+        ring.allocate(1, 36_864);
         assert!(ring.wanted().is_some(), "one is left");
-        assert!(room(&ring, 1), "another one is being made");
+        assert!(fits(&ring, 1), "another one is being made");
         ring.preparation_failed();
-        assert!(!room(&ring, 1));
-        assert!(room(&ring, 0));
+        assert!(!fits(&ring, 1));
+        assert!(fits(&ring, 0));
         assert!(ring.has_space([4096].into_iter(), 0, 1), "the last one that was begun is used up");
         assert_eq!(ring.files_max(), 2);
     }

@@ -52,8 +52,7 @@ pub fn read_split(payload: &[u8]) -> Result<(&[u8], [Child<'_>; 2]), RecordFault
 fn take_child<'a>(rest: &mut &'a [u8]) -> Result<Child<'a>, RecordFault> {
     let header = take(rest, CHILD_HEADER_BYTES)?;
     let meta = take(rest, u32_at(header, 12) as usize)?;
-    let (id, generation) = (PartitionId(u64_at(header, 0)), Generation(u32_at(header, 8)));
-    Ok(Child { id, generation, meta })
+    Ok(Child { id: PartitionId(u64_at(header, 0)), generation: Generation(u32_at(header, 8)), meta })
 }
 
 /// Takes bytes from the front.
@@ -79,7 +78,8 @@ mod tests {
     use proptest::prelude::*;
 
     fn children() -> [Child<'static>; 2] {
-        let (left, right) = (PartitionId(0x0102030405060708), PartitionId(0x2122232425262728));
+        let left = PartitionId(0x0102030405060708);
+        let right = PartitionId(0x2122232425262728);
         let generation = Generation(0x11121314);
         [Child { id: left, generation, meta: b"left" }, Child { id: right, generation, meta: b"" }]
     }

@@ -74,12 +74,16 @@ impl Batch {
 impl TailCache {
     /// Buffers up to `bytes_max`. The reader may hold as much again.
     pub(crate) fn new(bytes_max: usize) -> TailCache {
-        let (kept, spare) = (Batch::with_capacity(bytes_max), Some(Batch::with_capacity(bytes_max)));
-        TailCache { bytes_max, kept, spare, ..TailCache::default() }
+        TailCache {
+            bytes_max,
+            kept: Batch::with_capacity(bytes_max),
+            spare: Some(Batch::with_capacity(bytes_max)),
+            ..TailCache::default()
+        }
     }
 
     /// Buffers a submitted frame's records.
-    pub(crate) fn note(&mut self, frame: u64, records: &[u8]) {
+    pub(crate) fn add_frame(&mut self, frame: u64, records: &[u8]) {
         let bytes = records.len() + FRAME_BYTES_MIN;
         if bytes > self.bytes_max {
             return;
@@ -89,8 +93,11 @@ impl TailCache {
         }
         self.kept.push(records);
         self.unsignaled += bytes;
-        if self.is_worth_waking() {
-            self.reader.take().into_iter().for_each(Waker::wake);
+        if !self.is_worth_waking() {
+            return;
+        }
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
         }
     }
 
@@ -112,7 +119,10 @@ impl TailCache {
     /// another can be taken.
     pub(crate) fn take(&mut self, from: u64, end: u64) -> Option<Batch> {
         let end = end.min(self.kept.next());
-        let mut later = self.spare.take_if(|_| (self.kept.first..end).contains(&from))?;
+        if !(self.kept.first..end).contains(&from) {
+            return None;
+        }
+        let mut later = self.spare.take()?;
         later.begin(end);
         self.kept.frames(end).for_each(|(_, records)| later.push(records));
         let mut taken = std::mem::replace(&mut self.kept, later);
@@ -131,45 +141,46 @@ mod tests {
     use super::*;
 
     /// The frames that a reader gets, each with the length of its records.
-    fn read(fresh: &mut TailCache, from: u64, end: u64) -> Option<Vec<(u64, usize)>> {
-        let batch = fresh.take(from, end)?;
+    fn read(cache: &mut TailCache, from: u64, end: u64) -> Option<Vec<(u64, usize)>> {
+        let batch = cache.take(from, end)?;
         let frames = batch.frames(from).map(|(frame, records)| (frame, records.len())).collect();
-        fresh.recycle(batch);
+        cache.recycle(batch);
         Some(frames)
     }
 
     #[test]
     fn frames_that_are_not_durable_stay_for_the_next_time() {
-        let mut fresh = TailCache::new(1000);
+        let mut cache = TailCache::new(1000);
         [(5, 10), (6, 0), (7, 30), (8, 40)]
             .into_iter()
-            .for_each(|(frame, bytes)| fresh.note(frame, &vec![1; bytes]));
-        assert_eq!(read(&mut fresh, 4, 8), None, "that was before");
-        assert_eq!(read(&mut fresh, 6, 8), Some(vec![(6, 0), (7, 30)]));
-        assert_eq!(read(&mut fresh, 8, 8), None);
-        assert_eq!(read(&mut fresh, 8, 9), Some(vec![(8, 40)]));
+            .for_each(|(frame, bytes)| cache.add_frame(frame, &vec![1; bytes]));
+        assert_eq!(read(&mut cache, 4, 8), None, "that was before");
+        assert_eq!(read(&mut cache, 6, 8), Some(vec![(6, 0), (7, 30)]));
+        assert_eq!(read(&mut cache, 8, 8), None);
+        assert_eq!(read(&mut cache, 8, 9), Some(vec![(8, 40)]));
     }
 
     #[test]
     fn a_reader_that_falls_behind_gets_no_frames_with_a_hole() {
-        let mut fresh = TailCache::new(1000);
-        (1..=3).for_each(|frame| fresh.note(frame, &[1; 400]));
-        assert_eq!(read(&mut fresh, 2, 4), None);
-        fresh.note(4, &[1; 1000]);
-        assert_eq!(read(&mut fresh, 3, 5), Some(vec![(3, 400)]), "the next one is too large");
-        fresh.note(5, &[1; 10]);
-        assert_eq!(read(&mut fresh, 4, 6), None);
-        assert_eq!(read(&mut fresh, 5, 6), Some(vec![(5, 10)]));
-        assert_eq!(fresh.kept.records.capacity(), 1000, "writing allocates nothing");
+        let mut cache = TailCache::new(1000);
+        (1..=3).for_each(|frame| cache.add_frame(frame, &[1; 400]));
+        assert_eq!(read(&mut cache, 2, 4), None);
+        cache.add_frame(4, &[1; 1000]);
+        assert_eq!(read(&mut cache, 3, 5), Some(vec![(3, 400)]), "the next one is too large");
+        cache.add_frame(5, &[1; 10]);
+        assert_eq!(read(&mut cache, 4, 6), None);
+        assert_eq!(read(&mut cache, 5, 6), Some(vec![(5, 10)]));
+        assert_eq!(cache.kept.records.capacity(), 1000, "writing allocates nothing");
     }
 
     #[test]
     fn a_reader_that_does_not_read_is_not_woken_for_ever() {
-        let (mut fresh, mut context) = (TailCache::new(16_000), Context::from_waker(Waker::noop()));
-        fresh.note(1, &[1; 500]);
-        assert!(fresh.poll_enough(&mut context).is_pending());
-        fresh.note(2, &[1; 500]);
-        assert!(fresh.poll_enough(&mut context).is_ready());
-        assert!(fresh.poll_enough(&mut context).is_pending());
+        let mut cache = TailCache::new(16_000);
+        let mut context = Context::from_waker(Waker::noop());
+        cache.add_frame(1, &[1; 500]);
+        assert!(cache.poll_enough(&mut context).is_pending());
+        cache.add_frame(2, &[1; 500]);
+        assert!(cache.poll_enough(&mut context).is_ready());
+        assert!(cache.poll_enough(&mut context).is_pending());
     }
 }

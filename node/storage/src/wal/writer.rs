@@ -28,13 +28,14 @@ pub(crate) async fn run<D: Disk, R: Runtime>(
     log: Rc<RefCell<Log<D>>>,
     waiters: Rc<Waiters<R>>,
 ) {
-    let (even, odd) = (pin!(None), pin!(None));
+    let even = pin!(None);
+    let odd = pin!(None);
     let mut lanes = [even, odd];
     let mut timer = pin!(None);
     let mut timer_at_ns = 0;
     let mut woken: Vec<Waker> = Vec::new();
     let submit = |write: Write<D::Buffer>| {
-        disk.append(write.place.file, write.place.offset, write.buffer, write.bytes)
+        disk.append(write.location.file, write.location.offset, write.buffer, write.bytes)
     };
     let ignores_errors = runtime.mutant_enabled(mutants::FAILED_APPEND_IGNORED);
     let ignore_error = || ignores_errors.then(|| disk.buffer(BLOCK_BYTES));
@@ -49,7 +50,8 @@ pub(crate) async fn run<D: Disk, R: Runtime>(
             if log.borrow().ended() {
                 return Poll::Ready(());
             }
-            let (now_ns, wanted_ns) = (runtime.now_ns(), log.borrow().idle_at_ns());
+            let now_ns = runtime.now_ns();
+            let wanted_ns = log.borrow().idle_at_ns();
             if wanted_ns <= now_ns {
                 // The timer fired, but other work is in flight, so the WAL is not idle.
                 log.borrow_mut().postpone_idle(now_ns);
@@ -75,7 +77,8 @@ fn drive<D: Disk, F: Future<Output = Result<D::Buffer, DiskError>>>(
     context: &mut Context<'_>,
 ) {
     loop {
-        let (mut progress, now_ns) = (false, now_ns());
+        let mut progress = false;
+        let now_ns = now_ns();
         for (lane, slot) in lanes.iter_mut().enumerate() {
             let Some(write) = slot.as_mut().as_pin_mut() else { continue };
             let Poll::Ready(result) = write.poll(context) else { continue };

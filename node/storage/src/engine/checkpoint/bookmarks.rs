@@ -19,9 +19,11 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
         if log.version() < BOOKMARKS_FROM {
             return None;
         }
-        let (unreturned_blocks, scrub) =
-            (self.state.pages.unreturned_blocks(finished), self.scrubber.scrub_position());
-        let mut bookmarks = Bookmarks { unreturned_blocks, scrub, ..Bookmarks::default() };
+        let mut bookmarks = Bookmarks {
+            unreturned_blocks: self.state.pages.unreturned_blocks(finished),
+            scrub: self.scrubber.scrub_position(),
+            ..Bookmarks::default()
+        };
         if !log.config().retains {
             return Some((bookmarks, 0));
         }
@@ -36,7 +38,8 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
     /// Commits a checkpoint once per segment, even during a long flush. Recovery then notices if that segment is lost,
     /// without searching all free files.
     pub(crate) fn commit_if_segment_is_new(self: &Rc<Self>) {
-        let (log, newest) = (self.state.log.borrow(), &self.newest_segment);
+        let log = self.state.log.borrow();
+        let newest = &self.newest_segment;
         if newest.get() == log.ring.current() || !log.ring.is_retaining() {
             return;
         }

@@ -78,7 +78,8 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
     pub(crate) fn releases_much(&self) -> bool {
         let finished = self.finished.borrow();
         let released: u64 = finished.iter().map(FinishedBatch::released_blocks).sum();
-        let (used, headroom) = (self.state.pages.used(), self.state.headroom());
+        let used = self.state.pages.used();
+        let headroom = self.state.headroom();
         if headroom.is_kept() && headroom.is_capped() {
             // The next flush, and the puts before it, need that space.
             return released * BLOCK_BYTES as u64 > headroom.spare() / RELEASED_PART;
@@ -114,6 +115,7 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
     }
 
     async fn begin_checkpoint(self: &Rc<Self>) -> Result<(), CheckpointError> {
+        assert!(self.committing.borrow().is_none(), "commits are serialised");
         let committer = self.clone();
         let committing = detach(&self.state.runtime, async move {
             committer.state.runtime.set_task_name("checkpoint");
@@ -142,7 +144,8 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
         // Capture the rest of a consistent state before the next await.
         let was_wanted = self.schedule.is_checkpoint_wanted.take();
         let (mut manifest, incarnations, gone) = self.state.partitions.borrow_mut().begin_manifest();
-        let (trims, mut finished) = (self.schedule.trims.take(), self.finished.take());
+        let trims = self.schedule.trims.take();
+        let mut finished = self.finished.take();
         let (bookmarks, frame) = self.bookmarks(&finished).unzip();
         let frame = gone.iter().map(|gone| gone.frame).fold(frame.unwrap_or(0), u64::max);
         let frame = trims.iter().map(|trim| trim.moved_frame).fold(frame, u64::max);
@@ -201,7 +204,8 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
         mut frame: u64,
         finished: &mut Vec<FinishedBatch<D, R>>,
     ) -> Result<u64, CheckpointError> {
-        let (pages, slicer) = (&self.state.pages, self.state.pages.slicer());
+        let pages = &self.state.pages;
+        let slicer = self.state.pages.slicer();
         let parents = std::mem::take(&mut manifest.partitions);
         // Changes of these rows are not tracked, so they are part of this delta and the next.
         let parent_ids: BTreeSet<_> = parents.iter().map(|parent| parent.id).collect();
@@ -209,8 +213,8 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
             parent_ids.len() == parents.len() && !parent_ids.iter().any(|id| copy.rows.contains_key(id));
         assert!(are_distinct, "a partition has one row");
         copy.changed.extend(&parent_ids);
-        let (mut changes, mut removed) =
-            (Manifest { history: History::default(), ..manifest.clone() }, Vec::new());
+        let mut changes = Manifest { history: History::default(), ..manifest.clone() };
+        let mut removed = Vec::new();
         for &id in &copy.changed {
             match copy.rows.get(&id).or_else(|| parents.iter().find(|parent| parent.id == id)) {
                 Some(row) => {
@@ -227,6 +231,7 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
         durable.await?;
         // With this, recovery notices a WAL that has lost its end.
         manifest.log_frame = self.state.log.borrow().commits.durable();
+        assert!(manifest.log_frame >= frame, "a manifest is never ahead of the durable WAL");
         changes.log_frame = manifest.log_frame;
         let delta = match &copy.durable {
             // A delta can neither change the history nor clear the memo.
@@ -247,11 +252,13 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
                 pages.commit_checkpoint(&manifest, finished).await?
             }
         };
+        assert!(finished.is_empty(), "a checkpoint includes the pages of all its flushes");
         for row in manifest.partitions.into_iter().chain(changes.partitions) {
             drop(row);
             slicer.yield_if_due().await;
         }
-        (copy.changed, copy.durable) = (parent_ids, Some((manifest.history, manifest.memo)));
+        copy.changed = parent_ids;
+        copy.durable = Some((manifest.history, manifest.memo));
         Ok(sequence)
     }
 
@@ -277,7 +284,16 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
 
     /// Releases the WAL records made obsolete by checkpoint `sequence`.
     async fn release(&self, sequence: u64, trims: &[Trim], gone: &[DroppedPartition], slicer: &Slicer<R>) {
-        for &Trim { id, incarnation, segment, logged_bytes, .. } in trims {
+        assert!(
+            sequence <= self.state.pages.durable(),
+            "the WAL is trimmed only after the checkpoint is durable"
+        );
+        let durable_frame = self.state.log.borrow().commits.durable();
+        for &Trim { id, incarnation, segment, moved_frame, logged_bytes } in trims {
+            assert!(
+                moved_frame <= durable_frame,
+                "rewritten entries are durable before their originals are trimmed"
+            );
             slicer.yield_if_due().await;
             let mut log = self.state.log.borrow_mut();
             // A frame that announces released segments must also name the checkpoint that replaces them.
@@ -290,15 +306,25 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
                 let tail = &mut partition.tail;
                 let before = tail.release(segment, logged_bytes);
                 // Unpinning frees nothing yet. `SegmentRing::release` does that later.
-                tail.oldest_records_in().into_iter().for_each(|segment| log.ring.pin(segment));
+                if let Some(oldest) = tail.oldest_records_in() {
+                    log.ring.pin(oldest);
+                }
                 before.for_each(|segment| log.ring.unpin(segment));
             });
         }
         let mut partitions = self.state.partitions.borrow_mut();
         let mut log = self.state.log.borrow_mut();
-        gone.iter().flat_map(|gone| &gone.segments).for_each(|&segment| log.ring.unpin(segment));
+        for dropped in gone {
+            assert!(
+                dropped.frame <= durable_frame,
+                "a drop or split is durable before earlier records are trimmed"
+            );
+            dropped.segments.iter().for_each(|&segment| log.ring.unpin(segment));
+        }
         log.checkpointed(sequence);
-        log.ring.index().first().into_iter().for_each(|frame| partitions.trim_indexes(frame));
+        if let Some(frame) = log.ring.index().first() {
+            partitions.trim_indexes(frame);
+        }
         self.state.count(|counts| counts.checkpoints += 1);
     }
 }
@@ -325,8 +351,10 @@ async fn all_rows<R: Runtime>(
 /// without pins, which would lengthen the replay.
 pub(super) fn kept_from<D: Disk>(log: &Log<D>, partition: &Partition, segment: u32) -> u32 {
     let is_due = log.ring.live_count() as u64 > pace::due(log.ring.files_max() as u64);
-    let held = partition.tail.held_segment().filter(|_| !is_due && !log.ring.is_retaining());
-    held.map_or(segment, |held| held.min(segment))
+    if is_due || log.ring.is_retaining() {
+        return segment;
+    }
+    partition.tail.held_segment().map_or(segment, |held| held.min(segment))
 }
 
 /// Flushes trigger a checkpoint commit once they have released 1/N of the pages in use and the file would otherwise

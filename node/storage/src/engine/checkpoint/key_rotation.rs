@@ -62,7 +62,8 @@ impl<D: Disk, R: Runtime> KeyRotation<D, R> {
     /// Watches an encrypted shard's keys until the engine is closed.
     pub(crate) fn start_key_rotation(self: &Rc<Self>) {
         let Some(cipher) = self.state.pages.cipher().cloned() else { return };
-        let (weak, runtime) = (Rc::downgrade(self), self.state.runtime.clone());
+        let weak = Rc::downgrade(self);
+        let runtime = self.state.runtime.clone();
         self.state.runtime.spawn(async move {
             let mut rotation = Rotation::default();
             loop {
@@ -74,7 +75,8 @@ impl<D: Disk, R: Runtime> KeyRotation<D, R> {
     }
 
     fn advance_rotation(&self, cipher: &Cipher, rotation: &mut Rotation) {
-        let (pages, key_id) = (&self.state.pages, cipher.keys.current_id());
+        let pages = &self.state.pages;
+        let key_id = cipher.keys.current_id();
         if cipher.oldest_key_id.get() == key_id || self.state.log.borrow().stopped().is_some() {
             return;
         }
@@ -112,7 +114,7 @@ impl<D: Disk, R: Runtime> KeyRotation<D, R> {
             log.announce_soon();
         }
         let is_released = log.ring.oldest() > Some(last);
-        let next = log.ring.live().find(|segment| segment.sequence > last).filter(|_| !is_released);
+        let next = if is_released { None } else { log.ring.live().find(|segment| segment.sequence > last) };
         self.rotation_frame.set(next.map_or(0, |segment| segment.first_frame));
         is_released
     }
@@ -131,7 +133,8 @@ impl<D: Disk, R: Runtime> KeyRotation<D, R> {
 
     /// Some partitions that pin old segments, and about one step's worth of those with old pages.
     fn partitions_to_rewrite(&self, rotation: &Rotation) -> Vec<PartitionId> {
-        let (partitions, now_ns) = (self.state.partitions.borrow(), self.state.runtime.now_ns());
+        let partitions = self.state.partitions.borrow();
+        let now_ns = self.state.runtime.now_ns();
         let in_wal = partitions.flushable(None).filter(|(_, partition)| {
             self.schedule.freed_segment(partition).is_some_and(|segment| segment <= rotation.segment)
                 && may_flush(partition, now_ns)

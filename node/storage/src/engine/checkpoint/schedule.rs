@@ -23,7 +23,7 @@ const PHASE_OFFSET_PART: u64 = 32;
 pub struct Schedule<D: Disk, R: Runtime> {
     state: Rc<EngineState<D, R>>,
     /// Partitions with a consistency point waiting to be flushed.
-    marked: RefCell<VecDeque<PartitionId>>,
+    with_pending_point: RefCell<VecDeque<PartitionId>>,
     /// Partitions whose reads have requested a flush to remove tombstones.
     requested: RefCell<Vec<PartitionId>>,
     /// Partitions that a key rotation wants flushed, and the bytes of leaves that its current step may still rewrite.
@@ -46,7 +46,7 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
     pub(crate) fn new(state: Rc<EngineState<D, R>>) -> Rc<Self> {
         Rc::new(Self {
             state,
-            marked: RefCell::default(),
+            with_pending_point: RefCell::default(),
             requested: RefCell::default(),
             rotated: RefCell::default(),
             rewrite_bytes: Cell::default(),
@@ -84,8 +84,8 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
     }
 
     /// Queues a partition whose consistency point needs flushing.
-    pub(crate) fn add_marked(&self, id: PartitionId) {
-        self.marked.borrow_mut().push_back(id);
+    pub(crate) fn add_pending_point(&self, id: PartitionId) {
+        self.with_pending_point.borrow_mut().push_back(id);
     }
 
     /// Whether a commit would let a start skip more segments.
@@ -101,7 +101,8 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
 
     /// Whether a replay from `segment` would read more than twice the memtable budget.
     pub(super) fn is_replay_long(&self, segment: u32) -> bool {
-        let (log, partitions) = (self.state.log.borrow(), self.state.partitions.borrow());
+        let log = self.state.log.borrow();
+        let partitions = self.state.partitions.borrow();
         // Without the relocations, flushes could keep each other due on an idle shard.
         let unflushed = partitions.bytes_max().max(partitions.bytes() + partitions.relocation_bytes());
         let allowed = unflushed.saturating_mul(2).saturating_add(log.config().segment_bytes / SLACK_PART);
@@ -130,7 +131,7 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
     /// Ends all waits.
     pub(crate) fn close(&self) {
         self.is_closed.set(true);
-        self.owner.take().into_iter().for_each(Waker::wake);
+        self.wake_owner();
     }
 
     /// Makes a checkpoint commit due.
@@ -142,7 +143,7 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
     /// Makes the largest memtables due once.
     pub(crate) fn request_space_flush(&self) {
         self.is_space_flush_wanted.set(true);
-        self.owner.take().into_iter().for_each(Waker::wake);
+        self.wake_owner();
     }
 
     /// Records that a read has skipped tombstones, and requests a flush of the partition once that pays off.
@@ -157,9 +158,13 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
             && !self.requested.borrow().contains(&id)
         {
             self.requested.borrow_mut().push(id);
-            if let Some(owner) = self.owner.take() {
-                owner.wake();
-            }
+            self.wake_owner();
+        }
+    }
+
+    fn wake_owner(&self) {
+        if let Some(owner) = self.owner.take() {
+            owner.wake();
         }
     }
 
@@ -184,7 +189,8 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
         let now_ns = self.state.runtime.now_ns();
         let (memtables, segments) = self.under_pressure();
         let (mut excess, current, needed, oldest) = {
-            let ((bytes, budget), log) = (self.flushable_bytes(), self.state.log.borrow());
+            let (bytes, budget) = self.flushable_bytes();
+            let log = self.state.log.borrow();
             (bytes.saturating_sub(budget / 4), log.ring.current(), log.ring.first_needed(), log.ring.oldest())
         };
         let size =
@@ -200,7 +206,14 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
             excess = excess.saturating_sub(bytes);
             is_needed.then_some(id)
         });
-        let by_age = match if segments { oldest } else { self.is_replay_long(needed).then_some(needed) } {
+        let flush_from = if segments {
+            oldest
+        } else if self.is_replay_long(needed) {
+            Some(needed)
+        } else {
+            None
+        };
+        let by_age = match flush_from {
             Some(from) => {
                 let middle = from + (current - from) / 2;
                 self.ranked(now_ns, |partition| {
@@ -216,14 +229,22 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
         let requested = self.requested.take().into_iter();
         let requested =
             requested.filter(|&id| is(id, &|partition| partition.content.memtable().slows_reads()));
-        self.marked.borrow_mut().retain(|&id| is(id, &|partition| partition.content.is_marked()));
-        let marked = self.marked.borrow().clone();
-        let candidates = largest.chain(by_age.into_iter().map(|(_, id)| id)).chain(requested).chain(marked);
+        self.with_pending_point
+            .borrow_mut()
+            .retain(|&id| is(id, &|partition| partition.content.has_pending_point()));
+        let with_pending_point = self.with_pending_point.borrow().clone();
+        let candidates =
+            largest.chain(by_age.into_iter().map(|(_, id)| id)).chain(requested).chain(with_pending_point);
         let candidates = candidates.chain(self.rotated.take());
-        let (slicer, mut due, mut listed) = (self.state.pages.slicer(), Vec::new(), BTreeSet::new());
+        let slicer = self.state.pages.slicer();
+        let mut due = Vec::new();
+        let mut listed = BTreeSet::new();
         for (index, id) in candidates.enumerate() {
-            if is(id, &|partition| may_flush(partition, now_ns)) && listed.insert(id) {
-                due.push(id);
+            if is(id, &|partition| may_flush(partition, now_ns)) {
+                let is_new = listed.insert(id);
+                if is_new {
+                    due.push(id);
+                }
             }
             if (index + 1).is_multiple_of(PARTITIONS_PER_STEP) {
                 slicer.yield_if_due().await;
@@ -234,7 +255,8 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
 
     /// The oldest segment that a partition pins, if a flush would unpin it.
     pub(super) fn freed_segment(&self, partition: &Partition) -> Option<u32> {
-        let (log, pending) = (self.state.log.borrow(), self.state.partitions.borrow().pending_bytes());
+        let log = self.state.log.borrow();
+        let pending = self.state.partitions.borrow().pending_bytes();
         // With more pending, relocations could keep each other due.
         let is_little = pending <= log.config().wal_bytes_max / STALLED_PART;
         let moves = can_move(partition)
@@ -251,13 +273,19 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
         now_ns: u64,
         rank: impl Fn(&Partition) -> Option<K>,
     ) -> BTreeSet<(K, PartitionId)> {
-        let (slicer, mut ranked, mut last) = (self.state.pages.slicer(), BTreeSet::new(), None);
+        let slicer = self.state.pages.slicer();
+        let mut ranked = BTreeSet::new();
+        let mut last = None;
         loop {
             let mut count = 0;
             for (id, partition) in self.state.partitions.borrow().flushable(last).take(PARTITIONS_PER_STEP) {
-                ranked
-                    .extend(rank(partition).filter(|_| may_flush(partition, now_ns)).map(|rank| (rank, id)));
-                (count, last) = (count + 1, Some(id));
+                if let Some(rank) = rank(partition)
+                    && may_flush(partition, now_ns)
+                {
+                    ranked.insert((rank, id));
+                }
+                count += 1;
+                last = Some(id);
             }
             if count < PARTITIONS_PER_STEP {
                 return ranked;
@@ -286,11 +314,11 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
             let partitions = self.state.partitions.borrow();
             !partitions.gone.is_empty() || partitions.can_split(|| self.state.runtime.now_ns())
         };
-        let marked = !self.marked.borrow().is_empty();
+        let has_pending_point = !self.with_pending_point.borrow().is_empty();
         let wanted = self.is_checkpoint_wanted.get();
         let is_pressed =
             || self.under_pressure() != (false, false) || self.is_replay_long(self.replay_segment.get());
-        if (ended || marked || wanted || is_pressed())
+        if (ended || has_pending_point || wanted || is_pressed())
             && let Some(waker) = owner.take()
         {
             waker.wake();

@@ -55,7 +55,8 @@ pub(super) async fn write<D: Disk, R: Runtime>(
     memtable: &Pinned,
     pace: &Pacer<D, R>,
 ) -> Result<Vec<StateReference>, SpaceError> {
-    let (mut chunks, mut chunk) = (Vec::new(), Vec::new());
+    let mut chunks = Vec::new();
+    let mut chunk = Vec::new();
     if let Some(state) = &found.begun {
         let header = control_record(found.id, found.generation, RecordKind::Begin, Slot(0));
         chunk.resize(record_bytes(state.len()), 0);
@@ -68,9 +69,9 @@ pub(super) async fn write<D: Disk, R: Runtime>(
         };
         Entry { operations: [operation].into(), ..Entry::default() }
     });
-    let mut notes: Vec<&Entry> = found.lasting.iter().chain(&found.noted).collect();
-    notes.sort_by_key(|entry| entry.slot);
-    let applied = rows.chain(notes.into_iter().cloned()).map(|entry| (entry, 0));
+    let mut with_metadata: Vec<&Entry> = found.lasting.iter().chain(&found.noted).collect();
+    with_metadata.sort_by_key(|entry| entry.slot);
+    let applied = rows.chain(with_metadata.into_iter().cloned()).map(|entry| (entry, 0));
     for (entry, checksum) in applied.chain(found.pending.iter().cloned()) {
         let bytes = payload_bytes(&entry.operations, &entry.note);
         if chunk.len() + record_bytes(bytes) > BURST_BYTES {

@@ -57,7 +57,7 @@ impl PageBuilder {
 
     /// How many more items the reader will use, and how many bytes of them: what the page takes, and for a scan the start
     /// of the next. As many deleted items as were fetched so far may follow.
-    pub fn room(&self) -> (u64, u64) {
+    pub fn remaining(&self) -> (u64, u64) {
         let (next_items, next_bytes) = if self.is_scan { (self.items_max, BURST_BYTES) } else { (0, 0) };
         let items = self.items_max.saturating_sub(self.page.items.len()).saturating_add(next_items);
         let memory_bytes = self.memory_bytes_max.saturating_sub(self.memory_bytes);
@@ -136,7 +136,10 @@ impl PageBuilder {
     /// The last key, if the page is long and does not hold the whole range.
     pub fn end_of_scan(&self) -> Option<Rc<[u8]>> {
         let is_long = self.page.more && self.memory_bytes >= SCAN_PAGE_BYTES_MIN;
-        self.page.items.last().filter(|_| is_long).map(|(key, _)| Rc::clone(key))
+        if !is_long {
+            return None;
+        }
+        self.page.items.last().map(|(key, _)| Rc::clone(key))
     }
 
     pub fn done(self) -> Page {

@@ -21,7 +21,10 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
     /// The first of the frames to index next, and the frame after them. They are in one segment.
     pub(super) fn next_old_frames(&self) -> Option<(FrameLocation, u64)> {
         let log = self.state.log.borrow();
-        let end = log.records.is_open().then(|| log.records.first_frame())?;
+        if !log.records.is_open() {
+            return None;
+        }
+        let end = log.records.first_frame();
         Some((self.indexed_at(end.checked_sub(1)?)?, end))
     }
 
@@ -52,8 +55,9 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
         let bytes = self.log_bytes_from(at.frame).saturating_sub(self.log_bytes_from(end));
         let mut frames =
             Frames::before(self, at.frame, (bytes as usize).clamp(SHORT_READ_BYTES, TAIL_READ_BYTES))?;
-        let (mut index, mut found, mut last_checksums) =
-            (RecordIndex::new(self.state.pages.layout()), Vec::new(), BTreeMap::new());
+        let mut index = RecordIndex::new(self.state.pages.layout());
+        let mut found = Vec::new();
+        let mut last_checksums = BTreeMap::new();
         let slicer = self.state.pages.slicer();
         while at.frame < end {
             if self.state.log.borrow().closing() {
@@ -62,8 +66,8 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
             let (frame_bytes, records) = frames.pass().await?;
             index.add_frame(at, records.0);
             for record in records.flatten().filter(|record| self.precedes_index(&record.header)) {
-                let (RecordHeader { partition, generation, slot, .. }, checksum) =
-                    (record.header, record.checksum);
+                let RecordHeader { partition, generation, slot, .. } = record.header;
+                let checksum = record.checksum;
                 let predecessor = match last_checksums.insert(partition, checksum) {
                     Some(last) if stored_checksum(&record.header, last, record.payload) == checksum => {
                         Predecessor::Checksum(last)
@@ -80,7 +84,8 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
                 });
             }
             self.state.log.borrow_mut().count_read_back(0, frames.take_read_bytes());
-            (at.frame, at.offset) = (at.frame + 1, at.offset + frame_bytes);
+            at.frame += 1;
+            at.offset += frame_bytes;
             slicer.yield_if_due().await;
         }
         Some((index, found))

@@ -48,7 +48,7 @@ pub(crate) struct OldRecord {
 #[derive(Debug, Default)]
 pub(crate) struct EntryIndex {
     begin: Waypoint,
-    places: VecDeque<Waypoint>,
+    waypoints: VecDeque<Waypoint>,
     end: Waypoint,
     /// The segment of the last evicted entry.
     segment: u32,
@@ -101,14 +101,14 @@ impl EntryIndex {
         if std::mem::replace(&mut self.segment, segment) != segment {
             // This entry must stay readable when the segment of the one before is recycled.
             self.end.point.frame = next.frame;
-            match self.places.back_mut().unwrap_or(&mut self.begin) {
+            match self.waypoints.back_mut().unwrap_or(&mut self.begin) {
                 last if last.slot() == self.end.slot() => *last = self.end,
-                _ => self.places.push_back(self.end),
+                _ => self.waypoints.push_back(self.end),
             }
         }
         self.end = Waypoint { point: next, offset: self.end.offset + bytes.cast_signed() };
-        if self.places.back().unwrap_or(&self.begin).is_a_step_before(&self.end) {
-            self.places.push_back(self.end);
+        if self.waypoints.back().unwrap_or(&self.begin).is_a_step_before(&self.end) {
+            self.waypoints.push_back(self.end);
         }
     }
 
@@ -117,8 +117,8 @@ impl EntryIndex {
         match &mut self.first_record {
             None if record.point.at == self.begin.point.at => self.first_record = Some(Box::new(record)),
             Some(first) if first.follows(record.point.at) => {
-                if self.begin.is_a_step_before(self.places.front().unwrap_or(&self.end)) {
-                    self.places.push_front(self.begin);
+                if self.begin.is_a_step_before(self.waypoints.front().unwrap_or(&self.end)) {
+                    self.waypoints.push_front(self.begin);
                 }
                 self.begin =
                     Waypoint { point: record.point, offset: self.begin.offset - i64::from(first.bytes) };
@@ -131,7 +131,7 @@ impl EntryIndex {
     /// The waypoints enclosing one message's worth of the entries that follow `after`, if known.
     pub(crate) fn around(&self, after: Slot) -> Option<(IndexPoint, IndexPoint)> {
         let (from, next) = self.before(after);
-        let mut later = self.places.range(next..).chain([&self.end]);
+        let mut later = self.waypoints.range(next..).chain([&self.end]);
         let nearest = later.next()?;
         let to = later.take_while(|to| !from.is_a_step_before(to)).last().unwrap_or(nearest);
         (from.slot() <= after.0 && after.0 < to.slot()).then_some((from.point, to.point))
@@ -145,23 +145,24 @@ impl EntryIndex {
 
     /// The last waypoint up to a slot, or the first of all, and the index of the next.
     fn before(&self, slot: Slot) -> (Waypoint, usize) {
-        let next = self.places.partition_point(|place| place.slot() <= slot.0);
-        (next.checked_sub(1).map_or(self.begin, |before| self.places[before]), next)
+        let next = self.waypoints.partition_point(|waypoint| waypoint.slot() <= slot.0);
+        (next.checked_sub(1).map_or(self.begin, |before| self.waypoints[before]), next)
     }
 
     /// The frame of the first waypoint after the trail's start.
     pub(crate) fn first_frame(&self) -> Option<u64> {
-        self.places.front().map(|place| place.point.frame)
+        self.waypoints.front().map(|waypoint| waypoint.point.frame)
     }
 
     /// Drops waypoints before this frame.
     pub(crate) fn forget(&mut self, frame: u64) {
-        while let Some(next) = self.places.pop_front_if(|next| next.point.frame <= frame) {
-            (self.begin, self.first_record) = (next, None);
+        while let Some(next) = self.waypoints.pop_front_if(|next| next.point.frame <= frame) {
+            self.begin = next;
+            self.first_record = None;
         }
     }
 
     pub(crate) fn shrink(&mut self) {
-        self.places.shrink_to_fit();
+        self.waypoints.shrink_to_fit();
     }
 }

@@ -45,7 +45,7 @@ impl Tail {
 
     pub(crate) fn recent(&self) -> RecentEntries {
         let count = self.applied.slot.0 - self.waypoints.end().slot.0;
-        let oldest = self.entries.front().filter(|_| count > 0);
+        let oldest = if count > 0 { self.entries.front() } else { None };
         RecentEntries {
             bytes: self.kept_bytes + count * RECENT_ENTRY_OVERHEAD_BYTES,
             order: oldest.map(|held| Order { wanted_bytes: self.kept_bytes_max, frame: held.at.frame }),

@@ -32,7 +32,7 @@ pub(crate) async fn recover_from<D: Disk, R: Runtime>(
     let mut recovery = Recovery::new(disk, runtime, identity, segment_bytes).await?;
     let Some(start) = recovery.read_heads_from(bookmark).await? else { return Ok(None) };
     for segment in skipped {
-        recovery.index.note(FrameLocation {
+        recovery.index.add(FrameLocation {
             frame: segment.first_frame,
             segment: segment.sequence,
             offset: 0,
@@ -46,7 +46,8 @@ pub(crate) async fn recover_from<D: Disk, R: Runtime>(
         Ok(_) | Err(OpenError::Corrupt { .. }) => return Ok(None),
         Err(error) => return Err(error),
     };
-    (found.index, found.read_bytes) = (recovery.index, recovery.reader.read_bytes());
+    found.index = recovery.index;
+    found.read_bytes = recovery.reader.read_bytes();
     make_durable(disk, &found).await?;
     Ok(Some(found))
 }
