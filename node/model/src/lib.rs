@@ -8,6 +8,7 @@
 
 #![warn(missing_docs)]
 
+pub mod backoff;
 pub mod catalogue;
 pub mod changes;
 #[allow(missing_docs, reason = "the client does not re-export it")]

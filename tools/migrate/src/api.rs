@@ -5,7 +5,7 @@ mod profile;
 pub mod transport;
 
 use crate::error::{Error, Result};
-use crate::pacing::Backoff;
+use crate::pacing::Retrier;
 use bytes::Bytes;
 use credentials::Provider;
 use evenkeel_authentication::{SigningKeys, sign_with};
@@ -105,7 +105,7 @@ impl Api {
         request: &Value,
         retries: u32,
     ) -> Result<T> {
-        let (body, mut backoff) = (Bytes::from(request.to_string()), Backoff::default());
+        let (body, mut backoff) = (Bytes::from(request.to_string()), Retrier::default());
         loop {
             match self.attempt(operation, body.clone()).await {
                 Err(error) if error.is_transient() && backoff.failures < retries => {
@@ -225,7 +225,7 @@ impl Api {
     /// Waits until a table is ACTIVE and `ready` accepts its description.
     pub async fn wait_for(&self, table: &str, ready: impl Fn(&Value) -> bool) -> Result<Value> {
         // DescribeTable is eventually consistent, and can miss a new table.
-        let mut backoff = Backoff::default();
+        let mut backoff = Retrier::default();
         while backoff.failures < 2 * RETRIES_BOUNDED && self.describe(table).await?.is_none() {
             backoff.wait().await;
         }

@@ -1,5 +1,6 @@
 //! Exponential backoff and rate limiting.
 
+use evenkeel_model::backoff::Backoff;
 use std::cell::Cell;
 use std::fmt::Display;
 use std::time::Duration;
@@ -10,15 +11,21 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// Short throttling is normal, so only every so many consecutive failures are logged.
 const FAILURES_PER_WARNING: u32 = 6;
 
-/// Exponential backoff with jitter.
-#[derive(Default)]
-pub struct Backoff {
+/// Counts consecutive failures and waits after each, with jitter.
+pub struct Retrier {
     pub failures: u32,
+    backoff: Backoff,
 }
 
-impl Backoff {
+impl Default for Retrier {
+    fn default() -> Retrier {
+        Retrier { failures: 0, backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX) }
+    }
+}
+
+impl Retrier {
     pub async fn wait(&mut self) {
-        let pause = BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(self.failures)).min(BACKOFF_MAX);
+        let pause = self.backoff.next_delay();
         self.failures += 1;
         sleep(pause * (75 + getrandom::u32().unwrap_or(0) % 26) / 100).await;
     }

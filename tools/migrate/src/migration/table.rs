@@ -3,7 +3,7 @@
 use super::item::{canonical, digest};
 use crate::api::{Api, elements, text};
 use crate::error::{Error, Result};
-use crate::pacing::{Backoff, RateLimit};
+use crate::pacing::{RateLimit, Retrier};
 use evenkeel_http::json::{self, Json};
 use futures_util::future::try_join_all;
 use serde::Deserialize;
@@ -148,7 +148,7 @@ impl<'a> Table<'a> {
             self.endpoint.rate.take(batch.len()).await;
             let mut pending: Vec<Value> =
                 batch.iter().map(|key| json::parse(key).unwrap_or_default()).collect();
-            let (mut found, mut backoff) = (BTreeMap::new(), Backoff::default());
+            let (mut found, mut backoff) = (BTreeMap::new(), Retrier::default());
             loop {
                 let request =
                     json!({"RequestItems": {&self.name: {"Keys": pending, "ConsistentRead": true}}});
@@ -203,7 +203,7 @@ impl<'a> Table<'a> {
 
     async fn write_batch(&self, requests: &[String], writer: &impl Writer) -> Result {
         let _permit = self.endpoint.batches.acquire().await;
-        let (mut pending, mut backoff) = (format!("[{}]", requests.join(",")), Backoff::default());
+        let (mut pending, mut backoff) = (format!("[{}]", requests.join(",")), Retrier::default());
         loop {
             writer.permitted().await;
             let body = format!(r#"{{"RequestItems":{{{}:{pending}}}}}"#, json!(self.name));

@@ -3,7 +3,7 @@
 use crate::api::text;
 use crate::api::transport::{self, parse_url};
 use crate::error::{Error, Result};
-use crate::pacing::Backoff;
+use crate::pacing::Retrier;
 use crate::reader::sequence_number;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use reqwest::{Client, StatusCode, Url};
@@ -78,13 +78,13 @@ impl<'a> Handler<'a> {
     /// Returns when each record is acknowledged or durable in the dead-letter file. Awaits `permitted` before each post.
     pub async fn deliver(&self, mut records: &[Value], permitted: impl AsyncFn()) -> Result {
         // `attempts` counts the failures of the first record.
-        let (mut size, mut attempts, mut backoff) = (records.len(), 0, Backoff::default());
+        let (mut size, mut attempts, mut backoff) = (records.len(), 0, Retrier::default());
         while !records.is_empty() {
             size = size.min(records.len());
             permitted().await;
             let reason = match self.post(&records[..size]).await {
                 Ok(()) => {
-                    (records, size, attempts, backoff) = (&records[size..], size * 2, 0, Backoff::default());
+                    (records, size, attempts, backoff) = (&records[size..], size * 2, 0, Retrier::default());
                     continue;
                 }
                 Err(Failure::Unavailable(reason)) => reason,
@@ -95,7 +95,7 @@ impl<'a> Handler<'a> {
                 }
                 Err(Failure::Record(index)) => {
                     if index > 0 {
-                        (records, attempts, backoff) = (&records[index..], 0, Backoff::default());
+                        (records, attempts, backoff) = (&records[index..], 0, Retrier::default());
                     }
                     attempts += 1;
                     "reported in batchItemFailures".to_owned()
@@ -108,7 +108,7 @@ impl<'a> Handler<'a> {
                 let event = json!({"Records": records[..1], "error": reason, "attempts": attempts});
                 append(path, &format!("{event}\n")).map_err(Error::file(path))?;
                 tracing::warn!("record {number} failed: {reason}; moved it to {}", path.display());
-                (records, attempts, backoff) = (&records[1..], 0, Backoff::default());
+                (records, attempts, backoff) = (&records[1..], 0, Retrier::default());
             } else {
                 tracing::warn!("delivery from record {number} failed: {reason}; retrying");
                 backoff.wait().await;

@@ -6,7 +6,7 @@ use crate::api::stream_label;
 use crate::checkpoints::{Checkpoints, TABLE_DEFAULT};
 use crate::error::{Error, Result};
 use crate::lease::{Lease, token};
-use crate::pacing::Backoff;
+use crate::pacing::Retrier;
 use crate::reader::{Consumer, PAGE_RECORDS_MAX, Position, Reader, Start};
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -121,7 +121,7 @@ async fn forward(
         tracing::info!("forwarding {arn}");
         reader.run(&Forwarder { arn: &arn, handler, checkpoints, lease }, arguments.batch_size).await?;
         tracing::warn!("stream {arn} has ended; waiting for a new one");
-        let mut backoff = Backoff::default();
+        let mut backoff = Retrier::default();
         let next = loop {
             match arguments.source.successor(api, &arn).await? {
                 Some(next) => break next,
@@ -153,7 +153,7 @@ impl Consumer for Forwarder<'_> {
     }
 
     async fn save(&self, shard: &str, position: Option<&Position>) -> Result {
-        let (entry, mut backoff) = (prefix(self.arn) + shard, Backoff::default());
+        let (entry, mut backoff) = (prefix(self.arn) + shard, Retrier::default());
         let Some(position) = position else { return self.checkpoints.delete(&entry).await };
         // A retry after the lease has ended could move a successor's checkpoint back.
         loop {

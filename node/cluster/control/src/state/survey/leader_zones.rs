@@ -5,6 +5,7 @@
 
 use crate::placement::{GroupView, NodeView};
 use crate::slices::Slices;
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::{MemberKind, NodeStatus, PartitionId, ShardAddr};
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -16,12 +17,12 @@ const DELAY_MAX: Duration = Duration::from_secs(300);
 /// The delay is reset this long after a return.
 const RESET_AFTER: Duration = Duration::from_secs(600);
 
-/// The backoff of each replica in a leader zone that does not lead, or recently did not.
+/// The delay of each replica in a leader zone that does not lead, or recently did not.
 #[derive(Default)]
-pub(crate) struct ReturnDelays(BTreeMap<(PartitionId, ShardAddr), Backoff>);
+pub(crate) struct ReturnDelays(BTreeMap<(PartitionId, ShardAddr), ReturnDelay>);
 
-struct Backoff {
-    delay: Duration,
+struct ReturnDelay {
+    backoff: Backoff,
     /// When leadership may return, if the replica stays available.
     due: Option<Duration>,
     /// When the replica was last seen waiting.
@@ -31,7 +32,7 @@ struct Backoff {
 impl ReturnDelays {
     /// The groups whose delay is running. It restarts for a group that a plan omits.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = PartitionId> {
-        self.0.iter().filter(|(_, backoff)| backoff.due.is_some()).map(|(&(id, _), _)| id)
+        self.0.iter().filter(|(_, entry)| entry.due.is_some()).map(|(&(id, _), _)| id)
     }
 
     /// Sets [`GroupView::is_return_delayed`]. `now` is monotonic.
@@ -53,18 +54,24 @@ impl ReturnDelays {
             };
             let key = (group.id, preferred.place);
             if preferred.member != leader {
-                let backoff = self.0.entry(key).or_insert(Backoff { delay: DELAY_MIN, due: None, seen: now });
-                backoff.seen = now;
-                group.is_return_delayed = now < *backoff.due.get_or_insert(now + backoff.delay);
-            } else if let Some(backoff) = self.0.get_mut(&key)
-                && backoff.due.is_some_and(|due| due <= now)
+                let entry = self.0.entry(key).or_insert(ReturnDelay {
+                    backoff: Backoff::new(DELAY_MIN, DELAY_MAX),
+                    due: None,
+                    seen: now,
+                });
+                entry.seen = now;
+                group.is_return_delayed = now < *entry.due.get_or_insert(now + entry.backoff.delay());
+            } else if let Some(entry) = self.0.get_mut(&key)
+                && entry.due.is_some_and(|due| due <= now)
             {
-                backoff.delay = DELAY_MAX.min(backoff.delay * 2);
+                entry.backoff.grow();
             }
         }
-        self.0.retain(|_, backoff| {
-            backoff.due.take_if(|_| backoff.seen != now);
-            now - backoff.seen < RESET_AFTER
+        self.0.retain(|_, entry| {
+            if entry.seen != now {
+                entry.due = None;
+            }
+            now - entry.seen < RESET_AFTER
         });
     }
 }
