@@ -149,7 +149,8 @@ fn main() {
     const WRITES: u64 = 1_000_000;
     let mut best_ns = f64::MAX;
     for round in 0..5u64 {
-        let (allocated, steps) = (allocations(), group.steps);
+        let allocated = allocations();
+        let steps = group.steps;
         let start = Instant::now();
         for write in 0..WRITES {
             group.write(black_box(u128::from(round * WRITES + write) + (1 << 64)));

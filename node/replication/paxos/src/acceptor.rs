@@ -36,7 +36,8 @@ impl Replica {
         }
         if self.log.configuration().has_removed(from) {
             // The sender does not know that it was removed. A promise would only disrupt the group.
-            let (base, configuration) = (self.log.chosen(), *self.log.configuration());
+            let base = self.log.chosen();
+            let configuration = *self.log.configuration();
             self.send(step, from, Message::Begin { ballot, base, configuration });
             return;
         }
@@ -55,11 +56,14 @@ impl Replica {
             self.promised = ballot;
             self.persist(step, Record::Promise { ballot }, []);
         }
+        assert_eq!(ballot, self.promised, "only the latest promise is sent");
         let promise = self.promise(ballot, chosen);
         let Message::Promise { after, .. } = promise else { unreachable!("made on the line above") };
-        let held = (self.log.anchor(after.slot) == Some(after)).then_some(after.slot);
-        let entries = held.into_iter().flat_map(|slot| self.log.suffix(slot, usize::MAX));
-        let entries = step.out.hold(entries);
+        let entries = if self.log.holds(after) {
+            step.out.hold(self.log.suffix(after.slot, usize::MAX))
+        } else {
+            step.out.hold([])
+        };
         if trap!(step.env, PromiseBeforeDurable) {
             step.out.push(Action::Send { to: from, message: promise, entries, after: Token(0) });
         } else {
@@ -134,6 +138,9 @@ impl Replica {
         ballot: Ballot,
         upto: Slot,
     ) {
+        assert!(matches!(self.role, Role::Following(_)));
+        assert_eq!(ballot, self.promised, "a vote is for the promised ballot");
+        assert!(upto <= self.log.end().slot, "a vote covers only entries that the log has");
         let given = step.env.given(to);
         let epoch = if given.live(step.now) { given.epoch } else { 0 };
         // The binding precedes the vote, because the leader counts it towards its lease on arrival.
@@ -183,6 +190,10 @@ impl Replica {
         entries: &[Vote],
         chosen: Slot,
     ) -> Token {
+        assert!(ballot >= self.promised, "accepting a lower ballot would break the promise");
+        assert!(!matches!(self.role, Role::Leading(_)), "a leader's log has only its own proposals");
+        assert!((self.log.chosen().slot..=self.log.end().slot).contains(&after));
+        let upto = Slot(after.0 + entries.len() as u64);
         let same = entries
             .iter()
             .zip(self.log.suffix(after, usize::MAX))
@@ -204,6 +215,7 @@ impl Replica {
                 self.log.append(Vote { ballot, ..*entry });
             }
         }
+        assert!(self.log.end().slot >= upto);
         self.log.choose(chosen);
         // A higher ballot is stored even for the same entries, because the next election ranks them by ballot.
         if !fresh.is_empty() || !known {
@@ -259,7 +271,8 @@ impl Replica {
         if ballot < self.promised {
             self.send(step, from, Message::Nack { ballot, promised: self.promised });
         } else if base.slot <= self.log.chosen().slot {
-            let (nothing, chosen) = (step.out.hold([]), self.log.chosen().slot);
+            let nothing = step.out.hold([]);
+            let chosen = self.log.chosen().slot;
             self.send_durable(step, from, Message::Behind { ballot, chosen }, nothing);
         }
     }
@@ -287,6 +300,7 @@ impl Replica {
     fn begin<F: Environment>(&mut self, step: &mut Step<'_, F>, base: Anchor, configuration: Configuration) {
         let version = self.log.configuration().version;
         self.keep_or_begin(step, base, configuration);
+        assert_eq!(self.log.chosen(), base);
         self.persist(step, Record::Begin { base, configuration }, []);
         self.on_chosen_advanced(step, version);
     }

@@ -26,8 +26,16 @@ pub(crate) struct Campaign {
     promises: Vec<ReceivedPromise>,
     /// The leader to which a rejecting member is bound, if this candidate does not probe it.
     bound_to: Option<Ballot>,
-    /// Set when phase 1 is won: the log that is being fetched.
-    adopting: Option<Adoption>,
+    phase: CampaignPhase,
+}
+
+/// A campaign goes from `Preparing` to `Adopting`, unless the winner has the adopted log already and leads at once.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum CampaignPhase {
+    /// The candidate collects promises.
+    Preparing,
+    /// Phase 1 is won, and the candidate fetches this log. Further promises are ignored.
+    Adopting(Adoption),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -65,6 +73,15 @@ impl Replica {
     /// Starts a campaign, if this member is eligible.
     pub(crate) fn campaign<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let Some(ballot) = self.next_ballot(step) else { return };
+        assert!(
+            ballot > self.promised && ballot.replica == self.id().0,
+            "a ballot is used once, by one member"
+        );
+        assert!(!matches!(self.role, Role::Leading(_)));
+        assert!(!self.removed && !self.is_blank());
+        // A candidate promises its own ballot, so it must not be bound, nor have been before a restart.
+        assert!(!self.bound_live(step) || trap!(step.env, BoundMemberPromises));
+        assert!(step.now >= self.votes_from || trap!(step.env, VoteWithoutWait));
         self.promised = ballot;
         self.bound = Binding::default();
         let written = self.persist(step, Record::Promise { ballot }, []);
@@ -74,7 +91,7 @@ impl Replica {
             contacted: Vec::new(),
             promises: Vec::new(),
             bound_to: None,
-            adopting: None,
+            phase: CampaignPhase::Preparing,
         }));
         self.wake = Some(step.now.after(step.election_round_ns()));
         step.out.push(Action::Leadership { ballot, leads: false });
@@ -89,7 +106,8 @@ impl Replica {
     /// reuse the ballot after a crash.
     fn send_prepares<F: Environment>(&mut self, step: &mut Step<'_, F>, members: Vec<MemberId>) {
         let chosen = self.log.chosen();
-        let (me, generation) = (self.id(), self.generation);
+        let me = self.id();
+        let generation = self.generation;
         let Some(campaign) = self.campaigning() else { return };
         let message = Message::Prepare { ballot: campaign.ballot, generation, chosen };
         let after = if trap!(step.env, PrepareBeforeDurable) { Token(0) } else { campaign.written };
@@ -112,7 +130,7 @@ impl Replica {
         entries: &[Vote],
     ) {
         let Some(campaign) = self.campaigning() else { return };
-        if campaign.ballot != ballot || campaign.adopting.is_some() {
+        if campaign.ballot != ballot || campaign.phase != CampaignPhase::Preparing {
             return;
         }
         let known = campaign.promises.iter().any(|promise| promise.from == from);
@@ -120,12 +138,12 @@ impl Replica {
             let entries = entries.to_vec();
             campaign.promises.push(ReceivedPromise { from, chosen, configuration, after, entries });
         }
-        self.have_released(step);
+        self.request_release(step);
         self.check_quorum(step);
     }
 
     pub(crate) fn on_campaign_persisted<F: Environment>(&mut self, step: &mut Step<'_, F>) {
-        if self.campaigning().is_some_and(|campaign| campaign.adopting.is_none()) {
+        if self.campaigning().is_some_and(|campaign| campaign.phase == CampaignPhase::Preparing) {
             self.check_quorum(step);
         }
     }
@@ -136,9 +154,11 @@ impl Replica {
         let own = self.own_promise();
         let me = self.id();
         let Some(campaign) = self.campaigning() else { return };
+        assert_eq!(campaign.phase, CampaignPhase::Preparing);
         let mut adoption = adopt(step, &own, &campaign.promises);
         if trap!(step.env, NewerConfigurationIgnored) {
-            (adoption.configuration, adoption.pending) = (own.configuration, None);
+            adoption.configuration = own.configuration;
+            adoption.pending = None;
         }
         let own_durable = durable >= campaign.written || trap!(step.env, OwnVoteOnSubmission);
         let promised =
@@ -171,6 +191,8 @@ impl Replica {
     }
 
     fn win<F: Environment>(&mut self, step: &mut Step<'_, F>, adoption: Adoption) {
+        assert!(self.log.chosen().slot <= adoption.chosen.slot, "the candidate's own log was considered");
+        assert!(adoption.chosen.slot <= adoption.end.slot);
         if self.log.end() == adoption.end {
             self.choose(step, adoption.chosen.slot);
             self.lead(step);
@@ -178,11 +200,12 @@ impl Replica {
         }
         let after = self.log.chosen();
         self.wake = Some(step.now.after(step.election_round_ns()));
-        let (source, upto) = (adoption.source, adoption.end.slot);
+        let source = adoption.source;
+        let upto = adoption.end.slot;
         let Some(campaign) = self.campaigning() else { return };
         let ballot = campaign.ballot;
         campaign.promises = Vec::new();
-        campaign.adopting = Some(adoption);
+        campaign.phase = CampaignPhase::Adopting(adoption);
         self.send(step, source, Message::Fetch { ballot, after, upto });
     }
 
@@ -195,10 +218,13 @@ impl Replica {
         entries: &[Vote],
     ) {
         let Some(campaign) = self.campaigning() else { return };
-        let Some(adoption) = campaign.adopting.clone().filter(|_| campaign.ballot == ballot) else { return };
+        let CampaignPhase::Adopting(adoption) = campaign.phase.clone() else { return };
+        if campaign.ballot != ballot || !self.log.holds(after) {
+            return;
+        }
         let wanted =
             adoption.end.slot.0.checked_sub(after.slot.0).and_then(|most| usize::try_from(most).ok());
-        let Some(wanted) = wanted.filter(|_| self.log.holds(after)) else { return };
+        let Some(wanted) = wanted else { return };
         let entries = &entries[..entries.len().min(wanted)];
         self.accept(step, ballot, after.slot, entries, self.log.chosen().slot);
         self.wake = Some(step.now.after(step.election_round_ns()));
@@ -240,7 +266,7 @@ impl Replica {
                 } else if ballot == self.promised && !self.probes(from) {
                     let Some(campaign) = self.campaigning() else { return };
                     campaign.bound_to = Some(promised);
-                    self.have_released(step);
+                    self.request_release(step);
                 }
             }
         }
@@ -248,7 +274,7 @@ impl Replica {
 
     /// A leader that has promised this candidate has stepped down. If a member is still bound to it, requests the
     /// release, as after a probe.
-    fn have_released<F: Environment>(&mut self, step: &mut Step<'_, F>) {
+    fn request_release<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let Some(Campaign { ballot, promises, bound_to, .. }) = self.campaigning() else { return };
         let has_promised =
             |leader: &mut Ballot| promises.iter().any(|promise| promise.from.0 == leader.replica);
@@ -280,7 +306,7 @@ fn adopt<F: Environment>(
     // to be fetched.
     let logs = || promises.iter().chain([own]);
     let best = logs().max_by_key(|log| log.chosen.slot).expect("the own log is one of them");
-    let mut going: Vec<(&ReceivedPromise, &[Vote])> =
+    let mut contenders: Vec<(&ReceivedPromise, &[Vote])> =
         logs().filter_map(|log| Some((log, log.suffix(best.chosen)?))).collect();
     let mut adoption = Adoption {
         chosen: best.chosen,
@@ -291,22 +317,22 @@ fn adopt<F: Environment>(
     };
     #[cfg(feature = "traps")]
     if trap!(_step.env, SuffixByLength) {
-        let longest = going.iter().map(|(_, entries)| entries.len()).max();
-        going.retain(|(_, entries)| Some(entries.len()) == longest);
+        let longest = contenders.iter().map(|(_, entries)| entries.len()).max();
+        contenders.retain(|(_, entries)| Some(entries.len()) == longest);
     }
     loop {
-        going.retain(|(_, entries)| !entries.is_empty());
-        let next = going.iter().map(|(_, entries)| entries[0]).max_by_key(|entry| entry.ballot);
+        contenders.retain(|(_, entries)| !entries.is_empty());
+        let next = contenders.iter().map(|(_, entries)| entries[0]).max_by_key(|entry| entry.ballot);
         let Some(next) = next else { return adoption };
-        going.retain(|(_, entries)| entries[0].checksum == next.checksum);
+        contenders.retain(|(_, entries)| entries[0].checksum == next.checksum);
         adoption.end.slot = adoption.end.slot.next();
         adoption.end.checksum = next.checksum;
-        adoption.source = going.last().expect("the entry is from one of them").0.from;
+        adoption.source = contenders.last().expect("the entry is from one of them").0.from;
         adoption.pending = match next.kind {
             EntryKind::Swap(configuration) => Some(configuration),
             EntryKind::Command | EntryKind::Noop => None,
         };
-        going.iter_mut().for_each(|(_, entries)| *entries = &entries[1..]);
+        contenders.iter_mut().for_each(|(_, entries)| *entries = &entries[1..]);
     }
 }
 
@@ -318,6 +344,6 @@ impl ReceivedPromise {
         }
         let count = usize::try_from(anchor.slot.0.checked_sub(self.after.slot.0)?).ok()?;
         let last = self.entries.get(count.checked_sub(1)?)?;
-        (last.checksum == anchor.checksum).then(|| &self.entries[count..])
+        if last.checksum == anchor.checksum { Some(&self.entries[count..]) } else { None }
     }
 }

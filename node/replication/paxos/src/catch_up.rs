@@ -27,7 +27,7 @@ impl Replica {
         }
         let Some(at) = leading.peers.iter().position(|peer| peer.member.id == from) else { return };
         let peer = &mut leading.peers[at];
-        if peer.loading && peer.matched.max(chosen) >= peer.resend_after {
+        if peer.is_loading() && peer.matched.max(chosen) >= peer.resend_after {
             // During a catch-up this answer usually means a duplicate. Rewinding would duplicate all that is in flight,
             // which would cause the next such answer. The resend timer fills a real gap.
             peer.resend_after = peer.resend_after.max(chosen);
@@ -38,13 +38,14 @@ impl Replica {
             // The member polls for the chosen slot, or lacks just the entries that are on their way.
             return;
         }
-        let is_ahead = chosen > peer.resend_after;
-        if peer.rewound && !is_ahead {
+        if chosen > peer.resend_after {
+            peer.on_progress();
+        }
+        if peer.is_rewound() {
             return;
         }
-        (peer.rewound, peer.awaits_snapshot) = (true, peer.awaits_snapshot && !is_ahead);
-        peer.resend_after = peer.matched.max(chosen);
-        peer.sent = peer.resend_after;
+        peer.on_rejected(chosen);
+        peer.assert_positions(end, step.env);
         self.ping(step, at);
     }
 
@@ -76,7 +77,7 @@ impl Replica {
         if let Role::Leading(leading) = &mut self.role {
             let Some(at) = leading.peers.iter().position(|peer| peer.member.id == to) else { return };
             let peer = &mut leading.peers[at];
-            peer.loading = false;
+            peer.on_load_ended();
             if peer.sent != after.slot {
                 // The member's position changed while the log was being read.
                 self.replicate_to(step, to);
@@ -105,13 +106,13 @@ impl Replica {
     ) {
         if let Role::Leading(leading) = &mut self.role {
             let Some(peer) = leading.peers.iter_mut().find(|peer| peer.member.id == to) else { return };
-            peer.loading = false;
+            peer.on_load_ended();
             if peer.sent != after {
                 // The member's position has changed. If it just installed a snapshot, it does not need another.
                 self.replicate_to(step, to);
                 return;
             }
-            peer.awaits_snapshot = true;
+            peer.on_trimmed();
             self.record_start(to, base.slot);
         } else if to != MemberId(self.promised.replica) {
             return;

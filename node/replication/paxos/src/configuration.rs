@@ -138,8 +138,10 @@ impl Configuration {
     /// The final configuration, which has the same members and seals the log: nothing is proposed after it. `None` if
     /// already sealed.
     pub fn last(&self) -> Option<Configuration> {
-        let next = self.next(false).filter(|_| !self.is_last())?;
-        Some(Configuration { id_max: LAST_ID, ..next })
+        if self.is_last() {
+            return None;
+        }
+        Some(Configuration { id_max: LAST_ID, ..self.next(false)? })
     }
 
     /// Whether this configuration seals the log.
@@ -165,8 +167,8 @@ impl Configuration {
     /// Grows a single-member configuration to three. `None` if it has several members, or `add` is not two storage
     /// replicas with reserved, unused ids.
     pub fn grown(&self, add: [Member; 2]) -> Option<Configuration> {
-        let is_whole = |member: &Member| member.kind == MemberKind::Storage && self.is_free(member.id);
-        if self.len != 1 || add[0].id == add[1].id || !add.iter().all(is_whole) {
+        let is_eligible = |member: &Member| member.kind == MemberKind::Storage && self.is_free(member.id);
+        if self.len != 1 || add[0].id == add[1].id || !add.iter().all(is_eligible) {
             return None;
         }
         let mut next = self.next(true)?;
@@ -284,15 +286,15 @@ mod tests {
     #[test]
     fn only_what_restore_can_yield_is_possible() {
         let reserved = three().reserved().unwrap();
-        let whole = reserved.swapped(MemberId(3), member(4, MemberKind::Log)).unwrap();
-        assert!(whole.is_possible());
+        let valid = reserved.swapped(MemberId(3), member(4, MemberKind::Log)).unwrap();
+        assert!(valid.is_possible());
         let cases = [
-            ("no members", Configuration { len: 0, ..whole }),
-            ("four members", Configuration { len: 4, ..whole }),
-            ("255 members", Configuration { len: u8::MAX, ..whole }),
-            ("a member twice", Configuration { ids: [1, 1, 4].map(MemberId), ..whole }),
-            ("a number above the greatest", Configuration { id_max: MemberId(3), ..whole }),
-            ("a rest behind the members", Configuration { len: 2, ..whole }),
+            ("no members", Configuration { len: 0, ..valid }),
+            ("four members", Configuration { len: 4, ..valid }),
+            ("255 members", Configuration { len: u8::MAX, ..valid }),
+            ("a member twice", Configuration { ids: [1, 1, 4].map(MemberId), ..valid }),
+            ("a number above the greatest", Configuration { id_max: MemberId(3), ..valid }),
+            ("a rest behind the members", Configuration { len: 2, ..valid }),
         ];
         for (name, configuration) in cases {
             assert!(!configuration.is_possible(), "{name}");

@@ -49,7 +49,8 @@ impl FollowerState {
 
     /// Records contact from the leader, which makes a probe unnecessary.
     pub fn on_contact(&mut self) {
-        (self.blocked, self.probe) = (0, None);
+        self.blocked = 0;
+        self.probe = None;
     }
 
     /// Records a ballot promised by another member.
@@ -90,8 +91,8 @@ impl Replica {
     /// this replica is not in its own configuration, whose members may all be gone.
     fn probe<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let configuration = *self.log.configuration();
-        let asks = configuration.contains(self.id()) && configuration.ids() != [self.id()];
-        if self.promised == Ballot::default() || !asks {
+        let has_peers = configuration.contains(self.id()) && configuration.ids() != [self.id()];
+        if self.promised == Ballot::default() || !has_peers {
             self.campaign(step);
             return;
         }
@@ -256,11 +257,11 @@ impl Replica {
     pub(crate) fn timeout_ns<F: Environment>(&self, step: &Step<'_, F>) -> u64 {
         let wait_ns = step.env.settings().election_wait_ns;
         let configuration = self.log.pending().unwrap_or(self.log.configuration());
-        let place = configuration.ids().iter().position(|&id| id == self.id());
-        let place = match place.filter(|_| !self.outside) {
-            Some(place) if step.env.is_damaged(self.id()) => DAMAGED_RANK + place,
-            Some(place) => place,
+        let rank = match configuration.ids().iter().position(|&id| id == self.id()) {
             None => NON_MEMBER_RANK,
+            Some(_) if self.outside => NON_MEMBER_RANK,
+            Some(position) if step.env.is_damaged(self.id()) => DAMAGED_RANK + position,
+            Some(position) => position,
         };
         let mixed = (u64::from(self.id().0) << 32 ^ self.promised.round)
             .wrapping_add(0x9E37_79B9_7F4A_7C15)
@@ -268,7 +269,7 @@ impl Replica {
         // Without a known leader, another member's election may be under way.
         let path_ns =
             if self.standing() == ReplicaRole::Follower(None) { 2 * step.env.round_trip_ns() } else { 0 };
-        path_ns + wait_ns + place as u64 * (wait_ns / 2) + (mixed >> 33) % wait_ns.max(1)
+        path_ns + wait_ns + rank as u64 * (wait_ns / 2) + (mixed >> 33) % wait_ns.max(1)
     }
 
     /// Reverts to a follower without a leader, to retry later.

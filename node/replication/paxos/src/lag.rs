@@ -1,6 +1,7 @@
 //! Replication progress and lag of followers.
 
 use crate::configuration::MemberId;
+use crate::leader::Peer;
 use crate::replica::{Replica, Role};
 use crate::settings::{Environment, Time};
 use evenkeel_model::Slot;
@@ -34,9 +35,11 @@ impl Replica {
     /// does not lead, or `id` does not follow it or is catching up from old entries or a snapshot.
     pub fn lags(&self, id: MemberId, slot: Slot, now: Time, env: &impl Environment) -> Option<bool> {
         let Role::Leading(leading) = &self.role else { return None };
-        let is_busy = leading.peer(id).is_some_and(|peer| peer.loading || peer.awaits_snapshot);
-        let follows = self.supports(self.now.max(now), env, id) && !is_busy;
-        follows.then(|| leading.durable(self.id(), id) < slot)
+        let is_busy = leading.peer(id).is_some_and(Peer::is_paused);
+        if !self.supports(self.now.max(now), env, id) || is_busy {
+            return None;
+        }
+        Some(leading.durable(self.id(), id) < slot)
     }
 
     /// The last known durable slot of each member, including this one. Empty unless this member leads.

@@ -4,9 +4,44 @@
 //! While a member has two accepts unacknowledged, further writes are batched for the next. Each acknowledgement reports
 //! how far the follower's log matches, and entries on a quorum are chosen. Nothing is proposed after a pending swap
 //! (here, any configuration entry), which needs a quorum of both the old and the new members.
+//!
+//! # The leader's phases
+//!
+//! ```text
+//! lead ──► Inheriting ── open: no swap is pending, and the log is not sealed ──► Open { noop }
+//! ```
+//!
+//! There is no way back. Either phase ends when the member becomes a follower, which drops its [`Leadership`].
+//!
+//! # A peer's states
+//!
+//! The leader keeps two state machines for each other member. All six combinations of their states occur. The arrows
+//! are methods of [`Peer`], and a method without an arrow from a state leaves that state as it is. [`PeerState`] says
+//! whether entries flow:
+//!
+//! ```text
+//!                     ──── on_load_started ────►
+//! new ──► Replicating                            Loading
+//!           │     ▲   ◄─ on_load_ended, on_lost ──
+//!           │     │
+//!  on_trimmed     on_progress, on_lost
+//!           ▼     │
+//!       AwaitingSnapshot
+//! ```
+//!
+//! A read that finds the log trimmed takes two arrows in one step: `on_load_ended`, then `on_trimmed`.
+//! [`RewindState`] keeps a burst of rejections from causing a burst of retransmissions:
+//!
+//! ```text
+//!               ────── on_rejected ──────►
+//! new ──► Armed                            Rewound
+//!               ◄─ on_progress, on_lost ──
+//! ```
+//!
+//! Three calls are illegal, and panic: `on_load_started` unless `Replicating`, `on_trimmed` while `Loading`, and
+//! `on_rejected` while `Rewound`. In every state, `matched <= resend_after <= sent <=` the end of the leader's log.
 
-use crate::configuration::{Configuration, Member, MemberId, MemberKind};
-use crate::election::FollowerState;
+use crate::configuration::{Configuration, Member, MemberId};
 use crate::entry::{Anchor, EntryKind, Vote};
 use crate::membership::PendingChange;
 use crate::message::Message;
@@ -14,6 +49,7 @@ use crate::output::{Action, Output, Record, Token};
 use crate::replica::{ProposeError, Replica, ReplicaRole, Role, Step};
 use crate::settings::{Environment, Settings, Time, trap};
 use crate::succession::ElectionCause;
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::{Ballot, Slot};
 use std::collections::VecDeque;
 
@@ -29,19 +65,27 @@ pub(crate) struct Leadership {
     writes: VecDeque<(Token, Slot)>,
     /// The leader's own log is durable under this ballot up to here.
     own: Slot,
-    /// The first slot that this leader proposed itself; 0 until then. Once it is chosen, the leader knows everything
-    /// that was chosen before.
-    pub opened: Slot,
+    phase: LeaderPhase,
     /// The membership change that is waiting for its learners to catch up.
     pub joining: Option<PendingChange>,
     /// When this leader lost quorum support.
     isolated_at: Option<Time>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum LeaderPhase {
+    /// The leader only replicates the log that it adopted, which ends in a pending swap or is sealed.
+    Inheriting,
+    /// The leader has proposed its no-op in this slot, and accepts proposals. It serves reads once the no-op is chosen.
+    Open { noop: Slot },
+}
+
 /// The leader's replication state for one member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Peer {
     pub member: Member,
+    state: PeerState,
+    rewind: RewindState,
     /// Its durable log equals the leader's up to here.
     pub matched: Slot,
     /// Retransmission starts after this slot.
@@ -53,71 +97,153 @@ pub(crate) struct Peer {
     last_at: Time,
     /// If `resend_after` still equals this, the member has made no progress since the last tick.
     resend_after_last_tick: Slot,
-    backoff: Backoff,
-    /// Older entries for this member are being read from the log.
-    pub loading: bool,
-    /// The member has been notified that the entries it needs are trimmed. Nothing is sent until it reports having
-    /// restarted its log; the notice is resent after a while.
-    pub awaits_snapshot: bool,
-    /// The member could not append, so everything was resent. Further rejections refer to earlier messages and are
-    /// ignored until it makes progress or time passes.
-    pub rewound: bool,
+    resend_timer: ResendTimer,
     /// The epoch of support under which the member is bound to this leader; 0 if it is not bound.
     pub epoch: u64,
     /// The epoch of support under which the member was last asked to bind itself.
     requested_epoch: u64,
 }
 
-/// Spaces out retransmissions to a member that is silent, because they add to whatever overloads it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Backoff {
-    /// The timeouts to skip now, and after the next retransmission.
-    skipped: u8,
-    skipped_next: u8,
+/// Whether entries flow to a member. The module's documentation has the transitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum PeerState {
+    /// Entries are sent as they are proposed, from memory.
+    Replicating,
+    /// The member needs chosen entries, which are being read from the log.
+    Loading,
+    /// The member has been notified that the entries it needs are trimmed, and must restart its log at a later slot.
+    AwaitingSnapshot,
 }
 
-impl Backoff {
-    /// Whether to retransmit at this timeout.
-    fn is_due(&mut self, timeouts_max: u8) -> bool {
-        if self.skipped > 0 {
-            self.skipped -= 1;
+/// What the leader does when a member rejects an accept ([`Message::Behind`]).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum RewindState {
+    /// It resends everything after the member's position.
+    Armed,
+    /// It has done that. Further rejections refer to earlier accepts and are ignored, unless they show progress.
+    Rewound,
+}
+
+/// Spaces out retransmissions to an unresponsive member, because they add to whatever overloads it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct ResendTimer {
+    /// The timeouts to skip before the next retransmission.
+    skips_left: u8,
+    /// The interval after that one, in timeouts.
+    backoff: Backoff<u8>,
+}
+
+impl ResendTimer {
+    fn new(settings: &Settings) -> ResendTimer {
+        ResendTimer { skips_left: 0, backoff: Backoff::new(1, settings.resend_backoff_max) }
+    }
+
+    /// Counts a timeout, and returns whether to retransmit.
+    fn on_timeout(&mut self) -> bool {
+        if self.skips_left > 0 {
+            self.skips_left -= 1;
             return false;
         }
-        (self.skipped, self.skipped_next) =
-            (self.skipped_next, (2 * self.skipped_next + 1).min(timeouts_max - 1));
+        self.skips_left = self.backoff.next_delay() - 1;
         true
+    }
+
+    fn has_backed_off(&self) -> bool {
+        self.backoff.delay() > 1
     }
 }
 
+/// The transitions. Nothing else changes `state` or `rewind`.
 impl Peer {
-    pub fn new(member: Member, resend_after: Slot) -> Peer {
-        let matched = Slot(0);
+    pub fn new(member: Member, resend_after: Slot, settings: &Settings) -> Peer {
         Peer {
             member,
-            matched,
+            state: PeerState::Replicating,
+            rewind: RewindState::Armed,
+            matched: Slot(0),
             resend_after,
             sent: resend_after,
             last_from: Slot(0),
             last_at: Time(0),
             resend_after_last_tick: resend_after,
-            backoff: Backoff::default(),
-            loading: false,
-            awaits_snapshot: false,
-            rewound: false,
+            resend_timer: ResendTimer::new(settings),
             epoch: 0,
             requested_epoch: 0,
         }
     }
 
-    /// Resumes after the last entry that the member is known to have.
-    fn rewind(&mut self) {
+    /// The next entry to send is no longer in memory.
+    fn on_load_started(&mut self) {
+        assert_eq!(self.state, PeerState::Replicating);
+        self.state = PeerState::Loading;
+    }
+
+    /// A read of the log has ended. It may have begun before a timeout, so it can find the member in any state.
+    pub fn on_load_ended(&mut self) {
+        if self.state == PeerState::Loading {
+            self.state = PeerState::Replicating;
+        }
+    }
+
+    /// The read that has just ended found the next entry to send trimmed.
+    pub fn on_trimmed(&mut self) {
+        assert_ne!(self.state, PeerState::Loading);
+        self.state = PeerState::AwaitingSnapshot;
+    }
+
+    /// The member has reported a slot beyond `resend_after`, in a vote or a rejection.
+    pub fn on_progress(&mut self) {
+        self.rewind = RewindState::Armed;
+        if self.state == PeerState::AwaitingSnapshot {
+            self.state = PeerState::Replicating;
+        }
+    }
+
+    /// The member could not append, and its log is chosen up to `chosen`. Sending resumes there.
+    pub fn on_rejected(&mut self, chosen: Slot) {
+        assert_eq!(self.rewind, RewindState::Armed);
+        self.rewind = RewindState::Rewound;
+        self.resend_after = self.matched.max(chosen);
         self.sent = self.resend_after;
-        (self.loading, self.awaits_snapshot, self.rewound) = (false, false, false);
+    }
+
+    /// What is in flight counts as lost: the resend timer has fired, or the member's support has a new epoch.
+    fn on_lost(&mut self) {
+        self.state = PeerState::Replicating;
+        self.rewind = RewindState::Armed;
+        self.sent = self.resend_after;
+    }
+}
+
+impl Peer {
+    /// Whether replication waits for old entries or a snapshot.
+    pub fn is_paused(&self) -> bool {
+        self.state != PeerState::Replicating
+    }
+
+    pub fn is_loading(&self) -> bool {
+        self.state == PeerState::Loading
+    }
+
+    pub fn is_rewound(&self) -> bool {
+        self.rewind == RewindState::Rewound
     }
 
     /// Whether entries were resent after a timeout, and the member has acknowledged none since.
     pub fn is_stalled(&self) -> bool {
-        self.backoff != Backoff::default() && self.resend_after == self.resend_after_last_tick
+        self.resend_timer.has_backed_off() && self.resend_after == self.resend_after_last_tick
+    }
+
+    /// Asserts the order of the member's positions in the leader's log, which ends at `end`.
+    pub fn assert_positions(&self, end: Slot, env: &impl Environment) {
+        assert!(self.matched <= self.resend_after || trap!(env, LogReplicaVotesEarly));
+        assert!(self.resend_after <= self.sent);
+        assert!(self.sent <= end, "a leader's log only grows");
+    }
+
+    /// Lets the entries that are held back for batching go with the next send.
+    pub fn end_batch(&mut self) {
+        self.last_from = Slot(0);
     }
 
     /// Whether to hold back a few unsent entries for batching. True while the member has two unacknowledged messages:
@@ -133,14 +259,22 @@ impl Peer {
         self.resend_after < self.sent
             && step.env.is_delayed(self.member.id, self.resend_after.next(), step.resend_ns())
     }
-
-    /// Whether replication to the member is paused.
-    fn is_paused(&self) -> bool {
-        self.loading || self.awaits_snapshot
-    }
 }
 
 impl Leadership {
+    /// The slot of this leader's no-op, once it is proposed.
+    pub fn noop(&self) -> Option<Slot> {
+        match self.phase {
+            LeaderPhase::Inheriting => None,
+            LeaderPhase::Open { noop } => Some(noop),
+        }
+    }
+
+    /// Whether the no-op is chosen. Only then does the leader know everything that was chosen before its election.
+    pub fn is_noop_chosen(&self, chosen: Slot) -> bool {
+        self.noop().is_some_and(|noop| noop <= chosen)
+    }
+
     pub fn peer(&self, id: MemberId) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.member.id == id)
     }
@@ -188,7 +322,7 @@ impl Replica {
         let mut step = self.begin_step(now, env, out);
         let Role::Leading(leading) = &self.role else { return Err(self.refusal()) };
         // A pending swap must stay the last entry: a candidate takes any later one as proof that the swap was chosen.
-        let swapping = self.log.pending().is_some() || leading.opened == Slot(0);
+        let swapping = self.log.pending().is_some() || leading.phase == LeaderPhase::Inheriting;
         if swapping && !trap!(env, ProposePastSwap) || self.has_ended(env) {
             return Err(ProposeError::SwapPending);
         }
@@ -225,14 +359,19 @@ impl Replica {
     /// Becomes leader: re-accepts the adopted log under the new ballot and proposes a no-op after it.
     pub(crate) fn lead<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let ballot = self.promised;
-        let (chosen, end) = (self.log.chosen(), self.log.end());
+        let chosen = self.log.chosen();
+        let end = self.log.end();
         let me = self.id();
+        assert_eq!(ballot.replica, me.0, "a member leads only under a ballot of its own");
+        assert!(!matches!(self.role, Role::Leading(_)), "a ballot is won once");
+        assert!(self.has_tree() || trap!(step.env, LogReplicaLeads));
+        let settings = step.env.settings();
         let configuration = *self.log.configuration();
         let mut peers: Vec<Peer> =
-            configuration.members().map(|member| Peer::new(member, chosen.slot)).collect();
+            configuration.members().map(|member| Peer::new(member, chosen.slot, settings)).collect();
         if let Some(pending) = self.log.pending() {
             let added = pending.members().filter(|member| !configuration.contains(member.id));
-            peers.extend(added.map(|member| Peer::new(member, chosen.slot)));
+            peers.extend(added.map(|member| Peer::new(member, chosen.slot, settings)));
         }
         peers.retain(|peer| peer.member.id != me);
         self.role = Role::Leading(Box::new(Leadership {
@@ -240,7 +379,7 @@ impl Replica {
             peers,
             writes: VecDeque::new(),
             own: chosen.slot,
-            opened: Slot(0),
+            phase: LeaderPhase::Inheriting,
             joining: None,
             isolated_at: None,
         }));
@@ -249,10 +388,13 @@ impl Replica {
         // Under their old ballots, adopted entries could reach a quorum and still lose the next election to entries of
         // a ballot in between.
         self.log.reaccept(end.slot, ballot);
-        let (mut after, mut again) = (self.log.end(), 0);
+        assert!(self.log.get(end.slot).is_none_or(|last| last.ballot >= ballot));
+        let mut after = self.log.end();
+        let mut again = 0;
         if trap!(step.env, IdentityFromBallot) {
             self.reseal(ballot);
-            (after, again) = (chosen, self.log.len());
+            after = chosen;
+            again = self.log.len();
         }
         if self.log.len() > 0 {
             let record = Record::Accept { ballot, after, chosen: chosen.slot };
@@ -277,8 +419,8 @@ impl Replica {
     pub(crate) fn open<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let has_ended = self.has_ended(step.env);
         let Role::Leading(leading) = &mut self.role else { return };
-        if leading.opened == Slot(0) && self.log.pending().is_none() && !has_ended {
-            leading.opened = self.log.end().slot.next();
+        if leading.phase == LeaderPhase::Inheriting && self.log.pending().is_none() && !has_ended {
+            leading.phase = LeaderPhase::Open { noop: self.log.end().slot.next() };
             let checksum = step.env.seal(self.log.end(), &EntryKind::Noop);
             self.append_own(step, &[checksum], EntryKind::Noop);
         }
@@ -292,12 +434,20 @@ impl Replica {
         kind: EntryKind,
     ) {
         let ballot = self.promised;
+        assert!(matches!(&self.role, Role::Leading(leading) if leading.ballot == ballot));
+        assert!(kind == EntryKind::Command || checksums.len() == 1);
+        assert!(!self.has_ended(step.env), "nothing follows the final entry");
+        assert!(
+            self.log.pending().is_none()
+                || trap!(step.env, ProposePastSwap)
+                || trap!(step.env, TwoSwaps)
+                || trap!(step.env, LogReplicaVotesEarly),
+            "an entry after a pending swap would declare it chosen"
+        );
         let after = self.log.end();
-        let before = self.log.chosen().slot;
         for &checksum in checksums {
             self.log.append(Vote { ballot, checksum, kind });
         }
-        assert!(self.log.chosen().slot == before || cfg!(feature = "traps"));
         let record = Record::Accept { ballot, after, chosen: self.log.chosen().slot };
         let token =
             self.persist(step, record, checksums.iter().map(|&checksum| Vote { ballot, checksum, kind }));
@@ -306,6 +456,9 @@ impl Replica {
 
     fn wrote<F: Environment>(&mut self, step: &mut Step<'_, F>, token: Token, upto: Slot) {
         let Role::Leading(leading) = &mut self.role else { return };
+        if let Some(&(last_token, last_upto)) = leading.writes.back() {
+            assert!(last_token < token && last_upto <= upto, "writes are queued in log order");
+        }
         leading.writes.push_back((token, upto));
         if trap!(step.env, OwnVoteOnSubmission) {
             leading.own = upto;
@@ -321,6 +474,7 @@ impl Replica {
             leading.own = leading.own.max(upto);
             leading.writes.pop_front();
         }
+        assert!(leading.own <= self.log.end().slot);
         self.advance(step);
     }
 
@@ -341,8 +495,9 @@ impl Replica {
             return;
         }
         let peer = &mut leading.peers[at];
-        let is_ahead = upto > peer.resend_after;
-        (peer.rewound, peer.awaits_snapshot) = (peer.rewound && !is_ahead, peer.awaits_snapshot && !is_ahead);
+        if upto > peer.resend_after {
+            peer.on_progress();
+        }
         peer.matched = peer.matched.max(upto);
         peer.resend_after = peer.resend_after.max(upto);
         peer.sent = peer.sent.max(peer.resend_after);
@@ -360,8 +515,13 @@ impl Replica {
         let configuration = *self.log.configuration();
         let pending = self.log.pending().copied();
         let reached = leading.quorum_slot(me, &configuration);
+        assert_eq!(leading.ballot, self.promised, "a leader that promises another ballot steps down first");
+        assert!(reached <= end, "votes beyond the log are ignored");
+        if reached > self.log.chosen().slot {
+            assert!(configuration.quorum(|id| leading.durable(me, id) >= reached));
+        }
         let Some(next) = pending else {
-            self.choose(step, reached.min(end).max(self.log.chosen().slot));
+            self.choose(step, reached.max(self.log.chosen().slot));
             self.progress_change(step);
             return;
         };
@@ -394,12 +554,14 @@ impl Replica {
 
     /// Sends a member the entries that it has not been sent. Recent ones come from memory, older ones must first be
     /// read from the log.
-    fn replicate<F: Environment>(&mut self, step: &mut Step<'_, F>, at: usize) {
+    pub(crate) fn replicate<F: Environment>(&mut self, step: &mut Step<'_, F>, at: usize) {
         let settings = step.env.settings();
-        let (chosen, end) = (self.log.chosen().slot, self.log.end().slot);
+        let chosen = self.log.chosen().slot;
+        let end = self.log.end().slot;
         loop {
             let Role::Leading(leading) = &mut self.role else { return };
             let peer = &mut leading.peers[at];
+            peer.assert_positions(end, step.env);
             let to = peer.member.id;
             let in_flight = usize::try_from(peer.sent.0 - peer.resend_after.0).unwrap_or(usize::MAX);
             let is_full = in_flight >= settings.entries_in_flight_max;
@@ -417,7 +579,7 @@ impl Replica {
             }
             let after = peer.sent;
             if after < chosen {
-                peer.loading = true;
+                peer.on_load_started();
                 let most = Slot(after.0.saturating_add(settings.entries_per_message_max as u64));
                 step.out.push(Action::Load { to, after, upto: chosen.min(most) });
                 return;
@@ -425,9 +587,11 @@ impl Replica {
             let most = settings.entries_per_message_max;
             let entries = step.out.hold(self.log.suffix(after, most));
             peer.sent = Slot(after.0 + u64::from(entries.end - entries.start));
+            assert!(after < peer.sent && peer.sent <= end);
             if settings.batch_wait_ns > 0 {
                 // Unused otherwise, and the model checker would treat equivalent states as distinct.
-                (peer.last_from, peer.last_at) = (after, step.now);
+                peer.last_from = after;
+                peer.last_at = step.now;
             }
             let after = self.log.anchor(after).expect("what is behind the chosen slot is in memory");
             let message = self.accept_message(after);
@@ -436,8 +600,12 @@ impl Replica {
     }
 
     pub(crate) fn accept_message(&self, after: Anchor) -> Message {
-        let (ballot, generation, chosen) = (self.promised, self.generation, self.log.chosen().slot);
-        Message::Accept { ballot, generation, after, chosen }
+        Message::Accept {
+            ballot: self.promised,
+            generation: self.generation,
+            after,
+            chosen: self.log.chosen().slot,
+        }
     }
 
     /// Sends every member the entries that it lacks, or otherwise an empty accept. The answer binds the member.
@@ -449,7 +617,8 @@ impl Replica {
     }
 
     pub(crate) fn ping<F: Environment>(&mut self, step: &mut Step<'_, F>, at: usize) {
-        let (chosen, end) = (self.log.chosen().slot, self.log.end().slot);
+        let chosen = self.log.chosen().slot;
+        let end = self.log.end().slot;
         let Role::Leading(leading) = &mut self.role else { return };
         let peer = &mut leading.peers[at];
         let to = peer.member.id;
@@ -506,18 +675,18 @@ impl Replica {
         }
         let unbound = peer.epoch != received.epoch;
         if unbound || peer.resend_after != peer.resend_after_last_tick {
-            peer.backoff = Backoff::default();
+            peer.resend_timer = ResendTimer::new(step.env.settings());
         }
-        let stuck = due
+        let is_overdue = due
             && peer.resend_after < end
             && peer.resend_after == peer.resend_after_last_tick
-            && !peer.awaits_link(step)
-            && (peer.is_paused() || peer.backoff.is_due(step.env.settings().resend_backoff_max));
+            && !peer.awaits_link(step);
+        let stuck = if is_overdue && !peer.is_paused() { peer.resend_timer.on_timeout() } else { is_overdue };
         peer.resend_after_last_tick = peer.resend_after;
         // Assume that entries in flight when support lapsed were lost.
         let rebind = unbound && peer.requested_epoch != received.epoch;
         if stuck || rebind {
-            peer.rewind();
+            peer.on_lost();
         }
         let waiting = unbound || peer.resend_after < end;
         if stuck || rebind || unbound && due {
@@ -537,61 +706,15 @@ impl Replica {
         let since = *leading.isolated_at.get_or_insert(step.now);
         step.now >= since.after(wait_ns)
     }
-
-    /// The best target for a leadership transfer, if any. It must be bound to this leader and not be waiting for old
-    /// entries or a snapshot. Prefers intact members, then the longest log.
-    pub fn successor(&self, now: Time, env: &impl Environment) -> Option<MemberId> {
-        let Role::Leading(leading) = &self.role else { return None };
-        let children = leading.peers.iter().filter(|peer| self.may_lead(peer, now, env));
-        children.max_by_key(|peer| (!env.is_damaged(peer.member.id), peer.matched)).map(|peer| peer.member.id)
-    }
-
-    /// Whether a member could take over immediately: it is eligible, intact and has all chosen entries.
-    pub fn is_successor(&self, id: MemberId, now: Time, env: &impl Environment) -> bool {
-        let Role::Leading(leading) = &self.role else { return false };
-        let is_ready = |peer: &Peer| peer.matched >= self.log.chosen().slot && !env.is_damaged(id);
-        leading.peer(id).is_some_and(|peer| is_ready(peer) && self.may_lead(peer, now, env))
-    }
-
-    fn may_lead(&self, peer: &Peer, now: Time, env: &impl Environment) -> bool {
-        let Member { id, kind } = peer.member;
-        let is_ready = kind == MemberKind::Storage && !peer.is_paused();
-        is_ready && self.log.configuration().contains(id) && self.supports(self.now.max(now), env, id)
-    }
-
-    /// Transfers leadership. This member stops serving, and every member that receives the notice is released.
-    pub(crate) fn relinquish<F: Environment>(&mut self, step: &mut Step<'_, F>, to: Option<MemberId>) {
-        let Role::Leading(leading) = &mut self.role else { return };
-        let (ballot, peers) = (leading.ballot, leading.peers.len());
-        // Stop batching, so that the next leader gets the latest proposals.
-        leading.peers.iter_mut().for_each(|peer| peer.last_from = Slot(0));
-        (0..peers).for_each(|at| self.replicate(step, at));
-        self.release_all(step, to);
-        self.succession.on_ended(ballot, ElectionCause::of_resignation(to));
-        if !trap!(step.env, LeaseOutlivesTransfer) {
-            // In the same step as the release, because released members may elect a successor at once.
-            self.role = Role::Following(FollowerState::default());
-            step.out.push(Action::Leadership { ballot, leads: false });
-            self.back_off(step, ballot);
-        }
-    }
-
-    /// If this member leads, notifies all members that its term has ended.
-    pub(crate) fn release_all<F: Environment>(&self, step: &mut Step<'_, F>, to: Option<MemberId>) {
-        let Role::Leading(leading) = &self.role else { return };
-        for peer in &leading.peers {
-            self.send(step, peer.member.id, Message::Relinquish { ballot: leading.ballot, to });
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Backoff;
+    use super::*;
 
     #[test]
     fn retransmissions_back_off_up_to_the_limit() {
-        let mut backoff = Backoff::default();
-        assert_eq!((1..=16).filter(|_| backoff.is_due(4)).collect::<Vec<_>>(), [1, 2, 4, 8, 12, 16]);
+        let mut timer = ResendTimer::new(&Settings::default());
+        assert_eq!((1..=16).filter(|_| timer.on_timeout()).collect::<Vec<_>>(), [1, 2, 4, 8, 12, 16]);
     }
 }

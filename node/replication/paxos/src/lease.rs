@@ -9,17 +9,17 @@
 use crate::configuration::MemberId;
 use crate::replica::{Replica, ReplicaRole, Role, Step};
 use crate::settings::{Environment, Time, trap};
-use evenkeel_model::Slot;
 
 impl Replica {
     /// Whether a strongly consistent read may be served from the applied state. Check after reading the data, just
     /// before responding.
     pub fn may_read(&self, now: Time, env: &impl Environment) -> bool {
         let Role::Leading(leading) = &self.role else { return false };
+        assert_eq!(leading.ballot, self.promised, "a leader that promises another ballot steps down first");
         // A new leader's log has every acknowledged write, but it does not know which entries are chosen until one of
         // its own is. Reading earlier could miss its predecessor's last writes.
-        let opened = leading.opened != Slot(0) && self.log.chosen().slot >= leading.opened;
-        (opened || trap!(env, ReadBeforeNoop)) && self.supported(self.clock(now, env), env)
+        let is_current = leading.is_noop_chosen(self.log.chosen().slot);
+        (is_current || trap!(env, ReadBeforeNoop)) && self.supported(self.clock(now, env), env)
     }
 
     /// If this member follows the leader that it is bound to: until when their cores support each other. That time may
@@ -29,7 +29,10 @@ impl Replica {
         let given = env.given(leader);
         let is_bound =
             self.bound.ballot == self.promised && self.bound.epoch == given.epoch && given.epoch != 0;
-        is_bound.then(|| given.until.min(env.received(leader).until))
+        if !is_bound {
+            return None;
+        }
+        Some(given.until.min(env.received(leader).until))
     }
 
     fn clock(&self, now: Time, env: &impl Environment) -> Time {

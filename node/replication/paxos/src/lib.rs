@@ -28,6 +28,7 @@ mod seal;
 mod settings;
 mod succession;
 mod support;
+mod transfer;
 
 pub use configuration::{Configuration, MEMBERS_MAX, Member, MemberId, MemberKind};
 pub use entry::{Anchor, EntryKind, Vote};

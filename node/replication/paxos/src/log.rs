@@ -93,6 +93,7 @@ impl Log {
 
     /// Drops all entries after `slot`.
     pub fn truncate(&mut self, slot: Slot) {
+        assert!(slot <= self.end_slot());
         let keep = slot.0.checked_sub(self.chosen.slot.0).expect("what is chosen is never dropped");
         self.entries.truncate(usize::try_from(keep).unwrap_or(usize::MAX));
     }
@@ -100,6 +101,7 @@ impl Log {
     /// Re-accepts everything up to `slot` under `ballot`. Accepting an entry accepts its prefix, so ballots never
     /// increase along the log and the backward scan can stop early.
     pub fn reaccept(&mut self, slot: Slot, ballot: Ballot) {
+        assert!(slot <= self.end_slot(), "a vote covers only entries that the log has");
         let count = usize::try_from(slot.0.saturating_sub(self.chosen.slot.0)).unwrap_or(usize::MAX);
         let skip = self.entries.len().saturating_sub(count);
         for entry in self.entries.iter_mut().rev().skip(skip).take_while(|entry| entry.ballot < ballot) {
@@ -125,6 +127,7 @@ impl Log {
 
     /// Restarts the log after a chosen entry, keeping only entries that chain to it.
     pub fn begin(&mut self, base: Anchor, configuration: Configuration) {
+        assert!(base.slot > self.chosen.slot, "a log restarts only beyond what it knows to be chosen");
         if self.holds(base) {
             self.choose(base.slot);
         } else {

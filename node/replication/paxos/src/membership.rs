@@ -108,7 +108,7 @@ impl Replica {
     fn changeable(&self, env: &impl Environment) -> Result<Configuration, ProposeError> {
         let Role::Leading(leading) = &self.role else { return Err(self.refusal()) };
         let pending = self.log.pending();
-        let is_open = leading.opened != Slot(0) && !self.has_ended(env);
+        let is_open = leading.noop().is_some() && !self.has_ended(env);
         // Changes are chosen one at a time, because elections, votes and leases count quorums of only the chosen
         // configuration and one pending one.
         if !is_open || pending.is_some() && !trap!(env, TwoSwaps) {
@@ -130,14 +130,14 @@ impl Replica {
         let chosen = self.log.chosen().slot;
         let Role::Leading(leading) = &mut self.role else { return Err(ProposeError::NotLeader(None)) };
         // An earlier leader may have set a learner's start slot, which then precedes this leader's first entry.
-        let begins = leading.opened.max(chosen);
+        let begins = leading.noop().expect("only an open leader changes members").max(chosen);
         let former = leading.joining.replace(PendingChange { change, begins });
         let was_joining =
             |member: &Member| former.as_ref().is_some_and(|former| former.change.added().contains(member));
         let added = change.added();
         leading.peers.retain(|peer| !was_joining(&peer.member) && !added.contains(&peer.member));
         let first = leading.peers.len();
-        leading.peers.extend(added.iter().map(|&member| Peer::new(member, chosen)));
+        leading.peers.extend(added.iter().map(|&member| Peer::new(member, chosen, step.env.settings())));
         for at in first..first + added.len() {
             self.ping(step, at);
         }
@@ -148,10 +148,12 @@ impl Replica {
     /// Proposes the waiting change once its learners have caught up.
     pub(crate) fn progress_change<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let base = *self.log.pending().unwrap_or(self.log.configuration());
-        let may = self.may_join(step) || trap!(step.env, TwoSwaps);
         let early = trap!(step.env, LogReplicaVotesEarly);
+        if !(self.may_join(step) || trap!(step.env, TwoSwaps) || early) {
+            return;
+        }
         let Role::Leading(leading) = &mut self.role else { return };
-        let Some(PendingChange { change, .. }) = leading.joining.take_if(|_| may || early) else { return };
+        let Some(PendingChange { change, .. }) = leading.joining.take() else { return };
         let Some(next) = change.apply(&base) else { return };
         self.propose_members(step, next);
         if early {
@@ -170,7 +172,7 @@ impl Replica {
         let Some(PendingChange { change, begins }) = &leading.joining else { return false };
         let chosen = self.log.chosen().slot;
         // Until its own first entry is chosen, a leader does not know which entries the new members must hold.
-        if chosen < leading.opened || self.log.pending().is_some() {
+        if !leading.is_noop_chosen(chosen) || self.log.pending().is_some() {
             return false;
         }
         // New members catch up first. Nothing is proposed while the swap is pending, so writes would stall if it needed
@@ -187,12 +189,17 @@ impl Replica {
             || trap!(step.env, LogReplicaWithoutTail)
             || change
                 .apply(self.log.configuration())
-                .is_none_or(|next| self.is_durable_on_full(leading, &next, *begins));
+                .is_none_or(|next| self.is_durable_on_storage_replicas(leading, &next, *begins));
         have_learned && has_tail
     }
 
     /// Whether the log is durable up to `slot` on all storage replicas.
-    fn is_durable_on_full(&self, leading: &Leadership, members: &Configuration, slot: Slot) -> bool {
+    fn is_durable_on_storage_replicas(
+        &self,
+        leading: &Leadership,
+        members: &Configuration,
+        slot: Slot,
+    ) -> bool {
         let mut trees = members.members().filter(|member| member.kind == MemberKind::Storage);
         trees.all(|member| leading.durable(self.id(), member.id) >= slot)
     }
@@ -207,6 +214,9 @@ impl Replica {
     }
 
     fn propose_members<F: Environment>(&mut self, step: &mut Step<'_, F>, next: Configuration) {
+        let current = self.log.pending().unwrap_or(self.log.configuration());
+        assert!(next.version > current.version);
+        assert!(next.id_max >= current.id_max, "a reserved id stays reserved");
         let kind = EntryKind::Swap(next);
         let checksum = step.env.seal(self.log.end(), &kind);
         self.append_own(step, &[checksum], kind);
@@ -214,6 +224,7 @@ impl Replica {
 
     /// After a change is chosen: notifies all members and drops the removed peer.
     pub(crate) fn on_swapped<F: Environment>(&mut self, step: &mut Step<'_, F>, before: &Configuration) {
+        assert_eq!(self.log.len(), 0, "the swap was the last entry");
         let configuration = *self.log.configuration();
         let Role::Leading(leading) = &mut self.role else { return };
         // The list still has the removed member, which learns from this notice that it may stop.

@@ -75,7 +75,8 @@ impl DurableState {
             }
             Record::Begin { base, configuration } if base.slot >= self.base.slot => {
                 let kept = if self.anchor(base.slot) == Some(base) { self.suffix(base.slot) } else { &[] };
-                let (promised, entries) = (self.promised, kept.to_vec());
+                let promised = self.promised;
+                let entries = kept.to_vec();
                 let chosen = self.chosen.max(base.slot);
                 *self = DurableState { promised, base, configuration, chosen, entries };
             }
@@ -112,6 +113,7 @@ impl DurableState {
     /// If the slot is not known to be chosen.
     pub fn trim(&mut self, slot: Slot) -> (Anchor, Configuration) {
         assert!(slot <= self.chosen, "only what is chosen goes into a checkpoint");
+        let end = self.end();
         let base = self.anchor(slot).expect("what is chosen behind the base is in the log");
         let rest = self.suffix(slot).to_vec();
         let trimmed = &self.entries[..self.entries.len() - rest.len()];
@@ -120,8 +122,14 @@ impl DurableState {
             EntryKind::Command | EntryKind::Noop => None,
         });
         self.configuration = swaps.next_back().unwrap_or(self.configuration);
-        (self.base, self.entries) = (base, rest);
+        self.base = base;
+        self.entries = rest;
+        assert_eq!(self.end(), end, "trimming drops only a prefix");
         (self.base, self.configuration)
+    }
+
+    fn end(&self) -> Slot {
+        Slot(self.base.slot.0 + self.entries.len() as u64)
     }
 
     /// The entries after `slot`, which must not precede the base.
@@ -134,6 +142,8 @@ impl DurableState {
         let mut log = Log::new(self.base, self.configuration);
         self.entries.iter().for_each(|entry| log.append(*entry));
         log.choose(self.chosen.min(log.end().slot));
+        assert!(self.base.slot <= self.chosen, "a log starts after a chosen entry");
+        assert_eq!(log.end().slot, self.end(), "a restart keeps every vote");
         log
     }
 

@@ -1,8 +1,17 @@
 //! One member of a group: dispatches inputs to the code for its current role.
 //!
 //! `acceptor.rs` votes, `election.rs` detects leader failure, `campaign.rs` runs phase 1, `leader.rs` proposes,
-//! `lease.rs` gates reads, `catch_up.rs` fills gaps, `membership.rs` changes members and `seal.rs` seals the log. A
-//! peer's message causes a panic only if continuing would let chosen entries diverge.
+//! `lease.rs` gates reads, `catch_up.rs` fills gaps, `membership.rs` changes members, `transfer.rs` hands leadership
+//! over and `seal.rs` seals the log. A peer's message causes a panic only if continuing would let chosen entries
+//! diverge. The assertions check this crate's own logic.
+//!
+//! ```text
+//! recover ──► Following ── campaign ──► Campaigning ── lead ──► Leading
+//!                 ▲                          │                     │
+//!                 └───────── follow ─────────┴─ follow, relinquish ┘
+//! ```
+//!
+//! A candidate may also campaign again, under a higher ballot.
 
 use crate::campaign::Campaign;
 use crate::configuration::{Configuration, Member, MemberId, MemberKind};
@@ -196,6 +205,8 @@ impl Replica {
     pub fn step<F: Environment>(&mut self, now: Time, input: Input<'_>, env: &F, out: &mut Output) {
         let mut step = self.begin_step(now, env, out);
         let step = &mut step;
+        let promised_before = self.promised;
+        let chosen_before = self.log.chosen().slot;
         match input {
             Input::Message { from, message, entries } => self.on_message(step, from, message, entries),
             Input::Persisted { token } => self.on_persisted(step, token),
@@ -207,6 +218,15 @@ impl Replica {
                 self.on_trimmed(step, to, after, base, configuration);
             }
             Input::Installed { base, configuration } => self.on_installed(step, base, configuration),
+        }
+        assert!(self.promised >= promised_before, "a promise is never taken back");
+        assert!(self.log.chosen().slot >= chosen_before, "what is chosen stays chosen");
+        assert!(self.durable <= self.written);
+        // A member gives up its own ballot before it promises a higher one.
+        match &self.role {
+            Role::Following(_) => {}
+            Role::Campaigning(campaign) => assert_eq!(campaign.ballot, self.promised),
+            Role::Leading(leading) => assert_eq!(leading.ballot, self.promised),
         }
     }
 
@@ -332,8 +352,10 @@ impl Replica {
     pub fn chosen_query(&self) -> Option<(MemberId, Message)> {
         let ReplicaRole::Follower(Some(leader)) = self.standing() else { return None };
         let chosen = self.log.chosen().slot;
-        let chosen_query = Message::Behind { ballot: self.promised, chosen };
-        (chosen < self.log.end().slot).then_some((leader, chosen_query))
+        if chosen == self.log.end().slot {
+            return None;
+        }
+        Some((leader, Message::Behind { ballot: self.promised, chosen }))
     }
 
     /// Frees an idle group's spare memory.

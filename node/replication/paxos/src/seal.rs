@@ -26,16 +26,17 @@ impl Replica {
     /// See [`ProposeError`]. [`ProposeError::SwapPending`] means not ready yet.
     pub fn may_seal(&self, now: Time, env: &impl Environment) -> Result<Configuration, ProposeError> {
         let Role::Leading(leading) = &self.role else { return Err(self.refusal()) };
-        let (now, end) = (self.now.max(now), self.log.end().slot);
+        let now = self.now.max(now);
+        let end = self.log.end().slot;
         let is_ready = |Member { id, kind }: Member| {
             let lacked = end.0.saturating_sub(leading.durable(self.id(), id).0);
-            let is_whole = kind == MemberKind::Storage && !env.is_damaged(id);
-            is_whole && lacked <= LAG_MAX && self.supports(now, env, id)
+            let is_intact = kind == MemberKind::Storage && !env.is_damaged(id);
+            is_intact && lacked <= LAG_MAX && self.supports(now, env, id)
         };
-        let is_open = leading.opened != Slot(0) && self.log.chosen().slot >= leading.opened;
+        let is_current = leading.is_noop_chosen(self.log.chosen().slot);
         let is_changing = self.log.pending().is_some() || leading.joining.is_some();
         let members = *self.log.configuration();
-        if !is_open || is_changing || !members.members().all(is_ready) {
+        if !is_current || is_changing || !members.members().all(is_ready) {
             return Err(ProposeError::SwapPending);
         }
         members.last().ok_or(ProposeError::SwapPending)
@@ -59,6 +60,7 @@ impl Replica {
         }
         let mut step = self.begin_step(now, env, out);
         self.append_own(&mut step, &[checksum], EntryKind::Swap(last));
+        assert!(self.log.pending().is_some_and(Configuration::is_last));
         Ok(self.log.end().slot)
     }
 

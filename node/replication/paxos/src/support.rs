@@ -80,7 +80,7 @@ pub struct SupportTable {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Peer {
     incarnation: u32,
-    asked: Time,
+    requested_at: Time,
     given: Grant,
     received: Grant,
     /// The next message must be a request without an answer.
@@ -94,7 +94,7 @@ impl SupportTable {
     /// # Panics
     /// If `incarnation` is 0.
     pub fn new(settings: SupportSettings, incarnation: u32, peers: usize, prior_until: Time) -> SupportTable {
-        assert!(incarnation > 0, "lives are counted from 1");
+        assert!(incarnation > 0, "incarnations are counted from 1");
         SupportTable {
             settings,
             incarnation,
@@ -130,7 +130,8 @@ impl SupportTable {
         self.now = self.clock(now).after(1);
         self.valid_from = self.now;
         for peer in &mut self.peers {
-            (peer.received.until, peer.is_doubted) = (Time::default(), true);
+            peer.received.until = Time::default();
+            peer.is_doubted = true;
         }
     }
 
@@ -148,14 +149,17 @@ impl SupportTable {
     pub fn message(&mut self, now: Time, peer: usize, log_moves: bool) -> Support {
         let now = self.clock(now);
         let wants_support = log_moves || self.mutant_stuck();
-        let asks = wants_support && std::mem::take(&mut self.peers[peer].is_doubted);
+        let omits_answer = wants_support && self.peers[peer].is_doubted;
+        if omits_answer {
+            self.peers[peer].is_doubted = false;
+        }
         let other = &self.peers[peer];
         Support {
             incarnation: self.incarnation,
             request: wants_support.then_some(now),
-            answer: (other.given.live(now) && !asks).then_some(Answer {
+            answer: (other.given.live(now) && !omits_answer).then_some(Answer {
                 incarnation: other.incarnation,
-                asked: other.asked,
+                asked: other.requested_at,
                 epoch: other.given.epoch,
             }),
         }
@@ -165,29 +169,32 @@ impl SupportTable {
     /// this peer must be notified.
     pub fn receive(&mut self, now: Time, peer: usize, message: &Support) -> bool {
         let now = self.clock(now);
-        let received = self.receive_split_request(now, peer, message);
-        let given = message.answer.is_some_and(|answer| self.receive_answer(now, peer, answer));
-        received || given
+        let mut began = self.receive_request(now, peer, message);
+        if let Some(answer) = message.answer {
+            began |= self.receive_answer(now, peer, answer);
+        }
+        began
     }
 
-    fn receive_split_request(&mut self, now: Time, peer: usize, message: &Support) -> bool {
-        let Some(asked) = message.request else { return false };
+    fn receive_request(&mut self, now: Time, peer: usize, message: &Support) -> bool {
+        let Some(requested_at) = message.request else { return false };
         let other = self.peers[peer];
         if message.incarnation < other.incarnation {
             return false;
         }
-        let reborn = message.incarnation > other.incarnation;
+        let restarted = message.incarnation > other.incarnation;
         let lapsed = !other.given.live(now) && !self.mutant_lapse(&other);
         let mut given = other.given;
-        if reborn || lapsed {
+        if restarted || lapsed {
             self.epochs = self.epochs.checked_add(1).expect("2^32 lapses outlast any process");
             given.epoch = u64::from(self.incarnation) << 32 | u64::from(self.epochs);
+            assert!(given.epoch > other.given.epoch, "a new epoch voids the bindings of all earlier ones");
         }
-        let counted_from = self.grantor_start(now, asked);
+        let counted_from = self.grantor_start(now, requested_at);
         given.until = given.until.max(counted_from.after(self.settings.lease_ns + self.settings.drift_ns));
-        let asked = if reborn { asked } else { asked.max(other.asked) };
-        self.peers[peer] = Peer { incarnation: message.incarnation, asked, given, ..other };
-        reborn || lapsed
+        let requested_at = if restarted { requested_at } else { requested_at.max(other.requested_at) };
+        self.peers[peer] = Peer { incarnation: message.incarnation, requested_at, given, ..other };
+        restarted || lapsed
     }
 
     fn receive_answer(&mut self, now: Time, peer: usize, answer: Answer) -> bool {
@@ -235,12 +242,12 @@ impl SupportTable {
         self.has_mutant(Mutation::LapseForgotten) && other.given.epoch != 0
     }
 
-    fn grantor_start(&self, now: Time, asked: Time) -> Time {
-        if self.has_mutant(Mutation::SupportFromSending) { asked } else { now }
+    fn grantor_start(&self, now: Time, requested_at: Time) -> Time {
+        if self.has_mutant(Mutation::SupportFromSending) { requested_at } else { now }
     }
 
-    fn holder_start(&self, now: Time, asked: Time) -> Time {
-        if self.has_mutant(Mutation::LeaseFromArrival) { now } else { asked }
+    fn holder_start(&self, now: Time, requested_at: Time) -> Time {
+        if self.has_mutant(Mutation::LeaseFromArrival) { now } else { requested_at }
     }
 }
 
@@ -254,12 +261,12 @@ impl SupportTable {
         false
     }
 
-    fn grantor_start(&self, now: Time, _asked: Time) -> Time {
+    fn grantor_start(&self, now: Time, _requested_at: Time) -> Time {
         now
     }
 
-    fn holder_start(&self, _now: Time, asked: Time) -> Time {
-        asked
+    fn holder_start(&self, _now: Time, requested_at: Time) -> Time {
+        requested_at
     }
 }
 
@@ -276,10 +283,10 @@ mod tests {
         ]
     }
 
-    /// One exchange: the first core asks at `asked`, the second answers at `answered` on its own clock, and
+    /// One exchange: the first core asks at `requested_at`, the second answers at `answered` on its own clock, and
     /// the answer arrives at `arrived`.
-    fn exchange(pair: &mut [SupportTable; 2], asked: u64, answered: u64, arrived: u64) {
-        let request = pair[0].message(Time(asked), 0, true);
+    fn exchange(pair: &mut [SupportTable; 2], requested_at: u64, answered: u64, arrived: u64) {
+        let request = pair[0].message(Time(requested_at), 0, true);
         pair[1].receive(Time(answered), 0, &request);
         let answer = pair[1].message(Time(answered), 0, true);
         pair[0].receive(Time(arrived), 0, &answer);

@@ -202,7 +202,8 @@ fn proposals_of_one_turn_share_one_message_per_member() {
 
 /// Proposes one entry; returns what the second member is sent.
 fn propose_and_send(group: &mut Group, now: u64) -> Vec<usize> {
-    let (leader, mut out) = (&mut group.replicas[0], Output::default());
+    let leader = &mut group.replicas[0];
+    let mut out = Output::default();
     leader.propose(Time(now), &[now.into()], &group.env, &mut out).expect("it leads");
     leader.send_proposed(Time(now), &group.env, &mut out);
     sent_to_second(&out)
@@ -233,8 +234,8 @@ fn leadership_goes_to_the_intact_member_with_the_longest_log() {
     group.propose(0).unwrap();
     let any = successor(&group).unwrap();
     group.env.damaged.set(Some(any));
-    let whole = MemberId(5 - any.0);
-    assert_eq!(successor(&group), Some(whole));
+    let intact = MemberId(5 - any.0);
+    assert_eq!(successor(&group), Some(intact));
     group.env.live.set(false);
     assert_eq!(successor(&group), None, "no unreachable member");
 }
@@ -255,7 +256,8 @@ fn leadership_skips_a_member_that_is_catching_up() {
 
 #[test]
 fn a_damaged_member_campaigns_only_if_no_other_does() {
-    let (mut group, ns) = (Group::new(), 1_000_000);
+    let mut group = Group::new();
+    let ns = 1_000_000;
     group.input(0, Input::Campaign);
     group.env.damaged.set(Some(MemberId(2)));
     group.env.live.set(false);
@@ -263,8 +265,9 @@ fn a_damaged_member_campaigns_only_if_no_other_does() {
         group.input(at, Input::Liveness);
         group.replicas[at].wake().unwrap().0 - group.now.0
     };
-    let (damaged, whole) = (wake(&mut group, 1), wake(&mut group, 2));
-    assert!(whole < 300 * ns && damaged > 2 * whole && damaged < 1_500 * ns, "{damaged}, {whole}");
+    let damaged = wake(&mut group, 1);
+    let intact = wake(&mut group, 2);
+    assert!(intact < 300 * ns && damaged > 2 * intact && damaged < 1_500 * ns, "{damaged}, {intact}");
 }
 
 #[test]
@@ -313,7 +316,8 @@ fn a_leader_that_is_elected_again_reports_why_its_term_ended() {
 #[test]
 fn late_messages_of_the_former_leader_do_not_change_the_cause_of_a_transfer() {
     let mut group = Group::with_leader();
-    let (ballot, after) = (group.replicas[0].promised(), group.replicas[0].end());
+    let ballot = group.replicas[0].promised();
+    let after = group.replicas[0].end();
     // The successor misses the notice.
     group.replicas[0].step(
         group.now,
@@ -367,8 +371,8 @@ fn a_leader_tracks_the_slot_durable_on_two_storage_replicas() {
     group.settle(0, out);
     assert_eq!((group.replicas[0].chosen().slot, held(&group)), (Slot(3), Some(Slot(2))));
 
-    let whole = Group::with_leader();
-    assert_eq!(whole.replicas[0].durable_on_full(), None, "no request without a log replica");
+    let full = Group::with_leader();
+    assert_eq!(full.replicas[0].durable_on_full(), None, "no request without a log replica");
 }
 
 #[test]
@@ -387,8 +391,11 @@ fn a_log_replica_may_skip_chosen_entries_except_during_a_swap() {
 fn a_member_with_the_base_entry_needs_no_snapshot() {
     let mut group = Group::with_leader();
     group.propose(0).unwrap();
-    let (follower, env) = (&mut group.replicas[1], &group.env);
-    let (base, ballot, configuration) = (follower.end(), follower.promised(), initial());
+    let follower = &mut group.replicas[1];
+    let env = &group.env;
+    let base = follower.end();
+    let ballot = follower.promised();
+    let configuration = initial();
     assert!(follower.chosen().slot < base.slot, "it has not heard yet");
     let out = message(follower, 1, env, 3, Message::Begin { ballot, base, configuration });
     assert!(!out.actions.iter().any(|action| matches!(action, Action::NeedSnapshot { .. })), "{out:?}");
@@ -466,7 +473,8 @@ fn a_log_ends_only_when_all_members_can_follow() {
 #[test]
 fn no_leader_appends_after_the_end_of_a_log() {
     let mut group = Group::with_leader();
-    let (last, mut out) = (may_seal(&group, 0).expect("all are ready"), Output::default());
+    let last = may_seal(&group, 0).expect("all are ready");
+    let mut out = Output::default();
     let other = group.replicas[0].seal_with(group.now, initial(), 77, &group.env, &mut out);
     assert_eq!((other, out.actions.len()), (Err(ProposeError::BadSwap), 0));
     let ended = group.replicas[0].seal_with(group.now, last, 77, &group.env, &mut out);
@@ -561,7 +569,8 @@ fn started_after_swap(answers: Option<u32>) -> (Vec<MemberId>, bool) {
 
     let env = TestEnvironment::new(None);
     env.live.set(false);
-    let (mut now, mut out) = (0, Output::default());
+    let mut now = 0;
+    let mut out = Output::default();
     let mut tick = |replica: &mut Replica| {
         now += 10_000_000_000;
         replica.step(Time(now), Input::Tick, &env, &mut out);
@@ -639,7 +648,8 @@ fn sent_during_snapshot(inputs: &[Input<'_>]) -> Vec<Vec<Message>> {
     let mut group = Group::with_leader();
     (2..5).for_each(|slot| assert_eq!(group.propose(0), Ok(Slot(slot))));
     let leader = &mut group.replicas[0];
-    let (base, configuration) = (leader.chosen(), *leader.configuration());
+    let base = leader.chosen();
+    let configuration = *leader.configuration();
     let trimmed = Input::Trimmed { to: MemberId(3), after: base.slot, base, configuration };
     let each = |input: &Input<'_>| {
         let mut out = Output::default();
@@ -679,7 +689,8 @@ fn a_resetting_member_is_sent_nothing_until_it_acknowledges() {
 fn a_member_that_advanced_during_a_log_read_is_not_reset() {
     let mut group = Group::with_leader();
     (2..5).for_each(|slot| assert_eq!(group.propose(0), Ok(Slot(slot))));
-    let (base, configuration) = (group.replicas[0].chosen(), *group.replicas[0].configuration());
+    let base = group.replicas[0].chosen();
+    let configuration = *group.replicas[0].configuration();
     let trimmed = Input::Trimmed { to: MemberId(3), after: Slot(2), base, configuration };
     assert_eq!(group.input(0, trimmed), 0, "it lacks nothing any more");
     assert_eq!(group.propose(0), Ok(Slot(5)));
@@ -691,7 +702,8 @@ fn a_snapshot_is_acknowledged_to_a_leader_before_binding() {
     let env = TestEnvironment::new(None);
     let mut replica = Replica::first(MemberId(3), Generation(1), initial());
     let ballot = Ballot { round: 7, replica: 1 };
-    let (base, configuration) = (Anchor { slot: Slot(50), checksum: 9 }, initial());
+    let base = Anchor { slot: Slot(50), checksum: 9 };
+    let configuration = initial();
     let out = message(&mut replica, 1, &env, 1, Message::Begin { ballot, base, configuration });
     assert!(matches!(out.actions[..], [Action::NeedSnapshot { .. }]), "{out:?}");
     let mut out = Output::default();
@@ -711,7 +723,8 @@ fn a_member_in_contact_with_the_leader_does_not_campaign() {
     env.live.set(false);
     let mut replica = Replica::first(MemberId(3), Generation(1), initial());
     let ballot = Ballot { round: 7, replica: 1 };
-    let (base, configuration) = (Anchor { slot: Slot(50), checksum: 9 }, initial());
+    let base = Anchor { slot: Slot(50), checksum: 9 };
+    let configuration = initial();
     let accept =
         Message::Accept { ballot, generation: Generation(1), after: Anchor::default(), chosen: Slot(0) };
     message(&mut replica, 1, &env, 1, accept);

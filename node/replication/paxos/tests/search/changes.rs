@@ -43,7 +43,7 @@ impl World {
             Ok::<(), ProposeError>(())
         })?;
         if ended.is_ok() {
-            self.note("end proposed");
+            self.record_event("end proposed");
         }
         Ok(())
     }
@@ -61,7 +61,8 @@ impl World {
     /// Hands out the ids whose reservations this leader has chosen.
     pub fn assign_ids(&mut self, at: usize) -> Result<(), Violation> {
         let leader = &self.nodes[at].replica;
-        let (ballot, chosen) = (leader.promised(), leader.chosen().slot);
+        let ballot = leader.promised();
+        let chosen = leader.chosen().slot;
         self.assign(|reserved| reserved.ballot == ballot && reserved.slot <= chosen)
     }
 

@@ -80,7 +80,7 @@ impl World {
                 [_] => "growth chosen",
                 _ => "swap chosen",
             };
-            self.note(event);
+            self.record_event(event);
         }
         self.check_tail(at)
     }
@@ -96,7 +96,8 @@ impl World {
         let (base, _) = self.nodes[log.id.0 as usize - 1].disk.base();
         let lacks = |member: &Member| member.kind == MemberKind::Storage && !self.holds(member.id, base);
         members().find(lacks).map_or(Ok(()), |member| {
-            let (log, base) = (log.id, base.slot);
+            let log = log.id;
+            let base = base.slot;
             Err(Violation(format!(
                 "Tail: the log of {log} begins behind slot {base}, which {} lacks",
                 member.id
@@ -177,7 +178,8 @@ impl World {
     /// The records of a replica must describe the log that it has in memory.
     pub fn check_log(&self, at: usize) -> Result<(), Violation> {
         let node = &self.nodes[at];
-        let (view, replica) = (&node.view, &node.replica);
+        let view = &node.view;
+        let replica = &node.replica;
         let end = replica.end();
         let same = (replica.chosen().slot.0..=end.slot.0).all(|slot| {
             view.anchor(Slot(slot)).map(|anchor| anchor.checksum) == replica.checksum(Slot(slot))

@@ -110,7 +110,8 @@ fn every_mutant_is_found_breadth_first() {
 #[test]
 fn a_log_replica_that_begins_behind_what_another_member_lacks_is_found() {
     let (world, bounds) = scenarios::late_log_replica(Mutation::LogReplicaWithoutTail, false);
-    let (mut right, same) = (world.clone(), bounds.clone());
+    let mut right = world.clone();
+    let same = bounds.clone();
     right.disable_mutant();
     let (violation, _) = bfs::search(world, bounds, STATES_MAX).violation.expect("it comes in too early");
     assert!(violation.0.starts_with("Tail"), "{}", violation.0);

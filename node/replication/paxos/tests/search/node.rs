@@ -28,11 +28,11 @@ impl Environment for TestEnvironment<'_> {
     }
 
     fn received(&self, member: MemberId) -> Grant {
-        place(member).map(|at| self.supports.received(at)).unwrap_or_default()
+        peer_index(member).map(|at| self.supports.received(at)).unwrap_or_default()
     }
 
     fn given(&self, member: MemberId) -> Grant {
-        place(member).map(|at| self.supports.given(at)).unwrap_or_default()
+        peer_index(member).map(|at| self.supports.given(at)).unwrap_or_default()
     }
 
     fn is_damaged(&self, member: MemberId) -> bool {
@@ -44,7 +44,7 @@ impl Environment for TestEnvironment<'_> {
     }
 }
 
-fn place(member: MemberId) -> Option<usize> {
+fn peer_index(member: MemberId) -> Option<usize> {
     (member.0 as usize).checked_sub(1).filter(|&at| at < NODES_MAX)
 }
 

@@ -326,7 +326,7 @@ impl Walk {
         for round in 0..120 {
             self.round()?;
             if self.all_know_the_end() {
-                self.world.note("healed behind the end");
+                self.world.record_event("healed behind the end");
                 return Ok(());
             }
             let leader = (0..self.world.nodes.len()).find(|&at| self.world.may_read(at));
@@ -339,7 +339,7 @@ impl Walk {
                 target = (self.world.nodes[at].replica.end().slot > before).then_some(before.next());
             }
             if target.is_some_and(|slot| self.all_know(slot)) {
-                self.world.note(if round < 30 { "healed" } else { "healed late" });
+                self.world.record_event(if round < 30 { "healed" } else { "healed late" });
                 return Ok(());
             }
         }

@@ -194,7 +194,7 @@ impl World {
         }
     }
 
-    pub fn note(&mut self, event: &'static str) {
+    pub fn record_event(&mut self, event: &'static str) {
         if self.counts_events {
             *self.seen.entry(event).or_default() += 1;
         }
@@ -297,7 +297,7 @@ impl World {
             Move::Campaign { node } => self.input(node, Input::Campaign)?,
             Move::Propose { node } => self.propose(node)?,
             Move::Transfer { node, to } => {
-                self.note("relinquish");
+                self.record_event("relinquish");
                 self.input(node, Input::Transfer { to: Some(MemberId(to as u32 + 1)) })?;
             }
             Move::Swap { node, remove, add } => self.swap(node, remove, add)?,
@@ -326,7 +326,7 @@ impl World {
                 Ok(())
             }
             Body::Snapshot(base, configuration) => {
-                self.note("snapshot installed");
+                self.record_event("snapshot installed");
                 let record = evenkeel_paxos::Record::Begin { base, configuration };
                 self.nodes[at].disk.apply(&record, &[]);
                 self.nodes[at].view.apply(&record, &[]);
@@ -360,18 +360,20 @@ impl World {
         }
         let node = &mut self.nodes[at];
         if entries > 0 && node.queue.get(records).is_some_and(|write| entries < write.entries.len()) {
-            self.note("cut tail");
+            self.record_event("cut tail");
         }
         self.nodes[at].crash(records, entries, trap, unclean);
         self.input(at, Input::Tick)
     }
 
     fn wipe(&mut self, at: usize) {
-        self.note("disk lost");
+        self.record_event("disk lost");
         if self.settings.trap == Some(Mutation::IdentityReused) {
             let node = &mut self.nodes[at];
             let initial = node.replica.configuration();
-            let (member, clock, incarnation) = (node.replica.member(), node.clock, node.incarnation);
+            let member = node.replica.member();
+            let clock = node.clock;
+            let incarnation = node.incarnation;
             if initial.version == 0 && initial.contains(member.id) {
                 *node = Node::new(member, *initial, clock);
                 node.incarnation = incarnation;
@@ -424,7 +426,7 @@ impl World {
             taken
         })?;
         if taken == Err(ProposeError::SwapPending) {
-            self.note("proposal refused for a swap");
+            self.record_event("proposal refused for a swap");
         }
         Ok(())
     }
@@ -459,7 +461,8 @@ impl World {
         call: impl FnOnce(&mut Replica, Time, &TestEnvironment<'_>, &mut Output) -> T,
     ) -> Result<T, Violation> {
         let node = &mut self.nodes[at];
-        let (now, term) = (node.now(), node.term());
+        let now = node.now();
+        let term = node.term();
         let environment =
             TestEnvironment { settings: &self.settings, supports: &node.supports, damaged: self.damaged };
         let mut out = Output::default();
@@ -502,11 +505,11 @@ impl World {
                 }
             }
             Action::Committed { chosen } => self.committed(at, *chosen)?,
-            Action::Leadership { .. } => self.note("leader"),
+            Action::Leadership { .. } => self.record_event("leader"),
             Action::Load { to, after, upto } => self.load(at, *to, *after, *upto)?,
             Action::NeedSnapshot { from, base } => self.snapshot(at, *from, *base),
-            Action::Blocked { .. } => self.note("blocked probe"),
-            Action::Removed => self.note("removed"),
+            Action::Blocked { .. } => self.record_event("blocked probe"),
+            Action::Removed => self.record_event("removed"),
         }
         Ok(())
     }
@@ -518,14 +521,14 @@ impl World {
         let (base, configuration) =
             if skips { (replica.chosen(), *replica.configuration()) } else { view.base() };
         if after < base.slot {
-            self.note("log trimmed");
+            self.record_event("log trimmed");
             return self.input(at, Input::Trimmed { to, after, base, configuration });
         }
         let view = &self.nodes[at].view;
         let Some(anchor) = view.anchor(after) else { return Ok(()) };
         let most = usize::try_from(upto.0.saturating_sub(after.0)).unwrap_or(usize::MAX);
         let entries: Vec<Vote> = view.suffix(after).iter().take(most).copied().collect();
-        self.note("catch-up");
+        self.record_event("catch-up");
         self.input(at, Input::Loaded { to, after: anchor, entries: &entries })
     }
 
