@@ -100,8 +100,11 @@ impl<T: Transport> Caller<'_, T> {
                 let owner = named.and_then(|named| lock(self.0.cache()).apply_owner(named));
                 let next =
                     named.zip(owner.as_ref()).and_then(|(named, owner)| self.leader_of(named, owner, peer));
-                let unreachable =
-                    owner.as_ref().map(|owner| owner.replicas.first().place).filter(|_| next.is_none());
+                let unreachable = if next.is_none() {
+                    owner.as_ref().map(|owner| owner.replicas.first().place)
+                } else {
+                    None
+                };
                 *hint = Hint { next, owner, unreachable, ..avoid() };
                 let known = hint.next.is_some();
                 (Outcome::Redirect { known }, "redirected to a leader that is unreachable".to_owned())

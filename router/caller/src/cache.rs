@@ -103,12 +103,13 @@ impl RouteCache {
             LookupTarget::Nothing | LookupTarget::Item => return None,
         };
         let routes = &self.tables.get(&table)?.routes;
-        let (_, &place) = routes.range::<[u8], _>((Bound::Unbounded, end)).next_back()?;
-        let route = self.routes.get(place).clone();
-        route.is_sought(sought, key).then(|| {
-            self.routes.touch(place);
-            route
-        })
+        let (_, &index) = routes.range::<[u8], _>((Bound::Unbounded, end)).next_back()?;
+        let route = self.routes.get(index).clone();
+        if !route.is_sought(sought, key) {
+            return None;
+        }
+        self.routes.touch(index);
+        Some(route)
     }
 
     /// The cached result of a lookup.
@@ -122,7 +123,9 @@ impl RouteCache {
 
     /// The digest of the results of these lookups, if all are cached.
     pub fn digest<'a>(&mut self, lookups: impl IntoIterator<Item = Lookup<'a>>) -> Option<RouteDigest> {
-        let (mut digest, mut name, mut id) = (RouteDigest::default(), None, TableId::default());
+        let mut digest = RouteDigest::default();
+        let mut name = None;
+        let mut id = TableId::default();
         for Lookup { table, sought, key } in lookups {
             if name.replace(table) != Some(table) {
                 id = *self.names.get(table)?;
@@ -131,7 +134,7 @@ impl RouteCache {
             let route = self.find(id, sought, key)?;
             let nodes =
                 route.replicas.targets().iter().filter_map(|target| self.nodes.get(&target.place.node));
-            digest.add_route(route.word(), nodes.map(|node| &node.address));
+            digest.add_route(route.route_version(), nodes.map(|node| &node.address));
         }
         Some(digest)
     }
@@ -194,7 +197,7 @@ impl RouteCache {
         if let Some(leader) = targets.iter().find(|target| Some(target.place) == leader) {
             route.replicas.prefer(leader);
         }
-        let is_newer = |place: &usize| self.routes.get(*place).word() > route.word();
+        let is_newer = |index: &usize| self.routes.get(*index).route_version() > route.route_version();
         (!self.overlapped(&route).iter().any(is_newer)).then_some(route)
     }
 
@@ -208,8 +211,8 @@ impl RouteCache {
         if self.nodes.insert(id, node).is_some() {
             let leads_there = |route: &Route| route.replicas.targets().iter().any(|own| own.place.node == id);
             let there = self.routes.iter().filter(|(_, route)| leads_there(route));
-            let there: Vec<usize> = there.map(|(place, _)| place).collect();
-            there.into_iter().for_each(|place| self.remove(place));
+            let there: Vec<usize> = there.map(|(index, _)| index).collect();
+            there.into_iter().for_each(|index| self.remove(index));
         }
     }
 
@@ -241,7 +244,8 @@ impl RouteCache {
         if row.status != TableStatus::Active || is_renamed {
             self.drop_table(row.id);
         } else if let Some(known) = self.tables.get_mut(&row.id) {
-            (known.row, known.stored) = (row.clone(), stored.to_vec());
+            known.row = row.clone();
+            known.stored = stored.to_vec();
         }
         Some(row)
     }
@@ -270,17 +274,18 @@ impl RouteCache {
         let table = self.tables.get(&TableId::from(&wire.table))?;
         let known = self.routes.get(*table.routes.get(wire.lower.as_slice())?);
         let upper = wire.upper.as_ref().map(|upper| upper.as_slice());
-        (known.word() == RouteVersion::from(&wire.word) && known.upper.as_deref() == upper)
-            .then(|| known.clone())
+        let is_equal =
+            known.route_version() == RouteVersion::from(&wire.word) && known.upper.as_deref() == upper;
+        if is_equal { Some(known.clone()) } else { None }
     }
 
     /// The indexes of cached routes that overlap this one.
     fn overlapped(&self, route: &Route) -> Vec<usize> {
         let Some(table) = self.tables.get(&route.table) else { return Vec::new() };
         let end = route.upper.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let before = table.routes.range::<[u8], _>((Bound::Unbounded, end)).rev().map(|(_, &place)| place);
-        let shares = |place: &usize| {
-            let upper = self.routes.get(*place).upper.as_deref();
+        let before = table.routes.range::<[u8], _>((Bound::Unbounded, end)).rev().map(|(_, &index)| index);
+        let shares = |index: &usize| {
+            let upper = self.routes.get(*index).upper.as_deref();
             upper.is_none_or(|upper| upper > route.lower.as_slice())
         };
         before.take_while(shares).collect()
@@ -289,20 +294,21 @@ impl RouteCache {
     /// Caches a route if its table is cached and no overlapping route is at least as new.
     fn store(&mut self, route: &Arc<Route>) {
         let overlapped = self.overlapped(route);
-        let is_passed_over = overlapped.iter().any(|&place| self.routes.get(place).word() >= route.word());
+        let is_passed_over =
+            overlapped.iter().any(|&index| self.routes.get(index).route_version() >= route.route_version());
         if is_passed_over || !self.tables.contains_key(&route.table) {
             return;
         }
-        for place in overlapped {
-            self.subtract(place, route);
+        for index in overlapped {
+            self.subtract(index, route);
         }
         self.attach(route.clone());
         self.evict();
     }
 
     /// Subtracts a newer route's range from an older one.
-    fn subtract(&mut self, place: usize, newer: &Route) {
-        let older = self.detach(place);
+    fn subtract(&mut self, index: usize, newer: &Route) {
+        let older = self.detach(index);
         let trimmed = || Route { is_trimmed: true, ..Route::clone(&older) };
         if older.lower < newer.lower {
             self.attach(Arc::new(Route { upper: Some(newer.lower.clone()), ..trimmed() }));
@@ -315,22 +321,23 @@ impl RouteCache {
     }
 
     fn attach(&mut self, route: Arc<Route>) {
-        let (table, lower) = (route.table, route.lower.clone());
-        let place = self.routes.insert(route);
+        let table = route.table;
+        let lower = route.lower.clone();
+        let index = self.routes.insert(route);
         let table = self.tables.get_mut(&table).expect("only routes of known tables are kept");
-        table.routes.insert(lower, place);
+        table.routes.insert(lower, index);
     }
 
     /// Removes a route but keeps its table.
-    fn detach(&mut self, place: usize) -> Arc<Route> {
-        let route = self.routes.remove(place);
+    fn detach(&mut self, index: usize) -> Arc<Route> {
+        let route = self.routes.remove(index);
         let table = self.tables.get_mut(&route.table).expect("only routes of known tables are kept");
         table.routes.remove(&route.lower);
         route
     }
 
-    fn remove(&mut self, place: usize) {
-        let table = self.detach(place).table;
+    fn remove(&mut self, index: usize) {
+        let table = self.detach(index).table;
         if self.tables[&table].routes.is_empty() {
             self.drop_table(table);
         }
@@ -338,8 +345,8 @@ impl RouteCache {
 
     fn drop_table(&mut self, id: TableId) {
         let Some(table) = self.tables.remove(&id) else { return };
-        for &place in table.routes.values() {
-            self.routes.remove(place);
+        for &index in table.routes.values() {
+            self.routes.remove(index);
         }
         if self.names.get(&table.row.name) == Some(&id) {
             self.names.remove(&table.row.name);
@@ -348,8 +355,8 @@ impl RouteCache {
 
     fn evict(&mut self) {
         while self.routes.count() > self.routes_max {
-            let place = self.routes.least_used();
-            self.remove(place);
+            let index = self.routes.least_used();
+            self.remove(index);
         }
     }
 }

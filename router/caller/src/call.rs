@@ -364,7 +364,8 @@ mod tests {
                 (Read, GiveUpReason::Expired),
                 (Read, GiveUpReason::Refused),
             ] {
-                let (mut call, mut budget) = (call(effect), budget(1));
+                let mut call = call(effect);
+                let mut budget = budget(1);
                 let first = call.handle_outcome(Outcome::ConnectionLost { sent: true }, &mut budget, 0, 0, 0);
                 assert_eq!(first, Decision::Retry { after_us: 0, refresh_route: false });
                 let Decision::GiveUp(reason) = call.handle_outcome(outcome, &mut budget, 0, 0, 0) else {
@@ -401,7 +402,8 @@ mod tests {
     #[test]
     fn a_second_lost_connection_waits_and_is_paid() {
         let lost = Outcome::ConnectionLost { sent: false };
-        let (mut call, mut budget) = (call(Write), budget(1));
+        let mut call = call(Write);
+        let mut budget = budget(1);
         let retry = |after_us| Decision::Retry { after_us, refresh_route: false };
         assert_eq!(call.handle_outcome(lost, &mut budget, 0, 0, 7), retry(0));
         assert_eq!(call.handle_outcome(lost, &mut budget, 0, 0, 7), retry(7));
@@ -412,7 +414,8 @@ mod tests {
     #[test]
     fn backoff_doubles_to_its_limit_with_full_jitter() {
         let mut budget = budget(100);
-        let (mut shortest, mut longest) = (call(Read), call(Read));
+        let mut shortest = call(Read);
+        let mut longest = call(Read);
         let busy = Outcome::Refusal(RefusalCode::Overloaded);
         for expected in [5_000u64, 10_000, 20_000, 40_000, 80_000, 160_000, 320_000] {
             let after = |call: &mut Call, random, budget: &mut RetryBudget| match call
@@ -431,7 +434,8 @@ mod tests {
     #[test]
     fn a_read_retries_a_corrupt_page_once() {
         let corrupt = Outcome::Refusal(RefusalCode::Damaged);
-        let (mut call, mut budget) = (call(Read), budget(0));
+        let mut call = call(Read);
+        let mut budget = budget(0);
         let mut ask = || call.handle_outcome(corrupt, &mut budget, 0, 0, 0);
         assert_eq!(ask(), Decision::Retry { after_us: 0, refresh_route: false });
         assert_eq!(ask(), Decision::GiveUp(GiveUpReason::Refused));
@@ -458,7 +462,8 @@ mod tests {
     #[test]
     fn a_second_redirect_waits_and_is_paid() {
         let wrong = Outcome::Refusal(RefusalCode::WrongPartition);
-        let (mut call, mut budget) = (call(Read), budget(1));
+        let mut call = call(Read);
+        let mut budget = budget(1);
         call.handle_outcome(wrong, &mut budget, 0, 0, 7);
         let paid = call.handle_outcome(wrong, &mut budget, 0, 0, 7);
         assert_eq!(paid, Decision::Retry { after_us: 7, refresh_route: true });

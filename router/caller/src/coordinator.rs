@@ -24,6 +24,7 @@ use crate::join::alongside;
 use crate::{Caller, Cause, Destination, Error, Options, Step, StoredItem, Transaction, Transport, Verdict};
 use attempt::Attempt;
 use claim::Claim;
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_ITEMS_MAX};
@@ -41,9 +42,8 @@ const STALE_RETRIES_MAX: u32 = 5;
 const CONFLICTS_MAX: u32 = 3;
 /// Items of this total size can take busy partitions seconds, if they have very many elements.
 const LARGE_BYTES: u64 = 256 * 1024;
-/// Initial backoff. It doubles each time, and half of it is jitter.
-const BACKOFF_MIN: Duration = Duration::from_millis(10);
-const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// The pauses between the retries of a transaction's steps.
+pub const TRANSACTION_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 /// Margin over the latest write's timestamp, per attempt rejected as too old, since other writes continue.
 const MARGIN_NS: u64 = 1_000_000;
 
@@ -268,7 +268,7 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
             outcome,
             Ok(TransactOutcome::Done { .. } | TransactOutcome::Before) | Err(Error::OutcomeUnknown { .. })
         );
-        if let Some(claim) = claim.filter(|_| !may_be_written) {
+        if !may_be_written && let Some(claim) = claim {
             claim.release().await;
         }
         outcome
@@ -310,7 +310,9 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
     }
 
     async fn run_attempts(&mut self, mut first: Option<Attempt<'a, H>>) -> Result<TransactOutcome, Error> {
-        let (mut stale_retries, mut conflicts, mut backoff) = (0, 0, Backoff::default());
+        let mut stale_retries = 0;
+        let mut conflicts = 0;
+        let mut backoff = TRANSACTION_BACKOFF;
         loop {
             let mut attempt = match first.take() {
                 Some(begun) => begun,
@@ -318,7 +320,7 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
             };
             attempt.run_until(Transaction::is_prepared).await;
             let is_large = attempt.charged_bytes() > LARGE_BYTES
-                || attempt.transaction.verdict() == Some(Verdict::Apart);
+                || attempt.transaction.verdict() == Some(Verdict::NeedsRegrouping);
             // Groups that were prepared late must not stay locked for lack of time to decide or abort.
             if is_large || self.host.caller().0.now() >= self.options.deadline {
                 self.options.deadline =
@@ -330,13 +332,13 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
             let refused = match verdict {
                 Verdict::Committed => return Ok(attempt.done()),
                 // The token was generated here, so this was an earlier attempt whose response was lost.
-                Verdict::Before if !self.has_token => return Ok(attempt.done()),
-                Verdict::Before => return Ok(TransactOutcome::Before),
+                Verdict::AlreadyCommitted if !self.has_token => return Ok(attempt.done()),
+                Verdict::AlreadyCommitted => return Ok(TransactOutcome::Before),
                 Verdict::OtherRequest => return Ok(TransactOutcome::OtherRequest),
                 Verdict::Unknown => return Err(attempt.unknown()),
                 Verdict::InProgress => TransactOutcome::InProgress,
                 Verdict::Refused => TransactOutcome::Cancelled(attempt.reasons()?),
-                Verdict::OtherTime | Verdict::Apart => {
+                Verdict::OtherTime | Verdict::NeedsRegrouping => {
                     stale_retries += 1;
                     if stale_retries == STALE_RETRIES_MAX {
                         let message = "the items of the transaction keep being written or moved concurrently";
@@ -345,7 +347,7 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
                             message: message.to_owned(),
                         });
                     }
-                    self.was_split = verdict == Verdict::Apart;
+                    self.was_split = verdict == Verdict::NeedsRegrouping;
                     if self.was_split {
                         self.times.clear();
                         self.items_max = attempt.largest().div_ceil(2);
@@ -356,7 +358,7 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
                 }
             };
             let may_retry = conflicts < CONFLICTS_MAX && is_conflict(&refused);
-            if !may_retry || !backoff.wait(self.host.caller(), self.options.deadline).await {
+            if !may_retry || !self.host.caller().back_off(&mut backoff, self.options.deadline).await {
                 return Ok(refused);
             }
             conflicts += 1;
@@ -455,37 +457,4 @@ fn is_conflict(refused: &TransactOutcome) -> bool {
 
 fn unique_id(transport: &impl Transport) -> u128 {
     u128::from(transport.random()) << 64 | u128::from(transport.random())
-}
-
-/// Exponential backoff with jitter. The default is that of transactions.
-pub struct Backoff {
-    /// The next pause; half of it is jitter.
-    pub next: Duration,
-    pub max: Duration,
-}
-
-impl Default for Backoff {
-    fn default() -> Self {
-        Backoff { next: BACKOFF_MIN, max: BACKOFF_MAX }
-    }
-}
-
-impl Backoff {
-    /// Waits before a retry. Returns false at once if the deadline leaves no time for it.
-    pub async fn wait<T: Transport>(
-        &mut self,
-        Caller(transport): Caller<'_, T>,
-        deadline: T::Instant,
-    ) -> bool {
-        let half_us = self.next.as_micros() as u64 / 2;
-        let jittered = Duration::from_micros(half_us + transport.random() % (half_us + 1));
-        self.next = (2 * self.next).min(self.max);
-        let began = transport.now();
-        let is_in_time = began + jittered < deadline;
-        if is_in_time {
-            transport.sleep(jittered).await;
-            Caller(transport).record_wait(crate::Stage::Retries, began);
-        }
-        is_in_time
-    }
 }

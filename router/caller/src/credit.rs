@@ -87,11 +87,12 @@ impl Credit {
     pub fn request(&self, bytes: u64, now_us: u64, deadline_us: u64) -> CreditPermit<'_> {
         let mut state = lock(&self.0);
         state.now_us = state.now_us.max(now_us);
-        let stage = if state.waiting.is_empty() && state.has_room() {
+        let stage = if state.waiting.is_empty() && state.has_capacity() {
             state.take(bytes);
             Stage::Granted { at_us: now_us }
         } else {
-            let (ticket, position) = (state.next_ticket, state.waiting.len() as u64 + 1);
+            let ticket = state.next_ticket;
+            let position = state.waiting.len() as u64 + 1;
             let stale_us = now_us.midpoint(deadline_us);
             state
                 .waiting
@@ -125,24 +126,27 @@ impl State {
         })
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.used_bytes < self.window.bytes || self.in_flight < 2
     }
 
     fn take(&mut self, bytes: u64) {
-        (self.used_bytes, self.in_flight) = (self.used_bytes + bytes, self.in_flight + 1);
+        self.used_bytes += bytes;
+        self.in_flight += 1;
     }
 
     fn complete(&mut self, bytes: u64, granted_us: u64, now_us: u64) {
         self.window.record(now_us.saturating_sub(granted_us), self.used_bytes, now_us);
         let pause_us_max = PAUSE_US_MAX * (bytes >> 20).max(1);
         self.standing_us += now_us.saturating_sub(self.completed_us).min(pause_us_max);
-        (self.completed_us, self.now_us) = (now_us, self.now_us.max(now_us));
+        self.completed_us = now_us;
+        self.now_us = self.now_us.max(now_us);
     }
 
     fn release(&mut self, bytes: u64) {
-        (self.used_bytes, self.in_flight) = (self.used_bytes - bytes, self.in_flight - 1);
-        while self.has_room()
+        self.used_bytes -= bytes;
+        self.in_flight -= 1;
+        while self.has_capacity()
             && let Some((ticket, waiter)) = self.waiting.pop_first()
         {
             let is_granted = self.standing_us < STANDING_US || self.now_us < waiter.stale_us;
@@ -194,7 +198,8 @@ impl CreditPermit<'_> {
     /// The same for a request that may have crossed regions.
     #[inline]
     pub fn complete_on_path(mut self, now_us: u64, is_long: bool) {
-        (self.completed_us, self.is_long_path) = (Some(now_us), is_long);
+        self.completed_us = Some(now_us);
+        self.is_long_path = is_long;
     }
 }
 

@@ -314,7 +314,7 @@ impl Error {
             Error::Expired { .. } => Some(Cause::Expired),
             Error::Seeds { seeds } => {
                 let first = seeds.first()?.cause;
-                first.filter(|_| seeds.iter().all(|seed| seed.cause == first))
+                if seeds.iter().all(|seed| seed.cause == first) { first } else { None }
             }
             Error::ConditionFailed { .. } | Error::Closed | Error::Internal { .. } => None,
         }

@@ -62,7 +62,8 @@ impl<T: Transport> Caller<'_, T> {
     /// Runs one round of detection. `targets` are the catalogue's presumed leader, and then shards of every region,
     /// including its other replicas.
     pub async fn detect_isolation(self, targets: &[Target]) {
-        let (isolation, end) = (&self.0.state().isolation, self.0.now() + ROUND);
+        let isolation = &self.0.state().isolation;
+        let end = self.0.now() + ROUND;
         // In a healthy cluster, a client that writes sends no probe, and any other sends one per second.
         let count = match isolation.rounds() {
             0 | 1 => 0,
@@ -84,7 +85,8 @@ impl<T: Transport> Caller<'_, T> {
 
     /// Records contact if a shard knows the catalogue's leader. Returns its region if it responds at all.
     async fn probe(self, target: &Target, at: T::Instant) -> Option<&str> {
-        let (link, deadline) = (self.0.link(target), Deadline { at, left_us: NODE_TIMEOUT_US });
+        let link = self.0.link(target);
+        let deadline = Deadline { at, left_us: NODE_TIMEOUT_US };
         let reply =
             self.0.exchange(&link, LaneChoice::BySize, |out| out.write(&Range::CATALOGUE), deadline).await;
         if reply.as_ref().is_err_and(|failure| matches!(failure.outcome, Outcome::ConnectionLost { .. })) {

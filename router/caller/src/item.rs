@@ -166,11 +166,15 @@ mod tests {
     #[test]
     fn both_images_of_a_change_are_shown_in_version_1() {
         let row = |old: &[u8], new: &[u8]| {
-            let (cause, index, old, new) = (Cause::Request, TableId::default(), Some(old), Some(new));
+            let cause = Cause::Request;
+            let index = TableId::default();
+            let old = Some(old);
+            let new = Some(new);
             Change { cause, stream: 1, index, key: b"k", old, old_is_whole: true, new, new_is_whole: true }
                 .encode()
         };
-        let (archive, compact) = (encode_item(&ship()), compact::encode(&ship()));
+        let archive = encode_item(&ship());
+        let compact = compact::encode(&ship());
         for received in [row(&archive, &archive), row(&archive, &compact), row(&compact, &compact)] {
             assert_eq!(StoredItem::change(received.into()).into_bytes(), row(&archive, &archive));
         }

@@ -40,7 +40,9 @@ pub(crate) async fn next_finished<F: Future>(running: &mut Vec<Pin<Box<F>>>) -> 
 
 /// Runs a future together with one that has no result.
 pub(crate) async fn alongside<F: Future>(other: impl Future<Output = ()>, future: F) -> F::Output {
-    let (mut other, mut future, mut is_done) = (Box::pin(other), Box::pin(future), false);
+    let mut other = Box::pin(other);
+    let mut future = Box::pin(future);
+    let mut is_done = false;
     let output = poll_fn(|context| {
         is_done = is_done || other.as_mut().poll(context).is_ready();
         future.as_mut().poll(context)

@@ -41,9 +41,9 @@ pub use budget::{BudgetPolicy, RetryBudget};
 pub use cache::{LookupOutcome, RouteCache};
 pub use call::{Call, Decision, Effect, GiveUpReason, Outcome, RetryPolicy};
 pub use coordinator::{
-    Backoff, HashedAction, SpareRows, Transact, TransactCall, TransactGetOutcome, TransactKind, TransactName,
-    TransactOutcome, TransactReason, TransactionHost, check_actions, check_items, delete_ledger_row,
-    open_spare_row, transact,
+    HashedAction, SpareRows, TRANSACTION_BACKOFF, Transact, TransactCall, TransactGetOutcome, TransactKind,
+    TransactName, TransactOutcome, TransactReason, TransactionHost, check_actions, check_items,
+    delete_ledger_row, open_spare_row, transact,
 };
 pub use credit::{Credit, CreditPermit};
 pub use error::{Blame, Error, Quota, SeedFailure};

@@ -102,7 +102,8 @@ impl<T: Transport> Caller<'_, T> {
 /// Extracts the item, if `wanted`, and its size from a write response. Otherwise the response holds only the size,
 /// encoded as an item.
 fn item_and_size(frame: &Frame, item: Option<&[u8]>, wanted: bool) -> (Option<StoredItem>, Option<u64>) {
-    (stored(frame, item.filter(|_| wanted)), item.map(stored_item_bytes))
+    let returned = if wanted { item } else { None };
+    (stored(frame, returned), item.map(stored_item_bytes))
 }
 
 /// A write's charged size, from the old and new sizes in its response. A deduplicated retry returns only the requested

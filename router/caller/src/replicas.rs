@@ -4,7 +4,7 @@
 
 use crate::Credit;
 use crate::pacing::CREDIT_BYTES_MIN;
-use crate::stale_reads::SearchBackoff;
+use crate::stale_reads::SearchThrottle;
 use evenkeel_model::{ShardAddr, ShardId};
 use evenkeel_wire::message::NodeAddress;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,7 +27,7 @@ impl Target {
 
     /// A shard of this node, if it exists.
     pub fn of(node: &NodeAddress, shard: ShardId) -> Option<Target> {
-        Target::at(node, shard).filter(|_| shard.0 < node.shards)
+        if shard.0 < node.shards { Target::at(node, shard) } else { None }
     }
 
     /// A shard that the cluster has named, even if the node's known shard count is lower.
@@ -54,7 +54,7 @@ pub struct Replicas {
     first: AtomicUsize,
     /// Created by the first write.
     credit: OnceLock<Box<Credit>>,
-    pub(crate) search_backoff: SearchBackoff,
+    pub(crate) search_throttle: SearchThrottle,
 }
 
 impl Replicas {
@@ -71,7 +71,8 @@ impl Replicas {
     /// # Panics
     /// If there are none at all.
     pub fn with_logs(copies: Vec<Target>, logs: Vec<Target>) -> Replicas {
-        let (count, mut targets) = (copies.len(), copies);
+        let count = copies.len();
+        let mut targets = copies;
         targets.extend(logs);
         assert!(!targets.is_empty(), "a partition has at least one replica");
         Replicas {
@@ -79,7 +80,7 @@ impl Replicas {
             copies: count,
             first: AtomicUsize::new(0),
             credit: OnceLock::new(),
-            search_backoff: SearchBackoff::default(),
+            search_throttle: SearchThrottle::default(),
         }
     }
 
@@ -142,7 +143,7 @@ impl Clone for Replicas {
             copies: self.copies,
             first,
             credit: OnceLock::new(),
-            search_backoff: SearchBackoff::default(),
+            search_throttle: SearchThrottle::default(),
         }
     }
 }
@@ -172,7 +173,8 @@ mod tests {
 
     #[test]
     fn shards_beyond_the_last_port_have_no_address() {
-        let (zone, host) = ("a".to_owned(), "fd00::2".to_owned());
+        let zone = "a".to_owned();
+        let host = "fd00::2".to_owned();
         let node = NodeAddress { id: NodeId(1), zone, host, port_base: u16::MAX, shards: 2 };
         let address = |shard| Target::of(&node, ShardId(shard)).map(|target| target.address);
         assert_eq!((address(0).as_deref(), address(1), address(2)), (Some("[fd00::2]:65535"), None, None));

@@ -47,8 +47,11 @@ pub struct PrefetchedRoute {
 
 impl PrefetchedRoute {
     fn take(&self, to: &Destination<'_>) -> Option<Arc<Route>> {
-        let is_free = || !self.is_taken.swap(true, Ordering::Relaxed);
-        (to.is_at(&self.route) && is_free()).then(|| self.route.clone())
+        if !to.is_at(&self.route) {
+            return None;
+        }
+        let was_taken = self.is_taken.swap(true, Ordering::Relaxed);
+        if was_taken { None } else { Some(self.route.clone()) }
     }
 }
 
@@ -159,7 +162,7 @@ impl<T: Transport> Caller<'_, T> {
     /// The route in a reply, or the cached one if it is at least as new: that may know the leader.
     fn newest_route(self, to: &Destination<'_>, answered: &LookupOutcome) -> Option<Arc<Route>> {
         let received = answered.route.clone().filter(|route| to.is_at(route));
-        [received, self.cached(to)].into_iter().flatten().max_by_key(|route| route.word())
+        [received, self.cached(to)].into_iter().flatten().max_by_key(|route| route.route_version())
     }
 
     async fn fetch_route(
@@ -257,7 +260,7 @@ impl<T: Transport> Caller<'_, T> {
             return Ok(());
         }
         match self.cached(to) {
-            Some(route) if route.word() > resolved.route.word() => resolved.route = route,
+            Some(route) if route.route_version() > resolved.route.route_version() => resolved.route = route,
             _ if is_stale => *resolved = Resolution::known(self.replace_stale(to, resolved, deadline).await?),
             _ => {}
         }
@@ -271,13 +274,14 @@ impl<T: Transport> Caller<'_, T> {
         resolved: &mut Resolution<T>,
         deadline: T::Instant,
     ) -> Result<Arc<Route>, Error> {
-        let (stale, lookup) = (resolved.route.clone(), resolved.lookup.take());
+        let stale = resolved.route.clone();
+        let lookup = resolved.lookup.take();
         let mut mode = LookupMode::OtherThan(lookup.as_ref().and_then(T::lookup_server));
         if let Some(lookup) = &lookup
             && let Ok(answered) = self.0.lookup_result(lookup, deadline).await
         {
             match self.newest_route(to, &answered) {
-                Some(route) if route.word() != stale.word() => return Ok(route),
+                Some(route) if route.route_version() != stale.route_version() => return Ok(route),
                 _ if !to.matches_table(&answered) => mode = LookupMode::Consistent,
                 _ => {}
             }

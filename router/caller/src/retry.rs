@@ -11,6 +11,7 @@ use crate::{
     Call, Counters, Decision, Destination, Effect, Error, Failure, Hedging, Hint, Options, Outcome, Request,
     RequestWriter, RetryBudget, RetryPolicy, Route, Target, Tokens, Transport, WriteItem, Written, lock,
 };
+use evenkeel_model::backoff::Backoff;
 use evenkeel_wire::node_times::is_stale;
 use evenkeel_wire::{Cause, Frame, RefusalCode};
 use std::future::poll_fn;
@@ -66,6 +67,20 @@ pub(crate) struct Progress<'o, T: Transport> {
 }
 
 impl<'t, T: Transport> Caller<'t, T> {
+    /// Waits for the next delay of `backoff`, half of which is jitter. Returns false at once if the deadline leaves no
+    /// time for a retry.
+    pub async fn back_off(self, backoff: &mut Backoff, deadline: T::Instant) -> bool {
+        let half_us = backoff.next_delay().as_micros() as u64 / 2;
+        let jittered = Duration::from_micros(half_us + self.0.random() % (half_us + 1));
+        let began = self.0.now();
+        if began + jittered >= deadline {
+            return false;
+        }
+        self.0.sleep(jittered).await;
+        self.record_wait(Stage::Retries, began);
+        true
+    }
+
     /// Runs a request, with retries, until its deadline.
     pub async fn call<Q: Request + ?Sized>(
         self,
@@ -87,7 +102,8 @@ impl<'t, T: Transport> Caller<'t, T> {
         self.counters().requests.add(1);
         let count = |error: &Error| self.counters().failed(error);
         let mut progress = self.begin(write, options).await.inspect_err(count)?;
-        let (route, Options { deadline, now, .. }) = (progress.resolved.route.clone(), progress.options);
+        let route = progress.resolved.route.clone();
+        let Options { deadline, now, .. } = progress.options;
         let [now_us, deadline_us] =
             [now.unwrap_or_else(|| self.0.now()), deadline].map(|at| self.0.microseconds(at));
         let credit = route.replicas.credit();
@@ -136,7 +152,8 @@ impl<'t, T: Transport> Caller<'t, T> {
         options: Options<'_, T>,
     ) -> Result<Q::Answer, Error> {
         self.counters().requests.add(1);
-        let (started, delay) = (options.now.unwrap_or_else(|| self.0.now()), lock(hedging).begin());
+        let started = options.now.unwrap_or_else(|| self.0.now());
+        let delay = lock(hedging).begin();
         let result = async {
             let mut progress = self.begin(request, options).await?;
             let route = progress.resolved.route.clone();
@@ -145,8 +162,10 @@ impl<'t, T: Transport> Caller<'t, T> {
             if let Ok(result) = self.0.timeout_at(self.0.now() + delay, first.as_mut()).await {
                 return result;
             }
-            let hint = self.hedge_replica(request, &route).filter(|_| lock(hedging).try_hedge());
-            let Some(hint) = hint else { return first.await };
+            let Some(hint) = self.hedge_replica(request, &route) else { return first.await };
+            if !lock(hedging).try_hedge() {
+                return first.await;
+            }
             let call = self.new_call(request.effect(), options.deadline);
             let options = Options { now: None, ..options };
             let mut timer = self.start_timer(started);
@@ -243,7 +262,8 @@ impl<'t, T: Transport> Caller<'t, T> {
             Ok(stale) => return Ok(Some(self.prefer_fresh(request, link, progress, stale).await)),
             Err(failure) => failure,
         };
-        let (to, Progress { call, resolved, options, hint, .. }) = (request.destination(), &mut *progress);
+        let to = request.destination();
+        let Progress { call, resolved, options, hint, .. } = &mut *progress;
         if request.is_eventual() && matches!(failure.outcome, Outcome::Redirect { .. }) {
             self.0.avoid_for_reads(link);
         }
@@ -278,7 +298,9 @@ impl<'t, T: Transport> Caller<'t, T> {
         Progress { call, resolved, options, .. }: &mut Progress<'_, T>,
     ) -> impl Future<Output = Result<Frame, Failure>> {
         self.piggyback_lookup(link, request.effect(), &request.destination(), resolved, options.deadline);
-        let (route, is_repeated, trace) = (&*resolved.route, call.is_uncertain(), options.trace);
+        let route = &*resolved.route;
+        let is_repeated = call.is_uncertain();
+        let trace = options.trace;
         let untraced = move |out: RequestWriter<'_>| {
             if is_repeated { request.encode_retry(route, out) } else { request.encode(route, out) }
         };
@@ -329,9 +351,9 @@ impl<'t, T: Transport> Caller<'t, T> {
         if after_us > 0 {
             self.0.sleep(Duration::from_micros(after_us)).await;
         }
-        let version = resolved.route.word();
+        let version = resolved.route.route_version();
         self.resolve_again(&to, resolved, failure.outcome, options.deadline).await?;
-        if resolved.route.word() != version {
+        if resolved.route.route_version() != version {
             // The hint is about the replicas of the old route.
             *hint = Hint::default();
         }
@@ -363,7 +385,8 @@ impl<'t, T: Transport> Caller<'t, T> {
         if let Outcome::ConnectionLost { sent } = &mut outcome {
             *sent &= !self.0.mutant_enabled(LOST_WRITE_REPORTED_FAILED);
         }
-        let (requests_total, now_us) = (self.counters().requests.get(), self.0.microseconds(self.0.now()));
+        let requests_total = self.counters().requests.get();
+        let now_us = self.0.microseconds(self.0.now());
         call.handle_outcome(
             outcome,
             &mut lock(&self.0.state().budget),

@@ -36,7 +36,8 @@ impl Route {
         let PartitionLocation { table, lower, upper, word, copies, logs } = location;
         let RouteVersion { partition, generation, version, ballot } = word;
         let mut found = |places: Vec<ShardAddr>| places.into_iter().filter_map(&mut find).collect::<Vec<_>>();
-        let (copies, logs) = (found(copies), found(logs));
+        let copies = found(copies);
+        let logs = found(logs);
         let is_nowhere = copies.is_empty() && logs.is_empty();
         if is_nowhere || upper.as_ref().is_some_and(|upper| *upper <= lower) {
             return None;
@@ -64,22 +65,25 @@ impl Route {
                 .map(|descriptor| descriptor.place)
                 .collect()
         };
-        let (copies, logs) = (of_kind(MemberKind::Storage), of_kind(MemberKind::Log));
-        let (version, ballot) = (0, Ballot::default());
+        let copies = of_kind(MemberKind::Storage);
+        let logs = of_kind(MemberKind::Log);
+        let version = 0;
+        let ballot = Ballot::default();
         let word = RouteVersion { partition: row.id, generation: row.generation, version, ballot };
         let PartitionRow { table, lower, upper, .. } = row;
         Route::new(PartitionLocation { table, lower, upper, word, copies, logs }, find)
     }
 
     /// The route version.
-    pub fn word(&self) -> RouteVersion {
+    pub fn route_version(&self) -> RouteVersion {
         let Route { partition, generation, version, ballot, .. } = *self;
         RouteVersion { partition, generation, version, ballot }
     }
 
     /// Whether this is the partition that a request with this key is for.
     pub fn is_sought(&self, sought: LookupTarget, key: &[u8]) -> bool {
-        let (lower, upper) = (self.lower.as_slice(), self.upper.as_deref());
+        let lower = self.lower.as_slice();
+        let upper = self.upper.as_deref();
         match sought {
             LookupTarget::Owner => lower <= key && upper.is_none_or(|upper| key < upper),
             LookupTarget::Below => lower < key && upper.is_none_or(|upper| key <= upper),
@@ -106,8 +110,10 @@ mod tests {
 
     fn location(copies: &[u32], logs: &[u32]) -> PartitionLocation {
         let places = |nodes: &[u32]| nodes.iter().copied().map(place).collect();
-        let (lower, upper) = (b"b".to_vec(), Some(b"d".to_vec()));
-        let (copies, logs) = (places(copies), places(logs));
+        let lower = b"b".to_vec();
+        let upper = Some(b"d".to_vec());
+        let copies = places(copies);
+        let logs = places(logs);
         PartitionLocation { table: TableId(5), lower, upper, word: RouteVersion::default(), copies, logs }
     }
 

@@ -131,7 +131,7 @@ struct Waits {
 }
 
 impl CallTimer {
-    /// Notes the header field of a rejection, which may be the last response.
+    /// Records the header field of a rejection, which may be the last response.
     pub fn on_rejection(&mut self, node_bits: u64) {
         self.waits.get_or_insert_default().node_bits = node_bits;
     }
@@ -185,13 +185,15 @@ impl<T: Transport> Caller<'_, T> {
             times.add(stage, Duration::from_nanos(time_ns));
         }
         times.fill(Stage::Network, took);
-        let (table, is_write) = (Some(request.destination().table), request.effect() != Effect::Read);
+        let table = Some(request.destination().table);
+        let is_write = request.effect() != Effect::Read;
         self.0.record_call(TimedCall { table, route: Some(route), is_write, ended, times });
     }
 
     /// Reports a wait outside any request to a partition, from `began` until now.
     pub(crate) fn record_wait(self, stage: Stage, began: T::Instant) {
-        let (ended, mut times) = (self.0.now(), StageTimes::default());
+        let ended = self.0.now();
+        let mut times = StageTimes::default();
         times.add(stage, ended - began);
         self.0.record_call(TimedCall { table: None, route: None, is_write: false, ended, times });
     }

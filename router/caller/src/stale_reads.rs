@@ -15,12 +15,12 @@ const SEARCH_PAUSE_US: u64 = 1_000_000;
 
 /// Spaces out a partition's searches for a fresh replica.
 #[derive(Debug, Default)]
-pub(crate) struct SearchBackoff {
+pub(crate) struct SearchThrottle {
     /// When the next search is due; 0 unless the last one has failed.
     due_us: AtomicU64,
 }
 
-impl SearchBackoff {
+impl SearchThrottle {
     /// Whether a read may search now. After a failure, concurrent reads leave that to the first.
     fn begin(&self, now_us: u64) -> bool {
         let claim = |due_us: u64| (due_us > 0 && due_us <= now_us).then_some(now_us + SEARCH_PAUSE_US);
@@ -46,8 +46,8 @@ impl<T: Transport> Caller<'_, T> {
         stale: Frame,
     ) -> Frame {
         let route = progress.resolved.route.clone();
-        let backoff = &route.replicas.search_backoff;
-        if self.0.state().isolation.is_isolated() || !backoff.begin(self.0.microseconds(self.0.now())) {
+        let throttle = &route.replicas.search_throttle;
+        if self.0.state().isolation.is_isolated() || !throttle.begin(self.0.microseconds(self.0.now())) {
             return stale;
         }
         let deadline = progress.options.deadline;
@@ -60,12 +60,12 @@ impl<T: Transport> Caller<'_, T> {
             // A replica that does not respond must leave time for the next one, and for the caller.
             progress.options.deadline = now + (deadline.max(now) - now) / 2;
             if let Some(fresh) = self.read_fresh(request, other, progress).await {
-                backoff.record_success();
+                throttle.record_success();
                 self.0.avoid_for_reads(link);
                 return fresh;
             }
         }
-        backoff.record_failure(self.0.microseconds(self.0.now()));
+        throttle.record_failure(self.0.microseconds(self.0.now()));
         stale
     }
 
@@ -94,15 +94,15 @@ mod tests {
 
     #[test]
     fn after_a_failed_search_one_read_per_pause_searches_until_one_succeeds() {
-        let backoff = SearchBackoff::default();
+        let throttle = SearchThrottle::default();
         assert!(
-            backoff.begin(5) && backoff.begin(5),
+            throttle.begin(5) && throttle.begin(5),
             "no read settles for stale data before a search has failed"
         );
-        backoff.record_failure(10);
+        throttle.record_failure(10);
         let due_us = 10 + SEARCH_PAUSE_US;
-        assert_eq!([due_us - 1, due_us, due_us].map(|now_us| backoff.begin(now_us)), [false, true, false]);
-        backoff.record_success();
-        assert!(backoff.begin(due_us) && backoff.begin(due_us));
+        assert_eq!([due_us - 1, due_us, due_us].map(|now_us| throttle.begin(now_us)), [false, true, false]);
+        throttle.record_success();
+        assert!(throttle.begin(due_us) && throttle.begin(due_us));
     }
 }

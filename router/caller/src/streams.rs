@@ -88,7 +88,8 @@ impl<T: Transport> Caller<'_, T> {
         let ((lower, _), shards) = self.list_shards(table, &shard.lower, options).await?;
         // In another partition's list the shard would be missing, and so pass for finished.
         if lower != shard.lower {
-            let (id, name) = (shard.partition, &table.name);
+            let id = shard.partition;
+            let name = &table.name;
             return Err(Error::invalid(format!(
                 "stream shard {id} is in no partition of table {name}; list the stream's shards again"
             )));
@@ -235,7 +236,8 @@ impl Request for ReadShard<'_> {
     fn encode(&self, route: &Route, out: RequestWriter<'_>) {
         let Route { partition, generation, .. } = *route;
         let ReadShard { shard, stream, from, records_max, .. } = *self;
-        let (before, bytes_max) = (shard.ends, PAGE_BYTES_MAX as u32);
+        let before = shard.ends;
+        let bytes_max = PAGE_BYTES_MAX as u32;
         let read = ReadChanges { partition, generation, stream, from, before, records_max, bytes_max };
         out.write(&read);
     }

@@ -69,7 +69,9 @@ mod tests {
     fn numbers_rise_and_the_lowest_is_the_oldest_without_an_answer() {
         let tokens = Tokens::new(7);
         let numbers = |named: &TokenGuard<'_>| (named.token().sequence, named.token().lowest);
-        let (first, second, third) = (tokens.begin(), tokens.begin(), tokens.begin());
+        let first = tokens.begin();
+        let second = tokens.begin();
+        let third = tokens.begin();
         assert_eq!([&first, &second, &third].map(numbers), [(1, 1), (2, 1), (3, 1)]);
         drop(second);
         assert_eq!(numbers(&tokens.begin()), (4, 1));

@@ -60,7 +60,7 @@ pub enum StepOutcome {
 pub enum Verdict {
     Committed,
     /// The same request was already committed.
-    Before,
+    AlreadyCommitted,
     /// A different request with the same token was committed.
     OtherRequest,
     /// A request with the same token is in progress.
@@ -70,7 +70,7 @@ pub enum Verdict {
     /// Aborted; retry with a later timestamp.
     OtherTime,
     /// Aborted; regroup the items and retry.
-    Apart,
+    NeedsRegrouping,
     /// May or may not have committed.
     Unknown,
 }
@@ -220,13 +220,13 @@ impl Transaction {
 fn refusal(votes: &[StepOutcome]) -> Option<Verdict> {
     use PreparedState::{Apart, Before, InProgress, OtherRequest, OtherTime, Ready};
     let has = |state| votes.contains(&StepOutcome::Prepared(state));
-    let is_silent = |outcome: &StepOutcome| !matches!(outcome, StepOutcome::Prepared(_));
+    let has_no_vote = |outcome: &StepOutcome| !matches!(outcome, StepOutcome::Prepared(_));
     let verdicts = [
         (has(OtherRequest), Verdict::OtherRequest),
         (has(InProgress), Verdict::InProgress),
-        (votes.iter().any(is_silent), Verdict::Refused),
-        (has(Apart), Verdict::Apart),
-        (has(Before), Verdict::Before),
+        (votes.iter().any(has_no_vote), Verdict::Refused),
+        (has(Apart), Verdict::NeedsRegrouping),
+        (has(Before), Verdict::AlreadyCommitted),
         (has(OtherTime), Verdict::OtherTime),
         (votes.iter().any(|outcome| *outcome != StepOutcome::Prepared(Ready)), Verdict::Refused),
     ];
@@ -260,13 +260,14 @@ mod tests {
 
     #[test]
     fn the_verdict_is_independent_of_response_order() {
-        let (ready, refused) = (prepared(Ready), prepared(PreparedState::Refused));
+        let ready = prepared(Ready);
+        let refused = prepared(PreparedState::Refused);
         let cases = [
             ([ready, ready, ready], None),
             ([ready, refused, ready], Some(Verdict::Refused)),
             ([refused, prepared(OtherTime), ready], Some(Verdict::OtherTime)),
-            ([refused, prepared(OtherTime), prepared(Before)], Some(Verdict::Before)),
-            ([prepared(Apart), prepared(OtherTime), prepared(Before)], Some(Verdict::Apart)),
+            ([refused, prepared(OtherTime), prepared(Before)], Some(Verdict::AlreadyCommitted)),
+            ([prepared(Apart), prepared(OtherTime), prepared(Before)], Some(Verdict::NeedsRegrouping)),
             ([prepared(Apart), StepOutcome::Refused, prepared(Before)], Some(Verdict::Refused)),
             ([ready, StepOutcome::Lost, prepared(Before)], Some(Verdict::Refused)),
             ([prepared(InProgress), StepOutcome::Lost, prepared(Before)], Some(Verdict::InProgress)),
@@ -292,12 +293,12 @@ mod tests {
     fn a_single_group_writes_at_once() {
         let cases = [
             (prepared(Done), Verdict::Committed, vec![]),
-            (prepared(Before), Verdict::Before, vec![]),
+            (prepared(Before), Verdict::AlreadyCommitted, vec![]),
             (prepared(OtherRequest), Verdict::OtherRequest, vec![]),
             (prepared(InProgress), Verdict::InProgress, vec![]),
             (prepared(PreparedState::Refused), Verdict::Refused, vec![]),
             (prepared(OtherTime), Verdict::OtherTime, vec![]),
-            (prepared(Apart), Verdict::Apart, vec![]),
+            (prepared(Apart), Verdict::NeedsRegrouping, vec![]),
             (prepared(Ready), Verdict::Refused, vec![Step::Finish(0, false)]),
             (StepOutcome::Refused, Verdict::Refused, vec![]),
             (StepOutcome::Lost, Verdict::Unknown, vec![]),
@@ -372,7 +373,8 @@ mod tests {
     }
 
     fn check_end(verdict: Verdict, past: &[(Step, StepOutcome)]) {
-        let (decided, lost) = (StepOutcome::Decided(true), (Step::Decide, StepOutcome::Lost));
+        let decided = StepOutcome::Decided(true);
+        let lost = (Step::Decide, StepOutcome::Lost);
         let is_written = past.contains(&(Step::Decide, decided));
         let all_are_done = past
             .iter()

@@ -8,10 +8,11 @@
 
 use crate::join::next_finished;
 use crate::{
-    Backoff, Caller, Consistency, Destination, Effect, Error, LaneChoice, Options, Request, RequestWriter,
-    Route, StoredItem, Transport,
+    Caller, Consistency, Destination, Effect, Error, LaneChoice, Options, Request, RequestWriter, Route,
+    StoredItem, Transport,
 };
 use evenkeel_model::KeyValue;
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::compact::Item;
 use evenkeel_model::key::successor;
@@ -30,7 +31,7 @@ const FETCHES_MAX: usize = 16;
 /// How often a search ranks the rows, if winners keep changing before they are fetched.
 const RANKINGS_MAX: usize = 3;
 /// The pauses of a search that is throttled after it has begun.
-const BACKOFF: Backoff = Backoff { next: Duration::from_millis(10), max: Duration::from_millis(200) };
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
 
 /// A search of a vector index, with an encoded filter and selection.
 #[derive(Clone, Debug, PartialEq)]
@@ -108,14 +109,14 @@ impl<T: Transport> Caller<'_, T> {
         let consistent = self.effective_consistency(search.consistency) == Consistency::Strong;
         let lower = search.hash.as_ref().map(scope_prefix).unwrap_or_default();
         let upper = successor(&lower);
-        let whole = RangeSearch { table, search, vector: &vector, consistent, lower, upper };
+        let full_range = RangeSearch { table, search, vector: &vector, consistent, lower, upper };
         let mut progress = Progress::default();
         let mut best: Vec<Candidate> = Vec::new();
         for _ in 0..RANKINGS_MAX {
-            let ranges = vec![whole.clone()];
+            let ranges = vec![full_range.clone()];
             let ranked = self.search_ranges(ranges, REQUESTS_MAX, index, &mut progress, options).await?;
             let missing = replace_winners(&mut best, ranked);
-            let keys: Vec<_> = missing.iter().map(|winner| whole.of_key(&winner.key)).collect();
+            let keys: Vec<_> = missing.iter().map(|winner| full_range.of_key(&winner.key)).collect();
             let fetched = self.search_ranges(keys, FETCHES_MAX, index, &mut progress, options).await?;
             let is_unchanged = missing.iter().all(|winner| fetched.iter().any(|now| now.is_same(winner)));
             best.extend(fetched);
@@ -181,7 +182,7 @@ impl<T: Transport> Caller<'_, T> {
             let response = self.call(range, options).await;
             // A large search is throttled for its own earlier requests, so starting again would never complete it.
             let waits = has_begun && matches!(response, Err(Error::Throttled { .. }));
-            if !waits || !backoff.wait(self, options.deadline).await {
+            if !waits || !self.back_off(&mut backoff, options.deadline).await {
                 return response;
             }
         }
@@ -227,8 +228,11 @@ impl RangeSearch<'_> {
 
     /// Removes and returns the keys from `at` on, if the range has any.
     fn split_off(&mut self, at: &[u8]) -> Option<Self> {
-        let is_inside = self.upper.as_deref().is_none_or(|upper| at < upper);
-        is_inside.then(|| Self { lower: at.to_vec(), upper: self.upper.replace(at.to_vec()), ..*self })
+        if self.upper.as_deref().is_some_and(|upper| at >= upper) {
+            return None;
+        }
+        let upper = self.upper.replace(at.to_vec());
+        Some(Self { lower: at.to_vec(), upper, ..*self })
     }
 }
 

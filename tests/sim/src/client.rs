@@ -335,7 +335,8 @@ impl Clients {
             let routes = (0..self.workload.clients)
                 .zip(&self.clients)
                 .filter_map(|(id, client)| Some((id, client.cached_route(&encoded)?)));
-            let oldest = routes.filter(|(_, route)| leads_on(route)).min_by_key(|(_, route)| route.word());
+            let oldest =
+                routes.filter(|(_, route)| leads_on(route)).min_by_key(|(_, route)| route.route_version());
             let request = Request::Get { consistency: Consistency::Strong };
             self.required_operations.extend(oldest.map(|(client, _)| RequiredOperation {
                 key,

@@ -137,8 +137,8 @@ impl Transactions {
         let inner = &mut *self.inner.borrow_mut();
         let Some(open) = inner.open.get(&number) else { return };
         let is_written = match verdict {
-            Verdict::Committed | Verdict::Before => true,
-            Verdict::Refused | Verdict::OtherTime | Verdict::Apart => false,
+            Verdict::Committed | Verdict::AlreadyCommitted => true,
+            Verdict::Refused | Verdict::OtherTime | Verdict::NeedsRegrouping => false,
             // It will be retried.
             Verdict::InProgress | Verdict::OtherRequest | Verdict::Unknown => return,
         };

@@ -7,7 +7,7 @@ use evenkeel_wire::{decode, encode, frame};
 use proptest::prelude::*;
 use std::borrow::Cow;
 
-fn place(node: u32) -> ShardAddr {
+fn shard_on(node: u32) -> ShardAddr {
     ShardAddr { node: NodeId(node), shard: ShardId(0) }
 }
 
@@ -39,7 +39,7 @@ fn location(
         lower: range.0.into(),
         upper: range.1.map(|upper| upper.as_bytes().to_vec()),
         word,
-        copies: [leader].into_iter().chain(others).map(place).collect(),
+        copies: [leader].into_iter().chain(others).map(shard_on).collect(),
         logs: Vec::new(),
     }
 }
@@ -71,7 +71,8 @@ fn owner(cache: &mut RouteCache, key: &str) -> Option<(u64, u32)> {
 
 /// A cache holding these routes of table 5.
 fn cache(routes: impl IntoIterator<Item = PartitionLocation>) -> RouteCache {
-    let (mut cache, row) = (RouteCache::new(100), table(5, TableStatus::Active));
+    let mut cache = RouteCache::new(100);
+    let row = table(5, TableStatus::Active);
     for route in routes {
         apply(&mut cache, Some(&row), Some(route));
     }
@@ -82,7 +83,8 @@ fn cache(routes: impl IntoIterator<Item = PartitionLocation>) -> RouteCache {
 fn the_digest_matches_until_the_table_the_route_or_an_address_changes() {
     let route = |round| location(5, 8, ("c", Some("m")), round, 2);
     let of_server = |status, round, host| {
-        let (row, nodes) = (table(5, status), (1..=3).map(|id| Cow::Owned(node(id, host))).collect());
+        let row = table(5, status);
+        let nodes = (1..=3).map(|id| Cow::Owned(node(id, host))).collect();
         let answers = vec![LookupResult { table: Some(0), route: Some(route(round)) }; 2];
         RouteDigest::of(&LookupResponse { tables: vec![Table { row: &row }], nodes, answers }).unwrap()
     };
@@ -114,13 +116,13 @@ fn only_looked_up_routes_are_cached() {
 
 #[test]
 fn the_greatest_route_version_wins_and_an_equal_one_changes_nothing() {
-    let whole = |round, leader| location(5, 8, ("", None), round, leader);
-    let mut cache = cache([whole(2, 1)]);
+    let all_keys = |round, leader| location(5, 8, ("", None), round, leader);
+    let mut cache = cache([all_keys(2, 1)]);
     let cached = cache.find(TableId(5), LookupTarget::Owner, b"").unwrap();
-    cached.replicas.prefer(&cache.target(place(3)).unwrap());
+    cached.replicas.prefer(&cache.target(shard_on(3)).unwrap());
     let row = table(5, TableStatus::Active);
     for (round, leader, expected) in [(2, 1, 3), (1, 2, 3), (3, 2, 2)] {
-        let answered = apply(&mut cache, Some(&row), Some(whole(round, leader)));
+        let answered = apply(&mut cache, Some(&row), Some(all_keys(round, leader)));
         assert_eq!(owner(&mut cache, "k"), Some((8, expected)), "round {round}");
         assert!(answered.route.is_some(), "the caller may have nothing better");
     }
@@ -162,17 +164,17 @@ fn a_disabled_cache_costs_no_more_after_being_full() {
         let answered = apply(&mut cache, Some(&row), Some(location(5, 10, ("", Some("m")), 1, 1)));
         assert!(answered.table.is_some() && answered.route.is_some(), "a request can go by the answer alone");
         assert_eq!((owner(&mut cache, "a"), cache.table("berths")), (None, None));
-        assert_eq!(cache.routes.capacity(), 1, "a miss has no free places to search through");
+        assert_eq!(cache.routes.capacity(), 1, "a miss has no free entries to search through");
     }
 }
 
 #[test]
 fn the_newest_table_row_wins() {
-    let whole = |table| location(table, table + 1, ("", None), 1, 1);
+    let all_keys = |table| location(table, table + 1, ("", None), 1, 1);
     let id = |row: Option<Arc<TableRow>>| row.map(|row| row.id.0);
-    let mut cache = cache([whole(5)]);
+    let mut cache = cache([all_keys(5)]);
     let mut report = |id, status| {
-        let answered = apply(&mut cache, Some(&table(id, status)), Some(whole(id)));
+        let answered = apply(&mut cache, Some(&table(id, status)), Some(all_keys(id)));
         (answered.table.map(|row| row.id.0), cache.table("berths").map(|row| row.id.0))
     };
     assert_eq!(report(5, TableStatus::Creating), (Some(5), Some(5)), "it is ACTIVE by now");
@@ -187,34 +189,35 @@ fn the_newest_table_row_wins() {
 
 #[test]
 fn cleared_tables_are_cached_again_with_their_next_route() {
-    let whole = || location(5, 8, ("", None), 1, 1);
-    let mut cache = cache([whole()]);
+    let all_keys = || location(5, 8, ("", None), 1, 1);
+    let mut cache = cache([all_keys()]);
     cache.clear_tables();
     assert_eq!((cache.table("berths"), owner(&mut cache, "a")), (None, None));
-    apply(&mut cache, Some(&table(5, TableStatus::Active)), Some(whole()));
+    apply(&mut cache, Some(&table(5, TableStatus::Active)), Some(all_keys()));
     assert!(cache.table("berths").is_some() && owner(&mut cache, "a") == Some((8, 1)));
 }
 
 #[test]
 fn no_request_goes_to_a_former_node_address() {
     let mut cache = cache([location(5, 8, ("", Some("m")), 1, 1)]);
-    let elsewhere = PartitionLocation { copies: vec![place(2)], ..location(5, 9, ("m", None), 1, 2) };
+    let elsewhere = PartitionLocation { copies: vec![shard_on(2)], ..location(5, 9, ("m", None), 1, 2) };
     let row = table(5, TableStatus::Active);
     apply(&mut cache, Some(&row), Some(elsewhere));
     let again = location(5, 8, ("", Some("m")), 1, 1);
     let answered = apply_in(&mut cache, Some(&row), Some(again), vec![node(1, "new")]);
     assert_eq!(&*answered.route.unwrap().replicas.first().address, "new:7101");
     assert_eq!([owner(&mut cache, "a"), owner(&mut cache, "z")], [Some((8, 1)), Some((9, 2))]);
-    assert_eq!(&*cache.target(place(1)).unwrap().address, "new:7101");
-    assert_eq!(cache.target(place(7)), None);
+    assert_eq!(&*cache.target(shard_on(1)).unwrap().address, "new:7101");
+    assert_eq!(cache.target(shard_on(7)), None);
 }
 
 #[test]
 fn a_node_that_gains_shards_keeps_its_routes() {
     let mut cache = cache([location(5, 8, ("", None), 2, 1)]);
-    let added = cache.target(ShardAddr { shard: ShardId(1), ..place(1) });
+    let added = cache.target(ShardAddr { shard: ShardId(1), ..shard_on(1) });
     assert_eq!(&*added.unwrap().address, "db:7102");
-    let (stale, grown) = (location(5, 8, ("", None), 1, 2), NodeAddress { shards: 2, ..node(1, "db") });
+    let stale = location(5, 8, ("", None), 1, 2);
+    let grown = NodeAddress { shards: 2, ..node(1, "db") };
     apply_in(&mut cache, Some(&table(5, TableStatus::Active)), Some(stale), vec![grown]);
     assert_eq!(owner(&mut cache, "a"), Some((8, 1)));
 }
@@ -223,7 +226,8 @@ fn a_node_that_gains_shards_keeps_its_routes() {
 fn a_redirects_owner_is_cached_unless_stale() {
     let mut cache = cache([location(5, 8, ("", None), 5, 1)]);
     let mut name = |route: Option<PartitionLocation>| {
-        let (tables, nodes) = (Vec::new(), vec![Cow::<NodeAddress>::Owned(node(3, "db"))]);
+        let tables = Vec::new();
+        let nodes = vec![Cow::<NodeAddress>::Owned(node(3, "db"))];
         let answers = vec![LookupResult { table: None, route }];
         let frame = frame::open(encode(&LookupResponse { tables, nodes, answers }, 1, 0)).unwrap();
         let route = cache.apply_owner(decode::<LookupResponse>(&frame).unwrap())?;
@@ -242,7 +246,8 @@ proptest! {
     fn a_key_resolves_to_its_newest_reported_owner(
         answers in proptest::collection::vec((0u8..9, 1u8..9, 1u64..30), 1..40),
     ) {
-        let (mut cache, row) = (RouteCache::new(100), table(5, TableStatus::Active));
+let mut cache = RouteCache::new(100);
+let row = table(5, TableStatus::Active);
         // By key; 0 for none.
         let mut newest = [0; 20];
         for (lower, length, partition) in answers {

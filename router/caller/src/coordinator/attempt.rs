@@ -1,7 +1,7 @@
 //! One attempt at a transaction: executes the steps of a [`Transaction`].
 
 use super::parts::{Answer, FinishPart, PreparePart};
-use super::{Backoff, Transact, TransactOutcome, TransactReason, ledger, unique_id};
+use super::{TRANSACTION_BACKOFF, Transact, TransactOutcome, TransactReason, ledger, unique_id};
 use crate::mutants::FINISHED_BEFORE_DECIDED;
 use crate::{
     Cause, Error, Options, Step, StepOutcome, Transaction, TransactionHost, Transport, Verdict, join_all,
@@ -51,9 +51,10 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         (request, call): (RequestName, u64),
         times: &[u64],
     ) -> Attempt<'a, H> {
-        let (time, times) = (host.caller().0.wall_ns(), times.to_vec());
+        let time = host.caller().0.wall_ns();
+        let times = times.to_vec();
         let answers = groups.iter().map(|_| None).collect();
-        let (number, decided, error) = (unique_id(host.caller().0), 0, None);
+        let number = unique_id(host.caller().0);
         let transaction = Transaction::new(groups.len());
         Attempt {
             host,
@@ -69,9 +70,9 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
             was_resent: AtomicBool::new(false),
             time,
             times,
-            decided,
+            decided: 0,
             answers,
-            error,
+            error: None,
         }
     }
 
@@ -127,14 +128,14 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         let action = &self.actions[self.groups[group][0]];
         let decided = if commits { self.decided } else { 0 };
         let part = FinishPart { action, number: self.number, commits, decided };
-        let mut backoff = Backoff::default();
+        let mut backoff = TRANSACTION_BACKOFF;
         loop {
             let error = match self.host.caller().call(&part, self.options).await {
                 // The prepared writes were deleted with the table.
                 Ok(()) | Err(Error::TableNotFound { .. }) => return Ok(StepOutcome::Done),
                 Err(error) => error,
             };
-            if !commits || !backoff.wait(self.host.caller(), self.options.deadline).await {
+            if !commits || !self.host.caller().back_off(&mut backoff, self.options.deadline).await {
                 return Err(error);
             }
         }
@@ -164,7 +165,7 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
 
     /// The timestamp with which these actions are prepared.
     pub(super) fn time_of(&self, indexes: &[usize]) -> u64 {
-        indexes.iter().filter_map(|place| self.times.get(*place).copied()).max().unwrap_or(self.time)
+        indexes.iter().filter_map(|index| self.times.get(*index).copied()).max().unwrap_or(self.time)
     }
 
     /// The latest time that a group has reported or accepted.
@@ -183,7 +184,7 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         let mut times = vec![0; self.actions.len()];
         for (group, indexes) in self.groups.iter().enumerate() {
             let time = self.clock_of(group) + margin_ns;
-            indexes.iter().for_each(|place| times[*place] = time);
+            indexes.iter().for_each(|index| times[*index] = time);
         }
         times
     }
@@ -204,8 +205,8 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         let mut reported = vec![nothing; self.actions.len()];
         for (indexes, answer) in self.groups.iter().zip(&self.answers) {
             let reasons = answer.iter().flat_map(|answer| &answer.reasons);
-            for (place, reason) in indexes.iter().zip(reasons) {
-                reported[*place] = reason.clone();
+            for (index, reason) in indexes.iter().zip(reasons) {
+                reported[*index] = reason.clone();
             }
         }
         reported

@@ -22,7 +22,7 @@ struct Group {
 }
 
 impl Group {
-    fn has_room(&self, part: &Part<'_>, items_max: usize) -> bool {
+    fn can_take(&self, part: &Part<'_>, items_max: usize) -> bool {
         self.indexes.len() < items_max && self.bytes + part.bytes <= TRANSACTION_ALONE_BYTES_MAX
     }
 }
@@ -48,15 +48,15 @@ impl<T: Transport> Caller<'_, T> {
             parts.iter().map(|part| self.partition_of(part.destination(), options, were_wrong)).collect();
         let found = join_all(finding).await;
         let mut groups: Vec<Group> = Vec::new();
-        for ((place, part), route) in parts.iter().enumerate().zip(found) {
+        for ((index, part), route) in parts.iter().enumerate().zip(found) {
             let partition = route?.partition;
-            let has_room = |group: &Group| group.partition == partition && group.has_room(part, items_max);
-            match groups.iter().position(has_room) {
+            let can_take = |group: &Group| group.partition == partition && group.can_take(part, items_max);
+            match groups.iter().position(can_take) {
                 Some(at) => {
-                    groups[at].indexes.push(place);
+                    groups[at].indexes.push(index);
                     groups[at].bytes += part.bytes;
                 }
-                None => groups.push(Group { partition, bytes: part.bytes, indexes: vec![place] }),
+                None => groups.push(Group { partition, bytes: part.bytes, indexes: vec![index] }),
             }
         }
         Ok(groups.into_iter().map(|group| group.indexes).collect())

@@ -35,7 +35,8 @@ pub(super) struct ActionHashes {
 
 /// Hashes actions in their order. The results are stored and must be the same in all releases, so items count in version 1.
 pub(super) fn hash_actions(actions: &mut dyn Iterator<Item = HashedAction<'_>>) -> ActionHashes {
-    let (mut by_id, mut by_name) = (Xxh3::new(), Xxh3::new());
+    let mut by_id = Xxh3::new();
+    let mut by_name = Xxh3::new();
     for HashedAction { table_id, table_name, key, kind, condition } in actions {
         by_id.update(&table_id.0.to_le_bytes());
         by_name.update(table_name.as_bytes());

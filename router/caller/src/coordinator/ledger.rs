@@ -1,7 +1,7 @@
 //! The ledger row that records a multi-partition transaction's decision. The ledger is a hidden table, created on first
 //! use.
 
-use super::Backoff;
+use super::TRANSACTION_BACKOFF;
 use super::attempt::Attempt;
 use crate::mutants::PARTICIPANTS_NOT_RECORDED;
 use crate::{
@@ -78,22 +78,24 @@ pub(super) async fn decide(
     let mut update = Update::set(ledger::STATE, State::Committed.value());
     let time = update.operand(SetOperand::Value(AttributeValue::N(Number::from(decided))));
     update.actions.push(Action::Set(Path::attribute(ledger::DECIDED), time));
-    let (program, key_item) = (update.encode(), compact::encode(&ledger::key_attributes(attempt.number)));
+    let program = update.encode();
+    let key_item = compact::encode(&ledger::key_attributes(attempt.number));
     // A spare row lacks the participants, so it is replaced whole.
-    let whole = (attempt.has_spare_row && !attempt.host.caller().0.mutant_enabled(PARTICIPANTS_NOT_RECORDED))
-        .then(|| {
-            let mut row = LedgerRow { state: State::Committed, ..row_of(attempt) }.to_attributes().into_vec();
-            row.push(Attribute {
-                name: ledger::DECIDED.to_owned(),
-                value: AttributeValue::N(decided.into()),
-            });
-            compact::encode(&Attributes::new(row))
-        });
-    let (mut may_be_done, mut backoff) = (false, Backoff::default());
+    let replacement = if attempt.has_spare_row
+        && !attempt.host.caller().0.mutant_enabled(PARTICIPANTS_NOT_RECORDED)
+    {
+        let mut row = LedgerRow { state: State::Committed, ..row_of(attempt) }.to_attributes().into_vec();
+        row.push(Attribute { name: ledger::DECIDED.to_owned(), value: AttributeValue::N(decided.into()) });
+        Some(compact::encode(&Attributes::new(row)))
+    } else {
+        None
+    };
+    let mut may_be_done = false;
+    let mut backoff = TRANSACTION_BACKOFF;
     loop {
         let write = Write {
             key: ledger::key(attempt.number),
-            change: whole
+            change: replacement
                 .as_deref()
                 .map_or(Change::Update { program: &program, key_item: &key_item }, Change::Put),
             condition: Some(Condition::equals(ledger::STATE, State::Pending.value()).encode()),
@@ -119,7 +121,7 @@ pub(super) async fn decide(
         if let Some(outcome) = row.ok().and_then(StepOutcome::of_row) {
             return Ok(outcome);
         }
-        if !backoff.wait(attempt.host.caller(), attempt.options.deadline).await {
+        if !attempt.host.caller().back_off(&mut backoff, attempt.options.deadline).await {
             return Err(error);
         }
     }
@@ -128,7 +130,8 @@ pub(super) async fn decide(
 /// The row's state; `None` if it was deleted.
 async fn state(attempt: &Attempt<'_, impl TransactionHost>) -> Result<Option<State>, Error> {
     let Attempt { host, options, number, .. } = *attempt;
-    let (table, key) = (host.ledger(options).await?, ledger::key(number));
+    let table = host.ledger(options).await?;
+    let key = ledger::key(number);
     let get = GetItem { table: &table, key: &key, consistency: Consistency::Strong, selection: &[] };
     let Some(found) = host.caller().call(&get, options).await? else { return Ok(None) };
     let row = found.attributes().map_err(Error::internal)?;

@@ -59,7 +59,7 @@ impl Transact {
 
 impl<H: TransactionHost> PreparePart<'_, H> {
     fn actions(&self) -> impl Iterator<Item = &Transact> {
-        self.indexes.iter().map(|place| &self.attempt.actions[*place])
+        self.indexes.iter().map(|index| &self.attempt.actions[*index])
     }
 }
 
@@ -184,7 +184,7 @@ impl<K: AsRef<[u8]>> Request for ReadPart<'_, K> {
 
     fn encode(&self, route: &Route, out: RequestWriter<'_>) {
         let Route { partition, generation, .. } = *route;
-        let keys = self.indexes.iter().map(|place| self.keys[*place].1.as_ref().to_vec()).collect();
+        let keys = self.indexes.iter().map(|index| self.keys[*index].1.as_ref().to_vec()).collect();
         out.write(&GetTogether { partition, generation, keys });
     }
 

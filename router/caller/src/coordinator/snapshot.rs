@@ -3,7 +3,7 @@
 
 use super::groups::Part;
 use super::parts::{FoundPart, ReadPart};
-use super::{Backoff, CONFLICTS_MAX, TransactGetOutcome};
+use super::{CONFLICTS_MAX, TRANSACTION_BACKOFF, TransactGetOutcome};
 use crate::{Caller, Error, Options, StoredItem, Transport, join_all};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::item::stored_item_bytes;
@@ -21,7 +21,7 @@ enum Round {
     /// Some keys have transactions in progress.
     Conflict(Vec<bool>),
     /// A partition was split between its keys.
-    Apart,
+    NeedsRegrouping,
     /// A partition's items do not fit into one response. The error stands if they also exceed DynamoDB's limit.
     TooLarge(Error),
 }
@@ -38,20 +38,23 @@ impl<T: Transport> Caller<'_, T> {
             .map(|(table, key)| Part { table, key: key.as_ref(), bytes: key.as_ref().len() })
             .collect();
         let mut groups = self.grouped(&parts, TRANSACTION_ITEMS_MAX, options, false).await?;
-        let (mut before, mut rounds, mut conflicts, mut backoff) = (None, 0, 0, Backoff::default());
+        let mut before = None;
+        let mut rounds = 0;
+        let mut conflicts = 0;
+        let mut backoff = TRANSACTION_BACKOFF;
         let mut size_error = None;
         loop {
             let found = self.read_round(keys, &groups, options).await?;
             if !matches!(found, Round::Found { .. }) {
                 before = None;
                 // One key per group also identifies the affected keys.
-                groups = (0..keys.len()).map(|place| vec![place]).collect();
+                groups = (0..keys.len()).map(|index| vec![index]).collect();
             }
             match found {
-                Round::Apart => {}
+                Round::NeedsRegrouping => {}
                 Round::TooLarge(error) => size_error = Some(error),
                 Round::Conflict(which) => {
-                    if conflicts == CONFLICTS_MAX || !backoff.wait(self, options.deadline).await {
+                    if conflicts == CONFLICTS_MAX || !self.back_off(&mut backoff, options.deadline).await {
                         return Ok(TransactGetOutcome::Conflict(which));
                     }
                     conflicts += 1;
@@ -60,7 +63,9 @@ impl<T: Transport> Caller<'_, T> {
                     let (versions, items): (Vec<u64>, Vec<_>) = items.into_iter().unzip();
                     let bytes: u64 =
                         items.iter().flatten().map(|item| stored_item_bytes(item.received())).sum();
-                    if let Some(error) = size_error.take_if(|_| bytes > TRANSACTION_BYTES_MAX as u64) {
+                    if bytes > TRANSACTION_BYTES_MAX as u64
+                        && let Some(error) = size_error.take()
+                    {
                         return Err(error);
                     }
                     if is_steady || before.as_ref() == Some(&versions) {
@@ -89,15 +94,16 @@ impl<T: Transport> Caller<'_, T> {
         let reading: Vec<_> = groups.iter().map(|indexes| self.read_part(keys, indexes, options)).collect();
         let answers = join_all(reading).await;
         let mut are_steady = groups.len() == 1;
-        let (mut items, mut conflicts) = (vec![(0, None); keys.len()], vec![false; keys.len()]);
+        let mut items = vec![(0, None); keys.len()];
+        let mut conflicts = vec![false; keys.len()];
         for (indexes, answer) in groups.iter().zip(answers) {
             match answer {
                 Ok(found) => {
                     are_steady &= found.is_steady;
-                    indexes.iter().zip(found.items).for_each(|(place, item)| items[*place] = item);
+                    indexes.iter().zip(found.items).for_each(|(index, item)| items[*index] = item);
                 }
-                Err(Error::Conflict { .. }) => indexes.iter().for_each(|place| conflicts[*place] = true),
-                Err(Error::Unavailable { .. }) if indexes.len() > 1 => return Ok(Round::Apart),
+                Err(Error::Conflict { .. }) => indexes.iter().for_each(|index| conflicts[*index] = true),
+                Err(Error::Unavailable { .. }) if indexes.len() > 1 => return Ok(Round::NeedsRegrouping),
                 Err(error @ Error::Invalid { .. }) if indexes.len() > 1 => return Ok(Round::TooLarge(error)),
                 Err(error) => return Err(error),
             }

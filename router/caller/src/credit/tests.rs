@@ -23,8 +23,11 @@ struct Figures {
 
 /// The server handles 10,000 requests per second. `arrivals` gets the number of unfinished ones.
 fn run(round_trip_us: u64, arrivals: impl Fn(usize) -> usize) -> Figures {
-    let (credit, mut figures, mut free_us) = (Credit::new(32 * BYTES), Figures::default(), 0);
-    let (mut waiting, mut sent) = (VecDeque::new(), VecDeque::<(u64, u64, CreditPermit<'_>)>::new());
+    let credit = Credit::new(32 * BYTES);
+    let mut figures = Figures::default();
+    let mut free_us = 0;
+    let mut waiting = VecDeque::new();
+    let mut sent = VecDeque::<(u64, u64, CreditPermit<'_>)>::new();
     for now_us in (0..4 * SECOND).step_by(SERVICE_US as usize) {
         if now_us == 3 * SECOND {
             figures = Figures::default();

@@ -66,7 +66,8 @@ impl Window {
         self.small_for_us =
             if self.bytes < self.bytes_min * 5 / 4 { self.small_for_us + now_us - began_us } else { 0 };
         if mean_us < self.base_us || peak_bytes <= self.bytes_min / 4 || self.small_for_us >= REBASE_US {
-            (self.base_us, self.small_for_us) = (mean_us, 0);
+            self.base_us = mean_us;
+            self.small_for_us = 0;
         }
         let accepted_us = self.base_us * if self.is_long_path { 10 } else { 5 } / 4 + DELAY_TARGET_US;
         let wanted = self.bytes * accepted_us / mean_us + self.bytes_min / 4;

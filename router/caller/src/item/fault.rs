@@ -31,8 +31,8 @@ impl ItemFault {
 
     /// Prepends a list index to the path.
     #[doc(hidden)]
-    pub fn at(self, place: usize) -> ItemFault {
-        self.under(&format!("[{place}]"))
+    pub fn at(self, index: usize) -> ItemFault {
+        self.under(&format!("[{index}]"))
     }
 }
 

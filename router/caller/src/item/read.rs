@@ -228,7 +228,8 @@ impl<'de> MapAccess<'de> for Entries<'de> {
     fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, ItemFault> {
         let Some((name, value)) = self.rest.next() else { return Ok(None) };
         let name = text(name)?;
-        (self.entry, self.left) = (Some((name, value)), self.left.saturating_sub(1));
+        self.entry = Some((name, value));
+        self.left = self.left.saturating_sub(1);
         seed.deserialize(Name(name)).map(Some).map_err(|fault| fault.under(name))
     }
 

@@ -73,7 +73,8 @@ mod tests {
             [Null, N(Number::ZERO), Ns(vec![Number::ZERO]), Ss(vec![String::new()]), L(Vec::new()), map]
         {
             let item = Attributes::from_iter([("list", L(vec![element; 2000]))]);
-            let (compact, archive_bytes) = (compact::encode(&item), encode_item(&item).len());
+            let compact = compact::encode(&item);
+            let archive_bytes = encode_item(&item).len();
             assert!((archive_bytes..archive_bytes * 3 / 2).contains(&measured_bytes(&compact, &mut 9000)));
             assert!(archive_bytes <= bytes_max(&compact));
             assert_eq!(measured_bytes(&compact, &mut 100), bytes_max(&compact));

@@ -6,7 +6,8 @@
 use crate::api::attributes::Bounds;
 use crate::client::Client;
 use crate::routing::fan_out::call_each;
-use evenkeel_caller::{Backoff, DescribeFeed, Error};
+use evenkeel_caller::{DescribeFeed, Error};
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::{Slot, TableId};
 use std::sync::Arc;
@@ -40,7 +41,7 @@ impl Client {
         index: TableId,
         deadline: Instant,
     ) -> Result<Bounds, Error> {
-        let mut backoff = Backoff { next: BACKOFF_MIN, max: BACKOFF_MAX };
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         let mut target = Slot(u64::MAX);
         loop {
             match self.inner().call(&DescribeFeed { table, key, stream: None }, deadline).await {
@@ -56,7 +57,7 @@ impl Client {
                 Err(Error::Overloaded { .. }) => {}
                 Err(error) => return Err(error),
             }
-            if !backoff.wait(self.caller(), deadline).await {
+            if !self.caller().back_off(&mut backoff, deadline).await {
                 let message = format!("a global index has not caught up with table {}; retry", table.name);
                 return Err(Error::Expired { message });
             }

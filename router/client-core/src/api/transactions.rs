@@ -14,9 +14,9 @@ use crate::transport::links::is_current;
 use bytes::Bytes;
 use evenkeel_availability::{READS, WRITES};
 use evenkeel_caller::{
-    Backoff, Caller, Cause, Error, Options, Transact, TransactCall, TransactGetOutcome, TransactKind,
-    TransactName, TransactOutcome, TransactionHost, check_actions, check_items, delete_ledger_row,
-    open_spare_row, transact,
+    Caller, Cause, Error, Options, TRANSACTION_BACKOFF, Transact, TransactCall, TransactGetOutcome,
+    TransactKind, TransactName, TransactOutcome, TransactionHost, check_actions, check_items,
+    delete_ledger_row, open_spare_row, transact,
 };
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::{TableRow, TableStatus};
@@ -216,7 +216,7 @@ impl TransactionHost for Host {
 
     /// The first transaction that needs the ledger creates it.
     async fn ledger(&self, options: Options<'_, Inner>) -> Result<Arc<TableRow>, Error> {
-        let mut backoff = Backoff::default();
+        let mut backoff = TRANSACTION_BACKOFF;
         loop {
             let is_made = match self.0.open_table(LEDGER, || KeyHint::Nothing).await {
                 Ok((_, table)) if table.status == TableStatus::Active => return Ok(table),
@@ -230,7 +230,7 @@ impl TransactionHost for Host {
                     return Ok(Arc::new(created));
                 }
             }
-            if !backoff.wait(self.caller(), options.deadline).await {
+            if !self.caller().back_off(&mut backoff, options.deadline).await {
                 // Not a table-in-use error: the application's tables are ready.
                 let message = "the transaction ledger is still being created".to_owned();
                 return Err(Error::unavailable(message));

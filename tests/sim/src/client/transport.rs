@@ -280,7 +280,7 @@ impl SimTransport {
     /// A cached route must never be replaced by an older one.
     fn check_route_version(&self, key: &[u8]) {
         let mut versions = self.versions.borrow_mut();
-        let Some(now) = self.cached_route(key).map(|route| route.word()) else {
+        let Some(now) = self.cached_route(key).map(|route| route.route_version()) else {
             versions.remove(key);
             return;
         };

@@ -8,8 +8,9 @@ use super::value::ToItem;
 use crate::api::named_table::with_table;
 use crate::api::table_lookup::name_of;
 use crate::client::Client;
-use evenkeel_caller::{Backoff, Cause, Error};
+use evenkeel_caller::{Cause, Error};
 use evenkeel_model::TableId;
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::catalogue::TableRow;
 use std::collections::HashMap;
 use std::fmt;
@@ -217,11 +218,11 @@ async fn retry<T, F>(client: &Client, request: impl Fn() -> F) -> Result<T, Erro
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let mut backoff = Backoff { next: BACKOFF_MIN, max: BACKOFF_MAX };
+    let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
     loop {
         match request().await {
             Err(error) if error.is_retry_safe() => {
-                if !backoff.wait(client.caller(), client.deadline()).await {
+                if !client.caller().back_off(&mut backoff, client.deadline()).await {
                     return Err(error);
                 }
             }
