@@ -1,6 +1,6 @@
 //! `evenkeel bench scale`: counts that must stay bounded as clusters and data grow, each at two sizes.
 //!
-//! Every experiment starts its own node processes and reads their metrics. docs/benchmarks.md#scale has the methods.
+//! Every experiment starts its own node processes and reads their metrics. docs/benchmark-methods.md#scale has the methods.
 
 mod cluster;
 mod failures;

@@ -47,7 +47,7 @@ enum RegionCommand {
     Detach(detach::DetachArguments),
     /// Declare that this cluster's three zones are regions, for MultiRegionConsistency=STRONG.
     ///
-    /// Routers and clients then keep lookups in their own region. No restart is needed; see docs/regions.md#stretched-clusters.
+    /// Routers and clients then keep lookups in their own region. No restart is needed; see docs/stretched.md.
     Stretch(stretch::StretchArguments),
 }
 
