@@ -153,7 +153,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
             return Ok(None);
         }
         // A slow follower leaves even eventually consistent reads to the leader.
-        if self.sheds_reads.get() && partition.term().is_none() && partition.is_led() {
+        if self.sheds_reads.get() && partition.tenure().is_none() && partition.is_led() {
             return Err(self.context.add_route(
                 session,
                 partition,

@@ -124,7 +124,7 @@ impl<'a> WriteRequest<'a> {
             return_old_on_failure: self.options.return_old_on_failure,
             token,
             is_repeated,
-            term: None,
+            tenure: None,
             waited_ms: 0,
         })
     }

@@ -277,7 +277,7 @@ impl<R: Runtime> Meters<R> {
             self.awake.borrow_mut().push(id);
         }
         // Searches go to the nearest replica, so the leader may see none of them.
-        if partition.term().is_none() && !meter.is_searched() {
+        if partition.tenure().is_none() && !meter.is_searched() {
             return None;
         }
         Some((meter.weight()?, (id, meter)))

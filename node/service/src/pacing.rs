@@ -52,14 +52,14 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
     /// True on a follower, which redirects at once.
     #[inline]
     fn has_room(&self, partition: &Partition<D, R>, demand: WriteDemand, units: Units) -> bool {
-        partition.term().is_none()
+        partition.tenure().is_none()
             || !partition.is_congested(demand) && self.meters.has_room(partition, units)
     }
 
     /// Waits for [`Self::has_room`].
     async fn until_room(&self, partition: &Partition<D, R>, demand: WriteDemand, units: Units) {
         let has_room = || {
-            if partition.term().is_none() {
+            if partition.tenure().is_none() {
                 return true;
             }
             if partition.is_congested(demand) {

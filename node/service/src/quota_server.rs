@@ -17,7 +17,7 @@ use std::rc::Rc;
 pub(crate) struct QuotaServer<D: Disk, R: Runtime> {
     context: Rc<ShardContext<D, R>>,
     maps: Rc<MapServer<D, R>>,
-    /// With the catalogue leader's term that it belongs to.
+    /// With the catalogue leader's tenure that it belongs to.
     global_admission: RefCell<(Option<u64>, GlobalAdmission)>,
 }
 
@@ -29,13 +29,13 @@ impl<D: Disk, R: Runtime> QuotaServer<D, R> {
     pub(crate) fn take_shares(&self, frame: &Frame) -> Response {
         let request = TakeShares::from(decode::<TakeShares>(frame)?);
         let catalogue = self.context.partition(PartitionId::CATALOGUE, CATALOGUE_GENERATION)?;
-        let Some(term) = catalogue.term().filter(|_| catalogue.serves()) else {
+        let Some(tenure) = catalogue.tenure().filter(|_| catalogue.serves()) else {
             return Err(Rejection::Elsewhere(Box::new(catalogue.redirect())));
         };
         let now_us = self.context.runtime.now_ns() / 1000;
         let (known, global_admission) = &mut *self.global_admission.borrow_mut();
-        if *known != Some(term) {
-            (*known, *global_admission) = (Some(term), GlobalAdmission::new(now_us));
+        if *known != Some(tenure) {
+            (*known, *global_admission) = (Some(tenure), GlobalAdmission::new(now_us));
         }
         let (map_updater, now_ms) = (self.maps.map_updater(), self.context.runtime.wall_ns() / 1_000_000);
         let limited_us = |usage: &TableUse| {

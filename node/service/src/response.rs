@@ -199,7 +199,7 @@ impl From<CreateError> for Rejection {
 impl From<RecoverError> for Rejection {
     fn from(error: RecoverError) -> Rejection {
         let cause = match error {
-            RecoverError::Whole(_) => Cause::WrongPartition,
+            RecoverError::Intact(_) => Cause::WrongPartition,
             RecoverError::HasOthers(_) => Cause::HasOtherReplicas,
             RecoverError::Quarantined(_) => Cause::QuarantineNotReleased,
             RecoverError::Incomplete(_) | RecoverError::Unknown(_) => Cause::Invalid,

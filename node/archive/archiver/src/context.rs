@@ -87,7 +87,7 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
         };
         let keeps = match partition.kind() {
             MemberKind::Log => Buffering::Nothing,
-            MemberKind::Storage if partition.term().is_some() => Buffering::Records,
+            MemberKind::Storage if partition.tenure().is_some() => Buffering::Records,
             MemberKind::Storage if partition.is_split() => Buffering::Unchanged,
             MemberKind::Storage => Buffering::Positions,
         };
@@ -96,7 +96,7 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
 
     /// A partition, if it is led here.
     pub(crate) fn led_here(&self, id: PartitionId, generation: Generation) -> Option<Rc<Partition<D, R>>> {
-        self.shard.serving(id, generation).filter(|partition| partition.term().is_some())
+        self.shard.serving(id, generation).filter(|partition| partition.tenure().is_some())
     }
 
     pub(crate) fn folder(&self, table: TableId, partition: PartitionId) -> Folder {

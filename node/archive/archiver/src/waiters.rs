@@ -97,7 +97,7 @@ impl<D: Disk, R: Runtime> Waiters<D, R> {
             self.context.shard.serving(order.partition, order.generation).ok_or(ArchiverError::NotHere)?;
         let done = async {
             // Reuse the slot, so that retries do not chase new writes.
-            let known = self.end_of(order).filter(|_| partition.term().is_some());
+            let known = self.end_of(order).filter(|_| partition.tenure().is_some());
             let slot = match known {
                 Some(slot) => slot,
                 None => self.end(&partition, order.time).await?,

@@ -396,7 +396,7 @@ impl Catalogue {
         if self.event_for(key).is_some() || self.is_committing() {
             return Box::pin(self.write_all(term, &[(key.to_vec(), row.map(<[u8]>::to_vec))])).await;
         }
-        let options = WriteOptions { term: Some(term.0), ..WriteOptions::default() };
+        let options = WriteOptions { tenure: Some(term.0), ..WriteOptions::default() };
         self.partition.write(key, row.map_or(Change::Delete, Change::Put), options).await?;
         Ok(())
     }

@@ -95,7 +95,7 @@ impl<D: Disk, R: Runtime> CatalogueReplica for Partition<D, R> {
     }
 
     fn term(&self) -> Option<u64> {
-        self.term()
+        self.tenure()
     }
 
     fn redirect(&self) -> Redirect {

@@ -4,7 +4,7 @@
 //! never fills the feed or blocks writers. It also waits while the disk of the table or the index is full.
 
 use crate::progress::{Progress, until};
-use crate::rate_limit::Backoff;
+use crate::rate_limit::JobRetry;
 use crate::shared::Shared;
 use crate::transport::Transport;
 use evenkeel_host::{Disk, Runtime};
@@ -23,15 +23,15 @@ pub(crate) fn is_for_index(walk: &Backfill) -> bool {
 /// Runs a partition's backfills to completion, one at a time.
 pub(crate) async fn run_backfills<D: Disk, R: Runtime, W: Transport>(
     partition: &Partition<D, R>,
-    term: u64,
+    tenure: u64,
     walks: Vec<Backfill>,
     progress: &Progress,
     shared: &Shared<R, W>,
 ) {
     for mut walk in walks {
-        let mut pause = Backoff::new(partition, Job::Backfill);
+        let mut pause = JobRetry::new(partition, Job::Backfill);
         loop {
-            let walked = match partition.changelog().walk(term, &walk, PAGE_ROWS).await {
+            let walked = match partition.changelog().walk(tenure, &walk, PAGE_ROWS).await {
                 Ok(walked) => walked,
                 Err(error) => {
                     pause.wait_to_write(partition, &shared.runtime, error).await;
@@ -41,7 +41,8 @@ pub(crate) async fn run_backfills<D: Disk, R: Runtime, W: Transport>(
             if is_for_index(&walk) {
                 shared.counts.refilled.set(shared.counts.refilled.get() + walked.rows as u64);
             }
-            while let Err(error) = save_progress(partition, term, walk.index, walked.next.as_deref()).await {
+            while let Err(error) = save_progress(partition, tenure, walk.index, walked.next.as_deref()).await
+            {
                 pause.wait(&shared.runtime, error).await;
             }
             pause.end();
@@ -62,13 +63,13 @@ pub(crate) async fn run_backfills<D: Disk, R: Runtime, W: Transport>(
 /// Records a backfill's resume point or completion in the feed head.
 async fn save_progress<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
-    term: u64,
+    tenure: u64,
     index: TableId,
     next: Option<&[u8]>,
 ) -> Result<(), WriteError> {
     // All changes that the backfill has produced are at or before this slot.
     let found = partition.applied().max(Slot(1));
-    let change = partition.changelog().update_head(term, |head| match next {
+    let change = partition.changelog().update_head(tenure, |head| match next {
         Some(next) => {
             let walks = head.walks.iter_mut().filter(|walk| walk.index == index);
             walks.for_each(|walk| walk.from = next.to_vec());

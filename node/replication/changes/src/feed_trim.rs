@@ -6,7 +6,7 @@
 
 use crate::mutants;
 use crate::progress::{Progress, until};
-use crate::rate_limit::Backoff;
+use crate::rate_limit::JobRetry;
 use crate::shared::Shared;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
@@ -29,7 +29,7 @@ const TRIM_STEP_MS: u64 = 600_000;
 
 pub(crate) struct Trimmer<'a, D: Disk, R: Runtime, W> {
     partition: &'a Partition<D, R>,
-    term: u64,
+    tenure: u64,
     shared: &'a Shared<R, W>,
     progress: &'a Progress,
     /// When stream retention of the oldest remaining change ends, in milliseconds since the Unix epoch.
@@ -47,16 +47,16 @@ fn expires_ms(image: &[u8]) -> Option<u64> {
 impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
     pub fn new(
         partition: &'a Partition<D, R>,
-        term: u64,
+        tenure: u64,
         shared: &'a Shared<R, W>,
         progress: &'a Progress,
     ) -> Self {
-        Trimmer { partition, term, shared, progress, expires_ms: None, last_discard: Slot(0) }
+        Trimmer { partition, tenure, shared, progress, expires_ms: None, last_discard: Slot(0) }
     }
 
     /// Trims the feed for as long as this is polled.
     pub async fn run(mut self) {
-        let (mut seen, mut noted_ns, mut pause) = (Slot(0), 0, Backoff::new(self.partition, Job::Trim));
+        let (mut seen, mut noted_ns, mut pause) = (Slot(0), 0, JobRetry::new(self.partition, Job::Trim));
         let mut has_news = false;
         loop {
             let is_quiet = self.until_due(seen).await;
@@ -163,13 +163,13 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
             let record = page.rows[..gone.len()].iter().rfind(|(_, image)| is_record(image));
             let records = record.map_or(FeedPosition::default(), |(position, _)| position.successor());
             if records > trim_point {
-                match self.partition.changelog().save_trim_point(self.term, records).await {
+                match self.partition.changelog().save_trim_point(self.tenure, records).await {
                     // The deletes must go on, because they free space.
                     Ok(()) | Err(WriteError::Refused(_) | WriteError::NotReady(_)) => {}
                     Err(error) => return Err(error.into()),
                 }
             }
-            self.partition.changelog().trim(self.term, gone).await?;
+            self.partition.changelog().trim(self.tenure, gone).await?;
             self.partition.changelog().record_trim(last.successor(), records);
             is_any = true;
             if !is_full {
@@ -181,7 +181,7 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
     /// Saves the index cursors in the feed head.
     async fn save_cursors(&self) -> Result<(), WriteError> {
         let progress = self.progress;
-        let change = self.partition.changelog().update_head(self.term, |head| {
+        let change = self.partition.changelog().update_head(self.tenure, |head| {
             for sent in &mut head.sent {
                 sent.upto = sent.upto.max(progress.of(sent.index).unwrap_or_default());
             }

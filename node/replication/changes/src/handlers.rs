@@ -46,7 +46,7 @@ pub async fn read_changes<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     request: &ReadChanges,
 ) -> Result<Records, ReadError> {
-    if partition.term().is_none() {
+    if partition.tenure().is_none() {
         return Err(partition.redirect().into());
     }
     let records_max = (request.records_max as usize).min(RECORDS_MAX);
@@ -74,7 +74,7 @@ pub async fn discard_progress<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     trim_point: FeedPosition,
 ) -> Result<StreamDiscarded, ReadError> {
-    if partition.term().is_none() {
+    if partition.tenure().is_none() {
         return Err(partition.redirect().into());
     }
     let log = partition.changelog();

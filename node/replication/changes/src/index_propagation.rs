@@ -16,7 +16,7 @@ use crate::full_indexes::PROBE_INTERVAL;
 use crate::index_lag::IndexLag;
 use crate::mutants;
 use crate::progress::Progress;
-use crate::rate_limit::Backoff;
+use crate::rate_limit::JobRetry;
 use crate::routes::owns;
 use crate::shared::Shared;
 use crate::transport::{Owner, TableRef, Transport, WorkerReply, WorkerRequest};
@@ -56,7 +56,7 @@ const CONVERTED_BYTES_MAX: usize = BODY_BYTES_MAX / 2;
 /// Propagates a partition's feed to one global index.
 pub(crate) struct IndexPropagator<'a, D: Disk, R: Runtime, W> {
     partition: &'a Partition<D, R>,
-    term: u64,
+    tenure: u64,
     shared: &'a Shared<R, W>,
     table: &'a TableRow,
     index: &'a GlobalIndex,
@@ -119,7 +119,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
     /// Creates the propagator for an index of the partition's table.
     pub fn new(
         partition: &'a Partition<D, R>,
-        term: u64,
+        tenure: u64,
         shared: &'a Shared<R, W>,
         (table, index): (&'a TableRow, &'a GlobalIndex),
         feed: u64,
@@ -128,7 +128,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         let source = (partition.row().id, index.table);
         IndexPropagator {
             partition,
-            term,
+            tenure,
             shared,
             table,
             index,
@@ -152,7 +152,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
             }
             upto = upto.max(head.begins);
         }
-        let mut pause = Backoff::new(self.partition, Job::IndexPropagation);
+        let mut pause = JobRetry::new(self.partition, Job::IndexPropagation);
         let mut lookahead = Lookahead::new(Ahead::Deletes);
         // The changes up to this slot were pending while the index was full.
         let mut backlog_end = Slot(0);
@@ -200,7 +200,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
     async fn await_parent(&self, shape: &IndexMapper<'_>, parent: &Origin, begins: Slot) {
         let (own, mut pause) = (
             TableRef { name: &self.table.name, id: Some(self.table.id) },
-            Backoff::new(self.partition, Job::IndexPropagation),
+            JobRetry::new(self.partition, Job::IndexPropagation),
         );
         let began_ns = self.shared.runtime.now_ns();
         let mut probes = Lookahead::new(Ahead::Probes);
@@ -313,7 +313,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         let refills: Vec<FeedPosition> = refills.collect();
         if self.table.features.stream.is_some() && !refills.is_empty() {
             // On failure they are trimmed with the stream records.
-            let _ = self.partition.changelog().trim(self.term, refills).await;
+            let _ = self.partition.changelog().trim(self.tenure, refills).await;
         }
     }
 

@@ -43,10 +43,10 @@ pub struct ResolveError {
     pub reason: String,
 }
 
-/// Resolves a partition's abandoned transactions until the leader term ends.
+/// Resolves a partition's abandoned transactions until the tenure ends.
 pub async fn recover<D: Disk, R: Runtime, W: Transport>(
     partition: &Partition<D, R>,
-    term: u64,
+    tenure: u64,
     routes: &Routes<W>,
     runtime: &R,
     counts: &Counts,
@@ -56,7 +56,7 @@ pub async fn recover<D: Disk, R: Runtime, W: Transport>(
         let open = partition.transactions().open_transactions().into_iter();
         open.filter(|(_, known_ns)| u128::from(*known_ns) >= ABANDONED_AFTER.as_nanos())
     };
-    while partition.term() == Some(term) {
+    while partition.tenure() == Some(tenure) {
         let read = partition.transactions().until_abandoned(ABANDONED_AFTER).await;
         partition.health().record(Job::Transaction, partition.row().id, &read);
         runtime.sleep(Duration::from_millis(PAUSE_MS + runtime.random() % PAUSE_MS)).await;

@@ -42,7 +42,7 @@ use supervisor::supervise;
 pub use transport::{Owner, Reply, TableRef, Transport, WorkerReply, WorkerRequest};
 
 /// Runs the workers of all locally led partitions that need them, for as long as it is polled. `on_global` is
-/// called at least once per leader term with each partition of a global table.
+/// called at least once per tenure with each partition of a global table.
 pub async fn run_workers<D: Disk, R: Runtime, W: Transport>(
     shard: Rc<Shard<D, R>>,
     client: Rc<W>,
@@ -60,10 +60,10 @@ pub async fn run_workers<D: Disk, R: Runtime, W: Transport>(
     loop {
         runtime.yield_if_due().await;
         let Some(partition) = unless(&mut clock, shard.next_work_item()).await else { return };
-        let Some(term) = partition.term() else { continue };
+        let Some(tenure) = partition.tenure() else { continue };
         let version = partition.table().map_or(0, |task| task.table.version);
         // A partition may be queued twice, and its replica may have been replaced by another member.
-        let errand = (Rc::as_ptr(&partition), term, version);
+        let errand = (Rc::as_ptr(&partition), tenure, version);
         if !in_flight.borrow_mut().insert(errand) {
             continue;
         }
@@ -74,9 +74,9 @@ pub async fn run_workers<D: Disk, R: Runtime, W: Transport>(
                 on_global(&partition);
                 std::future::pending().await
             };
-            unless(announce, supervise(&partition, term, version, &shared)).await;
+            unless(announce, supervise(&partition, tenure, version, &shared)).await;
             let was_running = in_flight.borrow_mut().remove(&errand);
-            assert!(was_running, "one worker runs per leader term and table version");
+            assert!(was_running, "one worker runs per tenure and table version");
         }));
     }
 }

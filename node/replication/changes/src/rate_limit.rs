@@ -1,6 +1,7 @@
 //! Rate limits, retry backoff and memory limits for a core's partition workers.
 
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::backoff::Backoff;
 use evenkeel_partition::{Job, Partition, Retry, WriteError};
 use std::cell::Cell;
 use std::fmt::Display;
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
 
 /// Maximum bytes of changes per page.
 const PAGE_BYTES_MAX: usize = 256 * 1024;
@@ -16,22 +18,22 @@ const PAGE_BYTES_MIN: usize = 8 * 1024;
 /// Memory target for all pages on a core.
 const PAGES_BYTES: usize = 64 * 1024 * 1024;
 
-/// Exponential backoff. Each delay records its cause, so that no loop can keep failing unnoticed.
-pub(crate) struct Backoff {
-    next: Duration,
+/// Paces the retries of a job. Each delay records its cause, so that no loop can keep failing unnoticed.
+pub(crate) struct JobRetry {
+    backoff: Backoff,
     retry: Retry,
 }
 
-impl Backoff {
-    pub fn new<D: Disk, R: Runtime>(partition: &Partition<D, R>, job: Job) -> Backoff {
-        Backoff { next: PAUSE_MIN, retry: partition.health().retry(job, partition.row().id) }
+impl JobRetry {
+    pub fn new<D: Disk, R: Runtime>(partition: &Partition<D, R>, job: Job) -> JobRetry {
+        JobRetry { backoff: BACKOFF, retry: partition.health().retry(job, partition.row().id) }
     }
 
     /// Records a failed attempt, and waits for the next one.
     pub async fn wait(&mut self, runtime: &impl Runtime, error: impl Display) {
         self.retry.failed(error);
-        runtime.sleep(self.next).await;
-        self.next = (2 * self.next).min(PAUSE_MAX);
+        runtime.sleep(self.backoff.delay()).await;
+        self.backoff.grow();
     }
 
     /// The same for a backfill. On a full disk it waits for space, instead of reading the same page again and again.
@@ -49,7 +51,7 @@ impl Backoff {
 
     /// Records a successful attempt.
     pub fn end(&mut self) {
-        self.next = PAUSE_MIN;
+        self.backoff = BACKOFF;
         self.retry.succeeded();
     }
 }

@@ -3,7 +3,7 @@
 //! An open shard thus has no expired records, which matters to consumers that take a trimmed shard for a finished one.
 
 use crate::progress::until;
-use crate::rate_limit::Backoff;
+use crate::rate_limit::JobRetry;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::changes::StreamShard;
 use evenkeel_model::limits::STREAM_KEPT_MS;
@@ -32,18 +32,18 @@ fn due_ms(shard: &StreamShard, all: &[StreamShard]) -> u64 {
 /// Maintains the shards of the latest stream until none is left.
 pub(crate) async fn maintain_shards<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
-    term: u64,
+    tenure: u64,
     mut shards: Vec<StreamShard>,
     runtime: &R,
 ) {
     let now_ms = || partition.wall_ns() / 1_000_000;
-    let (mut backoff, mut paused_until_ms) = (Backoff::new(partition, Job::Trim), 0);
+    let (mut backoff, mut paused_until_ms) = (JobRetry::new(partition, Job::Trim), 0);
     while let Some(next_ms) = shards.iter().map(|shard| due_ms(shard, &shards)).min() {
         let next_ms = next_ms.max(paused_until_ms);
         let rest = Duration::from_millis(next_ms.saturating_sub(now_ms()));
         // The wall clock may step ahead of the timer.
         runtime.within(rest, until(|| now_ms() >= next_ms)).await;
-        match pass(partition, term, now_ms()).await {
+        match pass(partition, tenure, now_ms()).await {
             Ok(left) => {
                 (shards, paused_until_ms) = (left, now_ms() + PAUSE_MS);
                 backoff.end();
@@ -56,22 +56,22 @@ pub(crate) async fn maintain_shards<D: Disk, R: Runtime>(
 /// Does what is due, and returns the remaining shards.
 async fn pass<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
-    term: u64,
+    tenure: u64,
     now_ms: u64,
 ) -> Result<Vec<StreamShard>, Box<dyn Error>> {
     let log = partition.changelog();
-    let shards = log.head(term).await?.unwrap_or_default().shards;
+    let shards = log.head(tenure).await?.unwrap_or_default().shards;
     let mut due: Vec<_> = shards.iter().filter(|shard| due_ms(shard, &shards) <= now_ms).collect();
     // In a split, a leader of an earlier release would not link the children to a rotated shard.
     if due.iter().any(|shard| shard.ends.is_none()) && log.has_version_5() {
-        log.rotate_shard(term).await?;
+        log.rotate_shard(tenure).await?;
     }
-    log.delete_replaced_streams(term, now_ms.saturating_sub(STREAM_KEPT_MS + HOUR_MS)).await?;
+    log.delete_replaced_streams(tenure, now_ms.saturating_sub(STREAM_KEPT_MS + HOUR_MS)).await?;
     let oldest =
         log.stored_changes(log.changes_start(), 1, 0).await?.rows.first().map(|(position, _)| position.slot);
     due.retain(|shard| shard.ends.is_some_and(|end| oldest.is_none_or(|oldest| oldest > end)));
     if !due.is_empty() {
-        log.update_head(term, |head| head.shards.retain(|shard| !due.contains(&shard))).await?;
+        log.update_head(tenure, |head| head.shards.retain(|shard| !due.contains(&shard))).await?;
     }
-    Ok(log.head(term).await?.unwrap_or_default().shards)
+    Ok(log.head(tenure).await?.unwrap_or_default().shards)
 }

@@ -1,11 +1,11 @@
-//! Supervises a partition's workers for one leader term, including index propagation, backfill and TTL.
+//! Supervises a partition's workers for one tenure, including index propagation, backfill and TTL.
 
 use crate::backfill::{is_for_index, run_backfills};
 use crate::feed_trim::Trimmer;
 use crate::index_propagation::IndexPropagator;
 use crate::ledger::recover;
 use crate::progress::Progress;
-use crate::rate_limit::Backoff;
+use crate::rate_limit::JobRetry;
 use crate::remnant::purge;
 use crate::shared::Shared;
 use crate::stream_shards::maintain_shards;
@@ -24,28 +24,28 @@ use std::pin::Pin;
 /// A worker that runs while its partition is supervised.
 type Worker<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-/// Runs a partition's workers until the term ends or the table row is newer than `version`, which queues a new work
+/// Runs a partition's workers until the tenure ends or the table row is newer than `version`, which queues a new work
 /// item. May return earlier if no work is left, but must not miss work that starts in the same event loop turn.
 pub(crate) async fn supervise<D: Disk, R: Runtime, W: Transport>(
     partition: &Partition<D, R>,
-    term: u64,
+    tenure: u64,
     version: u64,
     shared: &Shared<R, W>,
 ) {
     let seeing = async {
-        let head = head_of(partition, term, &shared.runtime).await;
-        supervise_all(partition, term, &head, shared).await;
+        let head = head_of(partition, tenure, &shared.runtime).await;
+        supervise_all(partition, tenure, &head, shared).await;
         pending::<()>().await;
     };
     // Cancels all workers together, whatever they are waiting for.
-    let _ = unless(partition.changelog().until_outdated(term, version), seeing).await;
+    let _ = unless(partition.changelog().until_outdated(tenure, version), seeing).await;
 }
 
 /// Returns the feed head once it is readable. It is empty if there is no feed.
-async fn head_of<D: Disk, R: Runtime>(partition: &Partition<D, R>, term: u64, runtime: &R) -> Head {
-    let mut pause = Backoff::new(partition, Job::IndexPropagation);
+async fn head_of<D: Disk, R: Runtime>(partition: &Partition<D, R>, tenure: u64, runtime: &R) -> Head {
+    let mut pause = JobRetry::new(partition, Job::IndexPropagation);
     loop {
-        match partition.changelog().head(term).await {
+        match partition.changelog().head(tenure).await {
             Ok(head) => return head.unwrap_or_default(),
             Err(error) => pause.wait(runtime, format!("reading the head of the feed: {error}")).await,
         }
@@ -54,7 +54,7 @@ async fn head_of<D: Disk, R: Runtime>(partition: &Partition<D, R>, term: u64, ru
 
 async fn supervise_all<D: Disk, R: Runtime, W: Transport>(
     partition: &Partition<D, R>,
-    term: u64,
+    tenure: u64,
     head: &Head,
     shared: &Shared<R, W>,
 ) {
@@ -62,8 +62,8 @@ async fn supervise_all<D: Disk, R: Runtime, W: Transport>(
     let table = task.as_deref().map(|task| &task.table);
     if task.as_ref().is_some_and(|task| task.is_deleted) {
         let progress = Progress::new(std::iter::empty());
-        let trimmer = Trimmer::new(partition, term, shared, &progress);
-        let workers: [Worker<'_>; 2] = [Box::pin(purge(partition, term, shared)), Box::pin(trimmer.run())];
+        let trimmer = Trimmer::new(partition, tenure, shared, &progress);
+        let workers: [Worker<'_>; 2] = [Box::pin(purge(partition, tenure, shared)), Box::pin(trimmer.run())];
         all(workers).await;
         return;
     }
@@ -76,24 +76,24 @@ async fn supervise_all<D: Disk, R: Runtime, W: Transport>(
         // The entry that adds an index to the partition also adds it to the feed head.
         if let Some(&sent) = head.sent.iter().find(|sent| sent.index == index.table) {
             let follower =
-                IndexPropagator::new(partition, term, shared, (table, index), head.feed, &progress);
+                IndexPropagator::new(partition, tenure, shared, (table, index), head.feed, &progress);
             parts.push(Box::pin(follower.run(head, sent)));
         }
     }
     // TTL frees space, so its backfill does not queue behind that of a full index.
     let (index_walks, ttl_walks) = head.walks.iter().cloned().partition(is_for_index);
     // Workers that wait for index progress are polled after the propagators.
-    parts.push(Box::pin(run_backfills(partition, term, index_walks, &progress, shared)));
-    parts.push(Box::pin(run_backfills(partition, term, ttl_walks, &progress, shared)));
+    parts.push(Box::pin(run_backfills(partition, tenure, index_walks, &progress, shared)));
+    parts.push(Box::pin(run_backfills(partition, tenure, ttl_walks, &progress, shared)));
     if !head.shards.is_empty() {
-        parts.push(Box::pin(maintain_shards(partition, term, head.shards.clone(), &shared.runtime)));
+        parts.push(Box::pin(maintain_shards(partition, tenure, head.shards.clone(), &shared.runtime)));
     }
     if table.is_some() && head.feed != 0 {
-        let trimmer = Trimmer::new(partition, term, shared, &progress);
+        let trimmer = Trimmer::new(partition, tenure, shared, &progress);
         parts.push(Box::pin(trimmer.run()));
     }
-    parts.push(Box::pin(backfill_ttl(partition, term, head, shared)));
-    parts.push(Box::pin(TtlSweeper::new(partition, term, shared).run()));
-    parts.push(Box::pin(recover(partition, term, &shared.routes, &shared.runtime, &shared.counts)));
+    parts.push(Box::pin(backfill_ttl(partition, tenure, head, shared)));
+    parts.push(Box::pin(TtlSweeper::new(partition, tenure, shared).run()));
+    parts.push(Box::pin(recover(partition, tenure, &shared.routes, &shared.runtime, &shared.counts)));
     all(parts).await;
 }

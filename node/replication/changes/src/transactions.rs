@@ -29,12 +29,12 @@ impl Outcome {
         let state = match self.prepared {
             PrepareOutcome::Ready(_) => PreparedState::Ready,
             PrepareOutcome::Done(_) => PreparedState::Done,
-            PrepareOutcome::Before => PreparedState::Before,
+            PrepareOutcome::AlreadyCommitted => PreparedState::Before,
             PrepareOutcome::OtherRequest => PreparedState::OtherRequest,
             PrepareOutcome::InProgress => PreparedState::InProgress,
             PrepareOutcome::Refused(_) => PreparedState::Refused,
             PrepareOutcome::OtherTime(_) => PreparedState::OtherTime,
-            PrepareOutcome::Apart => PreparedState::Apart,
+            PrepareOutcome::NeedsTwoPhases => PreparedState::Apart,
         };
         let latest = match self.prepared {
             PrepareOutcome::OtherTime(above) => above.max(self.latest),
@@ -219,7 +219,7 @@ mod tests {
         assert_eq!(answer.state, PreparedState::Done);
         let reasons: Vec<_> = answer.reasons.iter().map(|one| (one.code, one.bytes, one.old)).collect();
         assert_eq!(reasons, [(ReasonCode::None, 7, Some(&b"item"[..])), (ReasonCode::None, 0, None)]);
-        let before = Outcome { prepared: PrepareOutcome::Before, ..done };
+        let before = Outcome { prepared: PrepareOutcome::AlreadyCommitted, ..done };
         assert!(before.sizes().is_empty() && before.answer().reasons.is_empty());
     }
 }

@@ -6,7 +6,7 @@
 use crate::ledger::settle;
 use crate::mutants;
 use crate::progress::until;
-use crate::rate_limit::{Backoff, PAUSE_MAX};
+use crate::rate_limit::{JobRetry, PAUSE_MAX};
 use crate::shared::Shared;
 use crate::transport::Transport;
 use evenkeel_host::join::unless;
@@ -27,7 +27,7 @@ const SLEEP_MS_MAX: u64 = 24 * 3_600_000;
 /// Deletes the expired rows of one partition.
 pub(crate) struct TtlSweeper<'a, D: Disk, R: Runtime, W> {
     partition: &'a Partition<D, R>,
-    term: u64,
+    tenure: u64,
     shared: &'a Shared<R, W>,
     /// The monotonic time of the last peer clock reading, and the wall time both clocks had reached, in nanoseconds.
     peer_clock: Option<(u64, u64)>,
@@ -50,18 +50,18 @@ fn transaction_in(row: &[u8]) -> Option<u128> {
 }
 
 impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
-    pub fn new(partition: &'a Partition<D, R>, term: u64, shared: &'a Shared<R, W>) -> Self {
+    pub fn new(partition: &'a Partition<D, R>, tenure: u64, shared: &'a Shared<R, W>) -> Self {
         let clock = partition.health().retry(Job::Ttl, partition.row().id);
-        TtlSweeper { partition, term, shared, peer_clock: None, clock }
+        TtlSweeper { partition, tenure, shared, peer_clock: None, clock }
     }
 
     /// Sweeps the partition for as long as this is polled.
     pub async fn run(mut self) {
-        let mut pause = Backoff::new(self.partition, Job::Ttl);
+        let mut pause = JobRetry::new(self.partition, Job::Ttl);
         loop {
             let applied = self.partition.applied();
             // Nothing expires before the epoch, so this only reads.
-            let first = self.partition.ttl().sweep(self.term, &ExpiredRow::default(), 0, 1).await;
+            let first = self.partition.ttl().sweep(self.tenure, &ExpiredRow::default(), 0, 1).await;
             let swept = match first {
                 Ok(SweepResult { next: Some(next), .. }) if self.remaining_ms(next.at_ms) == 0 => {
                     self.sweep(&mut pause).await
@@ -115,7 +115,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
     }
 
     /// Deletes all expired rows. The result has the next expiry.
-    async fn sweep(&mut self, pause: &mut Backoff) -> Result<SweepResult, WriteError> {
+    async fn sweep(&mut self, pause: &mut JobRetry) -> Result<SweepResult, WriteError> {
         let delay_ms = (self.shared.limits.expiry_delay)().as_millis() as u64;
         let (mut from, mut is_left) = (ExpiredRow::default(), false);
         let mut rows_max = SWEEP_ROWS_MAX;
@@ -127,7 +127,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
             self.clock.succeeded();
             // Both clocks may be ahead of the cluster time, which stamps the deletion.
             let now_ms = now_ms.min(self.partition.wall_ns() / 1_000_000).saturating_sub(delay_ms);
-            let swept = match self.partition.ttl().sweep(self.term, &from, now_ms, rows_max).await {
+            let swept = match self.partition.ttl().sweep(self.tenure, &from, now_ms, rows_max).await {
                 // The stream records do not fit. A single one may, and a large one must not hold up the rest.
                 Err(error) if error.is_disk_full() => {
                     pause.wait(&self.shared.runtime, error).await;
@@ -158,7 +158,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
 
     /// The position after the first scheduled row from `from` on.
     async fn after_first(&self, from: ExpiredRow) -> Result<ExpiredRow, WriteError> {
-        let swept = self.partition.ttl().sweep(self.term, &from, 0, 1).await?;
+        let swept = self.partition.ttl().sweep(self.tenure, &from, 0, 1).await?;
         let mut first = swept.next.unwrap_or(from);
         first.key.push(0);
         Ok(first)

@@ -56,7 +56,7 @@ pub(crate) struct SplitFeedHead<'a> {
 
 component! {
     /// The change log that feeds global indexes and streams.
-    pub struct ChangeLog { work: ActiveFeatures }
+    pub struct ChangeLog { features: ActiveFeatures }
 }
 
 impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
@@ -69,7 +69,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     pub async fn update_features(self, row: &[u8]) -> Result<(), WriteError> {
         let known = StoredTable::parse(row).map_err(|fault| ItemError::Malformed(fault.0))?;
         self.partition.lead().await?;
-        let term = self.partition.leader_term()?;
+        let tenure = self.partition.leader_tenure()?;
         if known.is_deleted && self.partition.locks.are_any() {
             // A remnant cannot finish a transaction, and a committed one belongs in the stream.
             self.partition
@@ -81,25 +81,25 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         let latch = self.partition.latches.hold(&self.head_key()).await;
         let head = match known.row.features.role {
             Role::Index => None,
-            Role::Table | Role::Ledger => self.head(term).await.map_err(WriteError::from_read)?,
+            Role::Table | Role::Ledger => self.head(tenure).await.map_err(WriteError::from_read)?,
         };
-        let plan = self.work.newest().filter(|plan| plan.table.version >= known.row.version);
+        let plan = self.features.newest().filter(|plan| plan.table.version >= known.row.version);
         let slot = match plan {
             Some(plan) => plan.slot,
-            None => self.propose_table(Rc::new(known), head, term)?,
+            None => self.propose_table(Rc::new(known), head, tenure)?,
         };
         drop(latch);
-        self.partition.lifecycle.chosen(Proposal { slot, term }).await
+        self.partition.lifecycle.chosen(Proposal { slot, tenure }).await
     }
 
     fn propose_table(
         self,
         known: Rc<StoredTable>,
         head: Option<Head>,
-        term: u64,
+        tenure: u64,
     ) -> Result<Slot, WriteError> {
         self.partition.check_open()?;
-        self.partition.check_term(term)?;
+        self.partition.check_tenure(tenure)?;
         // Other regions are fed from the stream's changes.
         let has_stream = known.row.features.stream.is_some_and(|stream| stream.is_on);
         let breaks_replication = !has_stream && !known.is_deleted && self.partition.global().has_peers();
@@ -117,10 +117,12 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         if awaits_transaction {
             return Err(NotReady::AwaitingTransactions.into());
         }
-        let (plan, nothing) = (self.work.newest(), TableFeatures::default());
+        let plan = self.features.newest();
+        let nothing = TableFeatures::default();
         let before = plan.as_ref().map_or(&nothing, |plan| &plan.table.features);
         assert!(plan.as_ref().is_none_or(|plan| plan.table.version < known.row.version), "versions rise");
-        let (key, mut next) = (self.head_key(), None);
+        let key = self.head_key();
+        let mut next = None;
         let proposed =
             self.partition.propose_next(&mut self.partition.group.borrow_mut(), |slot, timestamp| {
                 let features = [before, &known.row.features];
@@ -139,24 +141,25 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         let slot = proposed.map_err(|refused| self.partition.propose_error(refused))?;
         let plan = FeaturePlan::new(known.row.clone(), slot);
         if !plan.is_index() {
-            self.work.set_head(next);
+            self.features.set_head(next);
             self.hub().work_queue.add(self.id());
         }
         if known.is_deleted {
-            self.partition.regions.begin_term(None, slot);
+            self.partition.regions.begin_tenure(None, slot);
         }
-        self.work.set(plan);
+        self.features.set(plan);
         Ok(slot)
     }
 
     /// Whether all members' cores are known to support table features.
     pub fn reads_features(self) -> bool {
-        let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
-        let reads = |&place: &ShardAddr| {
-            if place == own {
+        let own = self.hub().config.place;
+        let outbox = &self.hub().config.outbox;
+        let reads = |&address: &ShardAddr| {
+            if address == own {
                 self.engine().log_version() >= FEATURES_FROM
             } else {
-                outbox.reads_features(place)
+                outbox.reads_features(address)
             }
         };
         self.partition.redirect().members.places.iter().all(reads)
@@ -164,17 +167,18 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
 
     /// Whether this core and most members are known to have adopted WAL version 5, and no member is known not to have.
     pub fn has_version_5(self) -> bool {
-        let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
-        let places = self.partition.redirect().members.places;
-        let has = |place: ShardAddr| place == own || outbox.reads_deltas(place);
+        let own = self.hub().config.place;
+        let outbox = &self.hub().config.outbox;
+        let addresses = self.partition.redirect().members.places;
+        let has = |address: ShardAddr| address == own || outbox.reads_deltas(address);
         self.engine().log_version() >= 5
-            && 2 * places.iter().filter(|&&place| has(place)).count() > places.len()
-            && places.iter().all(|&place| has(place) || !outbox.reads_splits(place))
+            && 2 * addresses.iter().filter(|&&address| has(address)).count() > addresses.len()
+            && addresses.iter().all(|&address| has(address) || !outbox.reads_splits(address))
     }
 
     /// An upper bound on the slot of the last change, as known to this leader.
     pub fn feed_end(self) -> Slot {
-        self.work.feed_end()
+        self.features.feed_end()
     }
 
     /// The key of the feed's head, which is also that of its latch.
@@ -182,44 +186,44 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         Rc::from(self.partition.system.key(SystemRow::Head, &[]))
     }
 
-    /// The head as last proposed, or `None` without a feed. The first call in a term waits until all adopted entries
+    /// The head as last proposed, or `None` without a feed. The first call in a tenure waits until all adopted entries
     /// are applied.
-    pub async fn head(self, term: u64) -> Result<Option<Head>, ReadError> {
-        self.partition.check_term(term)?;
-        if let Some(head) = self.work.head() {
+    pub async fn head(self, tenure: u64) -> Result<Option<Head>, ReadError> {
+        self.partition.check_tenure(tenure)?;
+        if let Some(head) = self.features.head() {
             return Ok(head);
         }
         let slot = self.engine().end(self.id()).slot;
-        if self.partition.lifecycle.chosen(Proposal { slot, term }).await.is_err() {
+        if self.partition.lifecycle.chosen(Proposal { slot, tenure }).await.is_err() {
             return Err(self.partition.redirect().into());
         }
         let image = self.partition.newest(&self.head_key()).await?.image;
-        self.partition.check_term(term)?;
+        self.partition.check_tenure(tenure)?;
         // Another task may have read and changed it meanwhile.
-        if let Some(head) = self.work.head() {
+        if let Some(head) = self.features.head() {
             return Ok(head);
         }
         let head = image.map(|image| Head::decode(&image)).transpose();
         let head = head.map_err(|fault| ItemError::Malformed(fault.to_string()))?;
-        self.work.set_head(head.clone());
+        self.features.set_head(head.clone());
         Ok(head)
     }
 
     /// Changes the head in an entry of its own. Chosen when it returns.
-    pub async fn update_head(self, term: u64, change: impl FnOnce(&mut Head)) -> Result<(), WriteError> {
+    pub async fn update_head(self, tenure: u64, change: impl FnOnce(&mut Head)) -> Result<(), WriteError> {
         let key = self.head_key();
         let latch = self.partition.latches.hold(&key).await;
-        let head = self.head(term).await.map_err(WriteError::from_read)?;
+        let head = self.head(tenure).await.map_err(WriteError::from_read)?;
         let mut head = head.unwrap_or_else(|| Head { feed: self.id().0, ..Head::default() });
         change(&mut head);
         let extra = ExtraRows { put: vec![(key.to_vec(), head.encode())], ..ExtraRows::default() };
-        let proposal = self.partition.propose_many(&[], extra, term)?;
+        let proposal = self.partition.propose_many(&[], extra, tenure)?;
         drop(latch);
         self.partition.lifecycle.chosen(proposal).await
     }
 
     /// Deletes changes, in an entry that the engine admits even when full. Chosen on return.
-    pub async fn trim(self, term: u64, gone: Vec<FeedPosition>) -> Result<(), WriteError> {
+    pub async fn trim(self, tenure: u64, gone: Vec<FeedPosition>) -> Result<(), WriteError> {
         if gone.is_empty() {
             return Ok(());
         }
@@ -227,7 +231,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
             .into_iter()
             .map(|position| self.partition.system.key(SystemRow::Change, &position.to_bytes()));
         let extra = ExtraRows { delete: delete.collect(), ..ExtraRows::default() };
-        let proposal = self.partition.propose_many(&[], extra, term)?;
+        let proposal = self.partition.propose_many(&[], extra, tenure)?;
         self.partition.lifecycle.chosen(proposal).await
     }
 
@@ -254,7 +258,8 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         self.partition.has_content()?;
         let mut page = ChangePage { rows: Vec::new(), applied: self.partition.applied() };
         let upper = self.partition.system.rows(SystemRow::Change).1;
-        let (mut lower, mut bytes) = (self.partition.system.key(SystemRow::Change, &from.to_bytes()), 0);
+        let mut lower = self.partition.system.key(SystemRow::Change, &from.to_bytes());
+        let mut bytes = 0;
         loop {
             // One extra row shows whether the last slot is complete.
             let items_max = rows_max.saturating_add(1);
@@ -270,14 +275,19 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
                     // It was applied meanwhile.
                     return Ok(page);
                 }
-                if let Some(slot) = before.filter(|_| page.rows.len() >= rows_max || bytes >= bytes_max) {
+                if let Some(slot) = before
+                    && (page.rows.len() >= rows_max || bytes >= bytes_max)
+                {
                     page.applied = slot;
                     return Ok(page);
                 }
                 bytes += unpacked_bytes(&image);
                 page.rows.push((position, image));
             }
-            let Some(end) = end.filter(|_| read.more) else { break };
+            if !read.more {
+                break;
+            }
+            let Some(end) = end else { break };
             lower = [&end[..], &[0]].concat();
         }
         if self.mutant_enabled(mutants::UNCHOSEN_CHANGE_READ) {
@@ -311,20 +321,20 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
 
     /// Records a global index's cursor and its unsent bytes.
     pub fn record_sent(self, index: TableId, upto: Slot, unsent_bytes: u64) {
-        self.work.record_sent(index, upto, unsent_bytes);
+        self.features.record_sent(index, upto, unsent_bytes);
     }
 
     /// This leader's in-memory feed report, or `None` without a feed.
     ///
     /// # Errors
-    /// [`ReadError::NotCaughtUp`] until the head is read in this term, and [`ReadError::NotLeader`].
+    /// [`ReadError::NotCaughtUp`] until the head is read in this tenure, and [`ReadError::NotLeader`].
     pub fn feed_report(self) -> Result<Option<FeedReport>, ReadError> {
         if self.partition.may_read().is_none() {
             return Err(self.partition.redirect().into());
         }
-        match self.work.newest() {
+        match self.features.newest() {
             Some(plan) if !plan.is_index() => {
-                let mut report = self.work.report().ok_or(ReadError::NotCaughtUp)?;
+                let mut report = self.features.report().ok_or(ReadError::NotCaughtUp)?;
                 if let Some(report) = &mut report {
                     head::hide_unchosen_rotation(&mut report.shards, self.partition.applied());
                 }
@@ -336,30 +346,31 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
 
     /// The feature state as of the last log entry.
     fn logged_features(self) -> FeatureState {
-        let (id, mut kept) = (self.id(), self.partition.group.borrow().meta.kept.clone());
+        let id = self.id();
+        let mut features = self.partition.group.borrow().meta.features.clone();
         for slot in self.partition.applied().next().0..=self.engine().end(id).slot.0 {
             let entry = self.engine().entry(id, Slot(slot));
-            if let Some(Ok(Some(note))) = entry.as_ref().map(|(entry, _)| EntryMetadata::of(entry)) {
-                kept.pass(&note);
+            if let Some(Ok(Some(metadata))) = entry.as_ref().map(|(entry, _)| EntryMetadata::of(entry)) {
+                features.pass(&metadata);
             }
         }
-        kept
+        features
     }
 
     /// Reads the feed state that a split entry needs, and blocks changes to it.
     pub(crate) async fn prepare_split(self) -> Result<SplitFeedHead<'a>, WriteError> {
-        if !self.work.is_any() && self.logged_features().is_none() {
+        if !self.features.is_any() && self.logged_features().is_none() {
             return Ok(SplitFeedHead::default());
         }
         let latch = self.partition.latches.hold(&self.head_key()).await;
-        let term = self.partition.leader_term()?;
-        let head = self.head(term).await.map_err(WriteError::from_read)?;
-        let plan = self.work.newest();
+        let tenure = self.partition.leader_tenure()?;
+        let head = self.head(tenure).await.map_err(WriteError::from_read)?;
+        let plan = self.features.newest();
         if plan.as_ref().is_some_and(|plan| plan.is_index()) {
             self.partition.index_writer().load_cursors().await?;
         }
         let expires = plan.is_some_and(|plan| plan.table.features.expiry.is_some());
-        let has_ttl_rows = expires || self.logged_features().standing.has_tokens;
+        let has_ttl_rows = expires || self.logged_features().txn_state.has_tokens;
         Ok(SplitFeedHead { _latch: Some(latch), head, has_ttl_rows })
     }
 
@@ -367,7 +378,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     /// so this must not access it.
     pub(crate) fn split_rows(
         self,
-        parting: &SplitFeedHead<'_>,
+        feed_head: &SplitFeedHead<'_>,
         split: &PlannedSplit,
         slot: Slot,
         timestamp: Timestamp,
@@ -375,8 +386,8 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         let right = SystemRange::of(&split.key);
         let stamp = EntryStamp { slot, timestamp };
         // The TTL backfill also schedules the purge of tombstones.
-        let has_ttl_rows = parting.has_ttl_rows || self.partition.global().proposed().is_some();
-        let heads = child_heads(parting.head.clone(), &self.partition.row, split, has_ttl_rows, stamp);
+        let has_ttl_rows = feed_head.has_ttl_rows || self.partition.global().proposed().is_some();
+        let heads = child_heads(feed_head.head.clone(), &self.partition.row, split, has_ttl_rows, stamp);
         let heads = heads.into_iter().zip([&self.partition.system, &right]);
         let row = |(head, system): (Option<Head>, &SystemRange)| {
             Some(system_put(system.key(SystemRow::Head, &[]), &head?.encode(), slot, timestamp))

@@ -98,8 +98,11 @@ impl ClusterClock {
     /// Takes the result of a poll. `samples` is empty only on a shard that has no peers.
     fn update(&self, wall_ns: u64, now_ns: u64, samples: &[Sample]) {
         let own = origin(wall_ns, now_ns);
-        let is_first = !samples.is_empty() && !self.is_verified.replace(true);
-        let previous = self.origin.get().filter(|_| !is_first);
+        let is_first = !samples.is_empty() && !self.is_verified.get();
+        if is_first {
+            self.is_verified.set(true);
+        }
+        let previous = if is_first { None } else { self.origin.get() };
         // A slow response is no evidence of an offset.
         let nearest = |sample: &Sample| {
             let earliest = origin(sample.wall_ns, sample.received_ns);
@@ -108,7 +111,8 @@ impl ClusterClock {
         let mut origins: Vec<Origin> = samples.iter().map(nearest).chain([own]).collect();
         origins.sort_unstable();
         // A tie goes to the side that has not stepped, or else to the past, from which a hybrid clock recovers.
-        let (lower, upper) = (origins[(origins.len() - 1) / 2], origins[origins.len() / 2]);
+        let lower = origins[(origins.len() - 1) / 2];
+        let upper = origins[origins.len() / 2];
         let median = if previous.is_some_and(|previous| agree(previous, upper)) { upper } else { lower };
         self.offset_ns.set(own.saturating_sub(median));
         let step = self.step.take().filter(|(step, _)| agree(*step, median)).unwrap_or((median, now_ns));
@@ -152,8 +156,8 @@ mod tests {
     #[test]
     fn the_warning_says_whether_the_clock_is_ahead_or_behind() {
         let warning = |error_s| {
-            let (clock, peer) =
-                (ClusterClock::default(), Sample { wall_ns: wall_ns(0, 0), sent_ns: 0, received_ns: 0 });
+            let clock = ClusterClock::default();
+            let peer = Sample { wall_ns: wall_ns(0, 0), sent_ns: 0, received_ns: 0 };
             clock.update(wall_ns(0, error_s), 0, &[peer; 2]);
             clock.offset_warning()
         };
@@ -185,7 +189,8 @@ mod tests {
 
     #[test]
     fn slow_responses_are_no_offset() {
-        let (clock, received_ns) = (ClusterClock::default(), 2 * SECOND.cast_unsigned());
+        let clock = ClusterClock::default();
+        let received_ns = 2 * SECOND.cast_unsigned();
         let sample = Sample { wall_ns: wall_ns(1, 0), sent_ns: 0, received_ns };
         clock.update(wall_ns(received_ns, 0), received_ns, &[sample; 2]);
         assert_eq!(clock.offset_ns(), 0);

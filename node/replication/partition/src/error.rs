@@ -352,7 +352,7 @@ pub enum CreateError {
 pub enum RecoverError {
     /// The local replica is not broken.
     #[error("partition {0} is intact on this shard: there is no loss to accept")]
-    Whole(PartitionId),
+    Intact(PartitionId),
     #[error(
         "partition {0} is quarantined here: run `evenkeel partition release {0}` on this node and restart it"
     )]

@@ -33,7 +33,7 @@ pub struct VersionedRow {
     pub item: Option<Rc<[u8]>>,
 }
 
-/// The leader's view of replication in this term. Empty unless the table is or was global.
+/// The leader's view of replication in this tenure. Empty unless the table is or was global.
 #[derive(Default)]
 pub(crate) struct ActiveReplication(RefCell<Option<Box<LeaderState>>>);
 
@@ -52,7 +52,7 @@ struct LeaderState {
 
 impl ActiveReplication {
     /// Starts with the last state in a log that ends at `end`.
-    pub fn begin_term(&self, state: Option<Rc<GlobalState>>, end: Slot) {
+    pub fn begin_tenure(&self, state: Option<Rc<GlobalState>>, end: Slot) {
         self.0.replace(state.map(|state| {
             let purged = state.floor();
             Box::new(LeaderState {
@@ -79,7 +79,7 @@ component! {
 impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     /// The state as of the last applied entry; `None` if the table was never global, or is deleted.
     pub fn state(self) -> Option<Rc<GlobalState>> {
-        self.partition.group.borrow().meta.kept.global.clone()
+        self.partition.group.borrow().meta.features.global.clone()
     }
 
     /// Waits for a condition that changes only with the applied slot or the leader.
@@ -111,7 +111,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     /// Rejects a client's read at a joining or draining replica, which may lack items. Followers check this too.
     #[inline]
     pub(crate) fn check_readable(self) -> Result<(), ReadError> {
-        match &self.partition.group.borrow().meta.kept.global {
+        match &self.partition.group.borrow().meta.features.global {
             Some(state)
                 if !state.config.is_serving
                     && !state.config.peers.is_empty()
@@ -126,7 +126,10 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     /// If an item that expired at `at_ms` must stay, because another region may have renewed it: the Unix time in
     /// milliseconds at which the sweep continues. Repeated sweeps thus skip the items that pile up during an outage.
     pub(crate) fn paused_expiry(self, at_ms: u64) -> Option<u64> {
-        let state = self.proposed().filter(|_| self.has_peers())?;
+        let state = self.proposed()?;
+        if !self.has_peers() {
+            return None;
+        }
         let has_passed =
             at_ms < state.floor().0 / 1_000_000 || self.mutant_enabled(mutants::TTL_IGNORES_FLOOR);
         if has_passed && state.config.is_serving {
@@ -157,30 +160,30 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     /// missing, or a prepared transaction must end first.
     pub async fn configure(self, config: &ReplicationConfig) -> Result<Timestamp, WriteError> {
         self.partition.lead().await?;
-        let term = self.partition.leader_term()?;
+        let tenure = self.partition.leader_tenure()?;
         let known = self.proposed();
         let order = |config: &ReplicationConfig| (config.version, config.horizon);
         if known.as_ref().is_none_or(|known| order(&known.config) < order(config)) {
             self.check_ready(config)?;
             self.partition.observe(config.closed);
             let ignores_epoch = self.mutant_enabled(mutants::NO_RESYNC_ON_REMOVAL);
-            self.propose(term, |slot| known.unwrap_or_default().configured(config, slot, ignores_epoch))?;
+            self.propose(tenure, |slot| known.unwrap_or_default().configured(config, slot, ignores_epoch))?;
         }
         if !config.is_serving && self.partition.locks.are_any() {
             return Err(NotReady::AwaitingTransactions.into());
         }
         let last_write = self.partition.last_timestamp();
-        self.partition.transactions().all_chosen(term).await?;
+        self.partition.transactions().all_chosen(tenure).await?;
         Ok(last_write)
     }
 
     fn check_ready(self, config: &ReplicationConfig) -> Result<(), WriteError> {
-        if self.partition.work.is_deleted() {
+        if self.partition.features.is_deleted() {
             return Err(WriteError::NotOwned(self.id()));
         }
         let has_format = self.proposed().is_some() || self.partition.changelog().has_version_5();
         let starts = !self.has_peers() && !config.peers.is_empty();
-        let has_stream = self.partition.work.newest().is_some_and(|task| task.stream() > 0);
+        let has_stream = self.partition.features.newest().is_some_and(|task| task.stream() > 0);
         if !has_format {
             return Err(NotReady::FormatsNotAdopted.into());
         }
@@ -199,27 +202,27 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     /// See [`WriteError`]; [`WriteError::NotReady`] if the link is outdated.
     pub async fn save_progress(
         self,
-        term: u64,
+        tenure: u64,
         link: Link,
         change: impl FnOnce(&mut PeerProgress),
     ) -> Result<(), WriteError> {
-        self.partition.check_term(term)?;
+        self.partition.check_tenure(tenure)?;
         let mut state = Rc::unwrap_or_clone(self.proposed().ok_or(NotReady::NotGlobal)?);
         let at = state.links().position(|known| known == link).ok_or(NotReady::LinkOutdated)?;
         change(&mut state.progress[at]);
-        self.partition.lifecycle.chosen(self.propose(term, |_| state)?).await
+        self.partition.lifecycle.chosen(self.propose(tenure, |_| state)?).await
     }
 
     /// Writes an entry, so that the watermark of an idle partition reaches the present. Chosen on return.
-    pub async fn close_time(self, term: u64) -> Result<(), WriteError> {
+    pub async fn close_time(self, tenure: u64) -> Result<(), WriteError> {
         self.partition.lead().await?;
         let state = Rc::unwrap_or_clone(self.proposed().ok_or(NotReady::NotGlobal)?);
-        self.partition.lifecycle.chosen(self.propose(term, |_| state)?).await
+        self.partition.lifecycle.chosen(self.propose(tenure, |_| state)?).await
     }
 
-    fn propose(self, term: u64, make: impl FnOnce(Slot) -> GlobalState) -> Result<Proposal, WriteError> {
+    fn propose(self, tenure: u64, make: impl FnOnce(Slot) -> GlobalState) -> Result<Proposal, WriteError> {
         self.partition.check_open()?;
-        self.partition.check_term(term)?;
+        self.partition.check_tenure(tenure)?;
         let mut next = None;
         let proposed =
             self.partition.propose_next(&mut self.partition.group.borrow_mut(), |slot, timestamp| {
@@ -229,8 +232,8 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let slot = proposed.map_err(|refused| self.partition.propose_error(refused))?;
         let state = next.expect("the entry was built");
         if self.active.with(|leader| leader.state = state.clone()).is_none() {
-            self.active.begin_term(Some(state), slot);
+            self.active.begin_tenure(Some(state), slot);
         }
-        Ok(Proposal { slot, term })
+        Ok(Proposal { slot, tenure })
     }
 }

@@ -184,9 +184,14 @@ pub struct Retry {
 
 impl Health {
     pub fn new(runtime: impl Runtime) -> Rc<Health> {
-        let (streaks, retry_count, failure_count, quarantined) = Default::default();
         let now_ns = Box::new(move || runtime.now_ns());
-        Rc::new(Health { now_ns, streaks, retry_count, failure_count, quarantined })
+        Rc::new(Health {
+            now_ns,
+            streaks: RefCell::default(),
+            retry_count: Cell::default(),
+            failure_count: Cell::default(),
+            quarantined: RefCell::default(),
+        })
     }
 
     /// Starts the record of a retry loop.
@@ -212,7 +217,8 @@ impl Health {
     /// The jobs that keep failing, the oldest failure first. A full disk precedes them, because it makes many fail, and
     /// reports list only a few.
     pub fn failing_jobs(&self) -> Vec<JobFailure> {
-        let (now_ns, mut streaks) = ((self.now_ns)(), self.streaks.borrow_mut());
+        let now_ns = (self.now_ns)();
+        let mut streaks = self.streaks.borrow_mut();
         let span = |from_ns: u64, to_ns: u64| Duration::from_nanos(to_ns.saturating_sub(from_ns));
         streaks.retain(|key, streak| {
             key.owner.is_some() || span(streak.last_ns, now_ns) < key.job.expires_after()
@@ -253,7 +259,8 @@ impl Health {
 
     fn fail(&self, key: Key, error: &dyn Display) {
         self.failure_count.update(|count| count + u64::from(!key.job.is_condition()));
-        let (last_ns, error) = ((self.now_ns)(), one_line(&error.to_string()));
+        let last_ns = (self.now_ns)();
+        let error = one_line(&error.to_string());
         let mut streaks = self.streaks.borrow_mut();
         let (first_ns, attempts) =
             streaks.get(&key).map_or((last_ns, 1), |old| (old.first_ns, old.attempts + 1));

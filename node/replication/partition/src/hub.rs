@@ -87,7 +87,8 @@ pub(crate) struct Hub<R> {
 impl<R: Runtime> Hub<R> {
     /// `incarnation` counts the core's starts from 1; `unclean` if it may have granted a lease before.
     pub fn new(runtime: R, config: CoreConfig, incarnation: u32, unclean: bool, witness: Witness) -> Hub<R> {
-        let (timers, registry) = (Rc::new(Timers::new()), Rc::default());
+        let timers = Rc::new(Timers::new());
+        let registry = Rc::default();
         let shared = (timers.clone(), Rc::clone(&registry));
         Hub {
             peers: Peers::new(runtime.clone(), config.clone(), shared, (incarnation, unclean), witness),

@@ -14,6 +14,7 @@ pub(crate) mod latch;
 pub(crate) mod lifecycle;
 pub(crate) mod local_index;
 pub(crate) mod multi_write;
+mod observations;
 mod preconditions;
 pub(crate) mod read;
 mod retry;
@@ -53,6 +54,7 @@ use evenkeel_paxos::{Environment, Input, MemberId, MemberKind, Replica, ReplicaR
 use evenkeel_storage::{self as storage, ConsistencyPoint, Engine};
 use key_watch::KeyWatch;
 use lifecycle::Lifecycle;
+use observations::Observations;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
 use std::rc::{Rc, Weak};
@@ -95,12 +97,13 @@ pub struct Partition<D: Disk, R: Runtime> {
     pub(crate) status: Cell<Option<GroupStatus>>,
     clock: Cell<HybridClock>,
     pub(crate) lifecycle: Lifecycle,
+    pub(crate) observations: Observations,
     pub(crate) freshness: Freshness,
     pub(crate) latches: Latches,
     /// The key range of its system rows.
     pub(crate) system: SystemRange,
     /// The active table features, while it leads.
-    pub(crate) work: ActiveFeatures,
+    pub(crate) features: ActiveFeatures,
     /// Replication to other regions, while it leads.
     pub(crate) regions: ActiveReplication,
     /// Its feed cursors, while it leads.
@@ -117,8 +120,8 @@ pub struct Partition<D: Disk, R: Runtime> {
     codes: OnceCell<Rc<Codes>>,
     /// Requests for items, since it was opened.
     requests: Cell<u64>,
-    /// The leader term in which all members were found to read compact items.
-    compact_term: Cell<Option<u64>>,
+    /// The tenure in which all members were found to read compact items.
+    compact_tenure: Cell<Option<u64>>,
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
@@ -151,10 +154,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             status: Cell::default(),
             clock: Cell::new(HybridClock::after(last_timestamp)),
             lifecycle: Lifecycle::new(applied),
+            observations: Observations::default(),
             freshness: Freshness::default(),
             latches: Latches::default(),
             system,
-            work: ActiveFeatures::default(),
+            features: ActiveFeatures::default(),
             regions: ActiveReplication::default(),
             cursors: Cursors::default(),
             locks: Locks::default(),
@@ -166,10 +170,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             watches: KeyWatch::default(),
             codes: OnceCell::new(),
             requests: Cell::default(),
-            compact_term: Cell::default(),
+            compact_tenure: Cell::default(),
         });
         if partition.kind() == MemberKind::Storage {
-            partition.vectors().start(&partition.group.borrow().meta.kept);
+            partition.vectors().start(&partition.group.borrow().meta.features);
             partition.transactions().update_reservation(&partition.group.borrow());
         }
         // A group with one member elects itself at once.
@@ -196,11 +200,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if !self.mutant_enabled(mutants::HALT_NOT_REPORTED) {
             self.hub.registry.borrow_mut().halted.insert(self.row.id);
         }
-        self.lifecycle.halt_with(WriteError::Refused(refused.clone()));
+        self.lifecycle.halt(WriteError::Refused(refused.clone()));
     }
 
     pub(crate) fn halt_because(&self, reason: &storage::WalFailed) {
-        self.lifecycle.halt_with(WriteError::Log(reason.clone()));
+        self.lifecycle.halt(WriteError::Log(reason.clone()));
     }
 
     /// The error, if it halted because the engine rejected a consensus write.
@@ -235,7 +239,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// This member's current role.
-    pub fn standing(&self) -> ReplicaRole {
+    pub fn role(&self) -> ReplicaRole {
         self.group.borrow().replica.standing()
     }
 
@@ -266,7 +270,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub fn hand_over(&self) -> bool {
         let to = {
             let group = self.group.borrow();
-            group.replica.successor(self.hub.now(), &self.environment(&group.places))
+            group.replica.successor(self.hub.now(), &self.environment(&group.addresses))
         };
         if to.is_some() {
             self.transfer(to);
@@ -288,7 +292,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub fn pass_lead(&self, to: MemberId) -> bool {
         let may_lead = !self.catch_up().is_transferring() && {
             let group = self.group.borrow();
-            group.replica.is_successor(to, self.hub.now(), &self.environment(&group.places))
+            group.replica.is_successor(to, self.hub.now(), &self.environment(&group.addresses))
                 && !self.is_too_full_to_lead(&group, to)
         };
         if may_lead {
@@ -304,7 +308,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Whether others have long reported that they reach a leader which this member cannot reach.
     pub fn is_blocked(&self) -> bool {
-        self.lifecycle.is_blocked()
+        self.observations.is_blocked.get()
     }
 
     /// Whether a chosen swap has removed this member: it may be dropped.
@@ -315,16 +319,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// The known leader and the membership.
     pub fn redirect(&self) -> Redirect {
         let group = self.group.borrow();
-        let facts = self.environment(&group.places);
+        let environment = self.environment(&group.addresses);
         let leader = match group.replica.standing() {
             // Its children serve its keys now.
             _ if self.lifecycle.is_split() => None,
             // A leader without a heartbeat for a lease duration is probably gone.
-            ReplicaRole::Follower(leader) => leader.filter(|&id| facts.given(id).live(self.hub.now())),
+            ReplicaRole::Follower(leader) => leader.filter(|&id| environment.given(id).live(self.hub.now())),
             ReplicaRole::Candidate => None,
             ReplicaRole::Leader => Some(group.replica.member().id),
         };
-        Redirect { leader, members: group.places.membership(group.replica.configuration()) }
+        Redirect { leader, members: group.addresses.membership(group.replica.configuration()) }
     }
 
     /// Whether this member knows of an available leader.
@@ -332,9 +336,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if self.lifecycle.leads() { self.may_read().is_some() } else { self.redirect().leader.is_some() }
     }
 
-    /// The current leader term, if this member leads.
-    pub fn term(&self) -> Option<u64> {
-        self.lifecycle.leads().then(|| self.lifecycle.term())
+    /// The number of this replica's current tenure as leader, if it leads. It changes whenever leadership is lost. Unlike
+    /// the [ballot](Self::ballot), it is local: it is not stored, and means nothing to other replicas.
+    pub fn tenure(&self) -> Option<u64> {
+        if self.lifecycle.leads() { Some(self.lifecycle.tenure()) } else { None }
     }
 
     /// Waits until this member's leadership equals `leads`. Returns false if the partition closes first.
@@ -349,9 +354,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             let redirect = self.redirect();
             // A replaced member never learns the leader.
             let has_ended = if self.is_split() {
-                self.lifecycle.has_children() || self.is_closed()
+                self.lifecycle.is_split_finished() || self.is_closed()
             } else {
-                self.lifecycle.is_over() || self.lifecycle.is_removed()
+                self.lifecycle.is_stopped() || self.lifecycle.is_removed()
             };
             if redirect.leader.is_some()
                 || has_ended
@@ -387,10 +392,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Stops all writes after the engine has dropped its records. In-flight writes have an unknown outcome.
     pub(crate) fn retire(&self) {
-        self.lifecycle.halt();
+        self.lifecycle.drain();
         let sole = self.redirect().members.places.len() == 1;
         if !sole {
-            self.lifecycle.halt_with(WriteError::Unknown);
+            self.lifecycle.halt(WriteError::Unknown);
         }
     }
 
@@ -428,21 +433,21 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.hub.runtime.spawn(storage::attributed(self.row.id, task));
     }
 
-    /// The current leader term, or a redirect if this replica does not lead.
-    pub(crate) fn leader_term(&self) -> Result<u64, Redirect> {
-        self.term().ok_or_else(|| self.redirect())
+    /// The current tenure, or a redirect if this replica does not lead.
+    pub(crate) fn leader_tenure(&self) -> Result<u64, Redirect> {
+        self.tenure().ok_or_else(|| self.redirect())
     }
 
-    /// Fails with a redirect unless this replica still leads in `term`.
-    pub(crate) fn check_term(&self, term: u64) -> Result<(), Redirect> {
-        if self.term() == Some(term) { Ok(()) } else { Err(self.redirect()) }
+    /// Fails with a redirect unless this replica still leads in `tenure`.
+    pub(crate) fn check_tenure(&self, tenure: u64) -> Result<(), Redirect> {
+        if self.tenure() == Some(tenure) { Ok(()) } else { Err(self.redirect()) }
     }
 
-    pub(crate) fn environment<'a>(&'a self, places: &'a MemberAddresses) -> ReplicaEnvironment<'a, R> {
+    pub(crate) fn environment<'a>(&'a self, addresses: &'a MemberAddresses) -> ReplicaEnvironment<'a, R> {
         let row = self.row();
         ReplicaEnvironment {
             hub: &self.hub,
-            places,
+            addresses,
             table: row.table,
             id: row.id,
             generation: row.generation,
@@ -471,18 +476,18 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     pub fn is_damaged(&self) -> bool {
         let group = self.group.borrow();
-        group.places.is_damaged(group.replica.member().id, self.hub.now())
+        group.addresses.is_damaged(group.replica.member().id, self.hub.now())
     }
 
     /// Whether the disk lacked space for the snapshot that this replica needs.
     pub fn is_out_of_space(&self) -> bool {
-        self.lifecycle.is_out_of_space()
+        self.observations.is_out_of_space.get()
     }
 
     /// The active table features, while this member leads.
     pub fn table(&self) -> Option<Rc<FeaturePlan>> {
-        self.term()?;
-        self.work.newest()
+        self.tenure()?;
+        self.features.newest()
     }
 
     /// The problems of this replica's shard.

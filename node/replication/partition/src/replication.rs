@@ -76,9 +76,9 @@ pub(crate) struct Group {
     /// Messages that wait for a write.
     held: VecDeque<(Token, MemberId, Message, Vec<Vote>)>,
     durable: Token,
-    pub places: MemberAddresses,
+    pub addresses: MemberAddresses,
     pub meta: Metadata,
-    pub marks: ConsistencySchedule,
+    pub check_schedule: ConsistencySchedule,
     /// The split entry that ends the log, once applied.
     pub split: Option<Box<Split>>,
     retained: RetainedLog,
@@ -102,9 +102,9 @@ pub(crate) struct Group {
 impl Group {
     pub fn new(
         replica: Replica,
-        places: MemberAddresses,
+        addresses: MemberAddresses,
         meta: Metadata,
-        marks: ConsistencySchedule,
+        check_schedule: ConsistencySchedule,
         retained: RetainedLog,
     ) -> Group {
         Group {
@@ -121,9 +121,9 @@ impl Group {
             leader_reports: Default::default(),
             held: VecDeque::new(),
             durable: Token(0),
-            places,
+            addresses,
             meta,
-            marks,
+            check_schedule,
             split: None,
             retained,
             pending_tokens: FxHashMap::default(),
@@ -140,14 +140,16 @@ impl Group {
     /// The present member that lives on a core.
     pub fn member_on(&self, core: usize) -> Option<MemberId> {
         let ids = self.replica.configuration().ids();
-        ids.iter().copied().find(|&id| self.places.core(id) == Some(core))
+        ids.iter().copied().find(|&id| self.addresses.core(id) == Some(core))
     }
 
     /// Frees memory that an idle group does not need.
-    fn rest(&mut self) {
+    fn enter_idle(&mut self) {
         self.replica.rest();
         self.out = Output::default();
-        (self.loads, self.incoming, self.votes) = (VecDeque::new(), Vec::new(), Vec::new());
+        self.loads = VecDeque::new();
+        self.incoming = Vec::new();
+        self.votes = Vec::new();
         self.held.shrink_to_fit();
         self.pending_tokens.shrink_to_fit();
     }
@@ -184,7 +186,7 @@ impl Group {
         if self.is_log_replica() {
             return self.meta.without_sessions().encode(self.retained.members());
         }
-        let membership = self.places.membership(self.replica.configuration());
+        let membership = self.addresses.membership(self.replica.configuration());
         if with_outcomes {
             self.meta.encode(&membership)
         } else {
@@ -194,14 +196,14 @@ impl Group {
 }
 
 /// Builds an entry that consensus has made itself.
-fn own_entry(places: &MemberAddresses, slot: Slot, kind: &EntryKind) -> Entry {
+fn own_entry(addresses: &MemberAddresses, slot: Slot, kind: &EntryKind) -> Entry {
     let has_payload = match kind {
         EntryKind::Command => true,
         EntryKind::Swap(next) => next.is_last(),
         EntryKind::Noop => false,
     };
     assert!(!has_payload, "a write and the end of a log come with their payload");
-    places.sealed(slot, kind)
+    addresses.sealed(slot, kind)
 }
 
 /// An entry's consensus kind; `None` if no replica can have produced it.
@@ -253,16 +255,17 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         now_ns: u64,
     ) -> Result<(), evenkeel_paxos::ProposeError> {
         let slot = entry.slot;
-        let last = entry.lasting.then(|| EntryMetadata::split(&entry)).flatten();
+        let last = if entry.lasting { EntryMetadata::split(&entry) } else { None };
         group.incoming.clear();
         group.incoming.push(entry);
         group.incoming_from = slot;
         let now = Time(if group.replica.is_sole() { 0 } else { now_ns });
-        let facts = self.partition.environment(&group.places);
-        let (replica, out) = (&mut group.replica, &mut group.out);
+        let environment = self.partition.environment(&group.addresses);
+        let replica = &mut group.replica;
+        let out = &mut group.out;
         let proposed = match last {
-            Some(split) => replica.seal_with(now, split.members.configuration, checksum, &facts, out),
-            None => replica.propose(now, &[checksum], &facts, out),
+            Some(split) => replica.seal_with(now, split.members.configuration, checksum, &environment, out),
+            None => replica.propose(now, &[checksum], &environment, out),
         };
         let first = proposed.inspect_err(|_| {
             // Otherwise an entry that consensus itself puts into this slot later would be taken for this one.
@@ -272,7 +275,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         })?;
         assert_eq!(first, slot, "a proposal follows the end of the log");
         self.perform(group);
-        if !group.replica.is_sole() && !std::mem::replace(&mut group.is_unsent, true) {
+        if !group.replica.is_sole() && !group.is_unsent {
+            group.is_unsent = true;
             self.partition.journal.send_later(self.partition.this());
         }
         Ok(())
@@ -313,7 +317,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             }
             Action::Send { to, message, entries, after } => {
                 let votes = out.span(entries);
-                group.places.set_chosen_sent(*to, commit_notices::chosen_in(message, votes.len()));
+                group.addresses.set_chosen_sent(*to, commit_notices::chosen_in(message, votes.len()));
                 if *after <= group.durable || self.mutant_enabled(mutants::SENT_BEFORE_DURABLE) {
                     self.send(group, *to, message, votes);
                 } else {
@@ -321,17 +325,18 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                 }
             }
             Action::Committed { chosen } => self.advance(group, chosen.slot),
-            Action::Leadership { leads, .. } => self.led(group, *leads),
+            Action::Leadership { leads, .. } => self.on_leadership(group, *leads),
             Action::Elected { cause, former } => {
-                let former = former.and_then(|member| group.places.place(member)).map(|place| place.node);
+                let former =
+                    former.and_then(|member| group.addresses.address(member)).map(|address| address.node);
                 self.hub().leader_changes.borrow_mut().record(*cause, self.id(), former);
             }
             Action::Load { to, after, upto } => group.loads.push_back((*to, *after, *upto)),
             Action::NeedSnapshot { from, base } => {
                 self.partition.receiver().fetch_snapshot(group, *from, *base)
             }
-            Action::Blocked { .. } => self.partition.lifecycle.block(),
-            Action::Removed => self.partition.lifecycle.remove(),
+            Action::Blocked { .. } => self.partition.observations.is_blocked.set(true),
+            Action::Removed => self.partition.lifecycle.mark_removed(),
         }
     }
 
@@ -342,7 +347,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         if self.engine().log_failure().is_some() {
             // The WAL accepts no more records, so it has diverged from the consensus state. Waiting writes receive its
             // error.
-            self.partition.lifecycle.halt();
+            self.partition.lifecycle.drain();
         }
         let id = self.id();
         // Recovery discards entries recorded as chosen, so a log replica records only what it has already trimmed.
@@ -378,6 +383,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         chosen: Slot,
         votes: &[Vote],
     ) -> Result<Durable, Refused> {
+        assert!(!votes.is_empty(), "an accept without entries has a record of its own");
         let mut slot = after;
         let mut durable = None;
         for vote in votes {
@@ -385,12 +391,13 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             let index = slot.0.checked_sub(group.incoming_from.0).and_then(|at| usize::try_from(at).ok());
             let entry = match index.and_then(|index| group.incoming.get_mut(index)) {
                 Some(arrived) if arrived.slot == slot => arrived,
-                _ => &mut own_entry(&group.places, slot, &vote.kind),
+                _ => &mut own_entry(&group.addresses, slot, &vote.kind),
             };
-            (entry.ballot, entry.chosen) = (vote.ballot, chosen.min(slot));
+            entry.ballot = vote.ballot;
+            entry.chosen = chosen.min(slot);
             self.partition.observe(entry.timestamp);
             if entry.lasting {
-                group.places.learn_from(self.hub(), self.id(), entry);
+                group.addresses.learn_from(self.hub(), self.id(), entry);
             }
             // Writes complete in order, so the last covers all.
             drop(durable.replace(self.engine().append_from(self.id(), entry, vote.checksum)?));
@@ -425,9 +432,14 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Applies what is chosen to the content.
     fn apply(self, group: &mut Group, slot: Slot) {
         assert!(!group.is_log_replica(), "a log replica has no items");
+        assert!(slot > self.partition.applied(), "an entry is applied once");
+        assert!(
+            !self.partition.lifecycle.is_suspended(),
+            "nothing is applied to data that is being replaced"
+        );
         self.partition.catch_up().extend_backlogs(slot);
-        while let Some(mark) = self.apply_to_point(group, slot) {
-            self.partition.scrub().on_point(group, mark, slot);
+        while let Some(point) = self.apply_to_point(group, slot) {
+            self.partition.scrub().on_point(group, point, slot);
         }
         self.partition.lifecycle.set_applied(slot);
         let most = self.engine().remember(self.id(), group.meta.sessions.bytes() as u64);
@@ -444,18 +456,24 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Applies up to `slot`, or stops at the next consistency point and returns it.
     fn apply_to_point(self, group: &mut Group, slot: Slot) -> Option<Slot> {
         let leads = group.leads();
-        let Group { meta: Metadata { sessions, settings, kept }, pending_tokens, marks, split, .. } = group;
-        let mut mark = None;
+        let Group {
+            meta: Metadata { sessions, settings, features },
+            pending_tokens,
+            check_schedule,
+            split,
+            ..
+        } = group;
+        let mut point = None;
         let mut has_new_features = false;
         self.engine().apply(self.id(), slot, |entry| {
-            marks.pass(entry);
+            check_schedule.pass(entry);
             self.partition.watches.pass(entry);
             self.hub().absent_keys.borrow_mut().invalidate(self.id(), entry);
-            let note = EntryMetadata::of(entry).expect("it was read when it came");
-            match &note {
-                Some(EntryMetadata::Token(note)) => {
-                    pending_tokens.remove(&(note.token.session, note.token.sequence));
-                    sessions.record(note, entry.slot, entry.timestamp, first_image(entry));
+            let metadata = EntryMetadata::of(entry).expect("it was read when it came");
+            match &metadata {
+                Some(EntryMetadata::Token(metadata)) => {
+                    pending_tokens.remove(&(metadata.token.session, metadata.token.sequence));
+                    sessions.record(metadata, entry.slot, entry.timestamp, first_image(entry));
                 }
                 Some(EntryMetadata::Settings(next)) => {
                     settings.renew(*next);
@@ -468,25 +486,25 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                 Some(
                     next @ (EntryMetadata::Table(_) | EntryMetadata::TxnState(_) | EntryMetadata::Global(_)),
                 ) => {
-                    if kept.pass(next) && leads {
+                    if features.pass(next) && leads {
                         self.hub().work_queue.add(self.id());
                     }
-                    self.partition.vectors().start(kept);
+                    self.partition.vectors().start(features);
                     has_new_features = true;
                     sessions.pass(entry.timestamp);
                 }
-                Some(EntryMetadata::Members(_) | EntryMetadata::Mark) | None => {
+                Some(EntryMetadata::Members(_) | EntryMetadata::ConsistencyPoint) | None => {
                     sessions.pass(entry.timestamp)
                 }
             }
-            mark = (note == Some(EntryMetadata::Mark)).then_some(entry.slot);
-            if mark.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            point = (metadata == Some(EntryMetadata::ConsistencyPoint)).then_some(entry.slot);
+            if point.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         sessions.shrink(self.hub().config.outcomes_bytes_max);
         if has_new_features {
             self.partition.transactions().update_reservation(group);
         }
-        mark
+        point
     }
 
     /// Applies the entries chosen while applying was suspended, if it was.
@@ -498,7 +516,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     }
 
     /// Leadership was won or lost.
-    fn led(self, group: &mut Group, leads: bool) {
+    fn on_leadership(self, group: &mut Group, leads: bool) {
         if leads {
             self.resume_apply(group);
         } else if self.partition.lifecycle.leads() {
@@ -515,7 +533,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
 
     pub(crate) fn set_deadline(self, group: &mut Group) {
         let sole = group.replica.is_sole();
-        let wake = group.replica.wake().filter(|_| !sole && !self.partition.lifecycle.is_halted());
+        let wake = if sole || self.partition.lifecycle.is_halted() { None } else { group.replica.wake() };
         if wake.is_none() || group.leads() {
             self.hub().timers.end_election(self.id(), || self.hub().now());
         }
@@ -533,20 +551,22 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         if group.leads() {
             return None;
         }
-        let (facts, now) = (self.partition.environment(&group.places), self.hub().now());
-        let (own, configuration) = (group.replica.member().id, group.replica.configuration());
-        let is_heard = |id: MemberId| id == own || facts.given(id).live(now);
-        let place = configuration.ids().iter().position(|&id| id == own).unwrap_or(usize::MAX);
+        let environment = self.partition.environment(&group.addresses);
+        let now = self.hub().now();
+        let own = group.replica.member().id;
+        let configuration = group.replica.configuration();
+        let is_heard = |id: MemberId| id == own || environment.given(id).live(now);
+        let rank = configuration.ids().iter().position(|&id| id == own).unwrap_or(usize::MAX);
         let is_cut = configuration
             .ids()
             .iter()
-            .filter_map(|&id| group.places.core(id))
+            .filter_map(|&id| group.addresses.core(id))
             .any(|core| self.hub().peers.is_cut(core));
-        let led_elsewhere = group.leader_reports.standing_until().filter(|_| is_cut);
+        let led_elsewhere = if is_cut { group.leader_reports.valid_until() } else { None };
         Some(Candidate {
             lacks_quorum: !group.replica.may_elect(is_heard),
             led_elsewhere,
-            place,
+            rank,
             id: self.id(),
         })
     }
@@ -572,11 +592,10 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// A leader's announcements may all be lost, or overtake the entry. A follower with entries not known to be chosen
     /// therefore polls until it knows.
     fn query_chosen(self, group: &mut Group) -> bool {
-        let Some((leader, chosen_query)) =
-            group.replica.chosen_query().filter(|_| !self.partition.lifecycle.is_halted())
-        else {
+        if self.partition.lifecycle.is_halted() {
             return false;
-        };
+        }
+        let Some((leader, chosen_query)) = group.replica.chosen_query() else { return false };
         self.send_body(group, leader, messages::plain(chosen_query));
         group.announcements = ANNOUNCEMENTS;
         true
@@ -588,7 +607,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let mut group = self.group.borrow_mut();
         group.announcements = group.announcements.saturating_sub(1);
         if group.announcements == 0 && !self.query_chosen(&mut group) {
-            group.rest();
+            group.enter_idle();
             self.engine().rest(self.id());
         }
         group.announcements > 0
@@ -596,9 +615,10 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
 
     /// Passes an input to consensus. The caller then performs the resulting actions.
     fn step(self, group: &mut Group, input: Input<'_>) {
-        let (now, facts) = (self.partition.now(&group.replica), self.partition.environment(&group.places));
+        let now = self.partition.now(&group.replica);
+        let environment = self.partition.environment(&group.addresses);
         self.track_freshness(group, now);
-        group.replica.step(now, input, &facts, &mut group.out);
+        group.replica.step(now, input, &environment, &mut group.out);
     }
 }
 
@@ -611,8 +631,8 @@ impl<D: Disk, R: Runtime> Writes for Partition<D, R> {
             return;
         }
         let now = self.now(&group.replica);
-        let facts = self.environment(&group.places);
-        group.replica.send_proposed(now, &facts, &mut group.out);
+        let environment = self.environment(&group.addresses);
+        group.replica.send_proposed(now, &environment, &mut group.out);
         self.replication().perform(group);
     }
 
@@ -628,6 +648,7 @@ impl<D: Disk, R: Runtime> Writes for Partition<D, R> {
             group.deferred = Some(token);
             return;
         }
+        assert!(group.deferred.is_none(), "the end of a pause takes the deferred write");
         group.durable = group.durable.max(token);
         self.replication().step(group, Input::Persisted { token });
         while group.held.front().is_some_and(|held| held.0 <= token) {

@@ -119,7 +119,7 @@ pub(crate) struct ScrubState {
     last: Comparison,
     is_in_flight: bool,
     /// Digests received since this was last read.
-    marked: Vec<(MemberId, ConsistencyDigest)>,
+    digests: Vec<(MemberId, ConsistencyDigest)>,
     /// The page of another member's tree that arrived last.
     page: Option<Rc<[u8]>>,
     /// Until when trees are kept for a leader; 0 if none are.
@@ -149,18 +149,19 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     }
 
     /// Compares hashes at a consistency point that the leader has reached and will flush at.
-    fn compare_at(self, group: &Group, mark: Slot) {
+    fn compare_at(self, group: &Group, point: Slot) {
         if self.compared_members(group).len() > 1 || self.hub().config.verifier.is_some() {
-            self.begin_comparing(Some(mark));
+            self.begin_comparing(Some(point));
         }
     }
 
-    fn begin_comparing(self, mark: Option<Slot>) {
+    fn begin_comparing(self, point: Option<Slot>) {
         let mut comparing = self.comparing.borrow_mut();
-        if !std::mem::replace(&mut comparing.is_in_flight, true) {
+        if !comparing.is_in_flight {
+            comparing.is_in_flight = true;
             comparing.last = Comparison { number: comparing.last.number + 1, ..Comparison::default() };
             let comparer = Comparer { partition: self.partition.weak(), runtime: self.hub().runtime.clone() };
-            self.partition.spawn(async move { comparer.run(mark).await });
+            self.partition.spawn(async move { comparer.run(point).await });
         }
     }
 
@@ -174,19 +175,19 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     /// This member's digest at its last consistency point, with the tree if retained.
     fn last_digest(self) -> ConsistencyDigest {
         let id = self.id();
-        let mark = self.engine().trees().last_mark(id).unwrap_or_default();
-        let kept = self.engine().trees().marked_tree(id).filter(|tree| tree.mark == mark);
+        let point = self.engine().trees().last_mark(id).unwrap_or_default();
+        let kept = self.engine().trees().marked_tree(id).filter(|tree| tree.mark == point);
         let passed =
-            if self.engine().trees().may_reach_mark(id) { mark.slot } else { self.partition.applied() };
-        ConsistencyDigest { mark, root: kept.and_then(|tree| tree.root), passed }
+            if self.engine().trees().may_reach_mark(id) { point.slot } else { self.partition.applied() };
+        ConsistencyDigest { mark: point, root: kept.and_then(|tree| tree.root), passed }
     }
 
     /// Sends that digest to the comparing leader.
     pub(crate) fn send_digest(self, to: MemberId, keep: bool) {
         if keep {
-            self.pin_marks();
+            self.pin_trees();
         } else {
-            self.unpin_marks();
+            self.unpin_trees();
         }
         self.partition.replication().send_body(
             &self.partition.group.borrow(),
@@ -195,11 +196,11 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         );
     }
 
-    pub(crate) fn handle_digest(self, from: MemberId, marked: ConsistencyDigest) {
+    pub(crate) fn handle_digest(self, from: MemberId, digest: ConsistencyDigest) {
         let mut comparing = self.comparing.borrow_mut();
         if comparing.is_in_flight {
-            comparing.marked.retain(|(member, _)| *member != from);
-            comparing.marked.push((from, marked));
+            comparing.digests.retain(|(member, _)| *member != from);
+            comparing.digests.push((from, digest));
         }
     }
 
@@ -211,17 +212,18 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     }
 
     /// Retains the trees of consistency points for a limited time.
-    fn pin_marks(self) {
+    fn pin_trees(self) {
         self.engine().trees().pin_marks(self.id());
         let mut comparing = self.comparing.borrow_mut();
         comparing.kept_until_ns = self.hub().runtime.now_ns().saturating_add(PIN_TIMEOUT_NS);
         if !std::mem::replace(&mut comparing.is_timed, true) {
-            let (this, runtime) = (self.partition.weak(), self.hub().runtime.clone());
+            let this = self.partition.weak();
+            let runtime = self.hub().runtime.clone();
             self.hub().runtime.spawn(release_after_timeout(this, runtime));
         }
     }
 
-    fn unpin_marks(self) {
+    fn unpin_trees(self) {
         self.comparing.borrow_mut().kept_until_ns = 0;
         self.engine().trees().unpin_marks(self.id());
     }
@@ -229,7 +231,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     /// Sends a page of a tree that is kept.
     pub(crate) fn send_page(self, to: MemberId, page: PageReference, kind: PageKind) {
         let Some(tree) = self.engine().trees().marked_tree(self.id()) else { return };
-        self.pin_marks();
+        self.pin_trees();
         let this = self.partition.this();
         self.partition.spawn(async move {
             // The leader will ask again, and then give up.
@@ -252,10 +254,11 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
 async fn release_after_timeout<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R) {
     loop {
         let Some(this) = partition.upgrade() else { return };
-        let (until_ns, now_ns) = (this.scrub().comparing.borrow().kept_until_ns, runtime.now_ns());
+        let until_ns = this.scrub().comparing.borrow().kept_until_ns;
+        let now_ns = runtime.now_ns();
         if until_ns <= now_ns {
             this.scrub().comparing.borrow_mut().is_timed = false;
-            return this.scrub().unpin_marks();
+            return this.scrub().unpin_trees();
         }
         drop(this);
         runtime.sleep(Duration::from_nanos(until_ns - now_ns).min(Duration::from_secs(1))).await;
@@ -274,13 +277,15 @@ struct Comparer<D: Disk, R: Runtime> {
 impl<D: Disk, R: Runtime> Comparer<D, R> {
     /// Given an existing consistency point, compares hashes there and continues only on a mismatch. Otherwise writes a
     /// new point and compares everything.
-    async fn run(&self, mark: Option<Slot>) {
-        let compared = self.compare(mark).await;
+    async fn run(&self, point: Option<Slot>) {
+        let compared = self.compare(point).await;
         let Some(this) = self.partition.upgrade() else { return };
         let mut comparing = this.scrub().comparing.borrow_mut();
         assert!(comparing.is_in_flight, "one comparison runs at a time");
-        (comparing.is_in_flight, comparing.last.is_over) = (false, true);
-        (comparing.marked, comparing.page) = (Vec::new(), None);
+        comparing.is_in_flight = false;
+        comparing.last.is_over = true;
+        comparing.digests = Vec::new();
+        comparing.page = None;
         if compared.is_ok() {
             let found = comparing.last.differences.len() as u64;
             let (compared, differences) = this.hub.scrub.compared.get();
@@ -289,9 +294,9 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         comparing.last.failure = compared.err();
     }
 
-    async fn compare(&self, mark: Option<Slot>) -> Result<(), ScrubError> {
-        if let Some(mark) = mark {
-            let sums = self.digests_at(mark).await?;
+    async fn compare(&self, point: Option<Slot>) -> Result<(), ScrubError> {
+        if let Some(point) = point {
+            let sums = self.digests_at(point).await?;
             if self.agree(&sums.ok_or("not all replicas have flushed at the consistency point")?) {
                 return Ok(());
             }
@@ -300,8 +305,8 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     }
 
     /// The partition, as long as this member leads.
-    fn led(&self) -> Result<Rc<Partition<D, R>>, ScrubError> {
-        let this = self.partition.upgrade().filter(|this| !this.lifecycle.is_over());
+    fn leader(&self) -> Result<Rc<Partition<D, R>>, ScrubError> {
+        let this = self.partition.upgrade().filter(|this| !this.lifecycle.is_stopped());
         let this = this.ok_or("the partition has been closed")?;
         let leads = this.group.borrow().leads() && !this.is_damaged();
         if leads { Ok(this) } else { Err("leadership is being transferred; retry shortly".to_owned()) }
@@ -317,7 +322,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
                 this.replication().send_body(&group, id, Body::MarkWanted { keep: false });
             });
             drop(group);
-            this.scrub().unpin_marks();
+            this.scrub().unpin_trees();
         }
         found
     }
@@ -325,12 +330,12 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     async fn find_differences_in_kept_trees(&self) -> Result<(), ScrubError> {
         for _ in 0..POINTS_MAX {
             self.request_pins().await?;
-            let Some(mark) = self.led()?.scrub().propose_point() else {
+            let Some(point) = self.leader()?.scrub().propose_point() else {
                 self.runtime.sleep(RETRY_INTERVAL).await;
                 continue;
             };
-            if let Some(sums) = self.digests_at(mark).await? {
-                return if self.agree(&sums) { Ok(()) } else { self.narrow(mark, &sums).await };
+            if let Some(sums) = self.digests_at(point).await? {
+                return if self.agree(&sums) { Ok(()) } else { self.narrow(point, &sums).await };
             }
         }
         Err(format!("the replicas did not all flush at any of {POINTS_MAX} consistency points"))
@@ -338,8 +343,8 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
 
     /// Requests that all members retain trees, and waits until they must have received the request.
     async fn request_pins(&self) -> Result<(), ScrubError> {
-        let this = self.led()?;
-        this.scrub().pin_marks();
+        let this = self.leader()?;
+        this.scrub().pin_trees();
         {
             let group = this.group.borrow();
             let own = group.replica.member().id;
@@ -353,35 +358,40 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     }
 
     /// All members' digests at a consistency point. `None` if one skipped it or timed out.
-    async fn digests_at(&self, mark: Slot) -> Result<Option<Vec<(MemberId, ConsistencyDigest)>>, ScrubError> {
+    async fn digests_at(
+        &self,
+        point: Slot,
+    ) -> Result<Option<Vec<(MemberId, ConsistencyDigest)>>, ScrubError> {
         let end_ns = self.runtime.now_ns() + POINT_TIMEOUT.as_nanos() as u64;
-        let (mut sums, mut ask_at_ns): (Vec<(MemberId, ConsistencyDigest)>, u64) = (Vec::new(), 0);
+        let mut sums: Vec<(MemberId, ConsistencyDigest)> = Vec::new();
+        let mut request_at_ns = 0;
         while self.runtime.now_ns() < end_ns {
-            let this = self.led()?;
+            let this = self.leader()?;
             let own = this.member();
             let members = this.scrub().compared_members(&this.group.borrow());
-            let mut digests = std::mem::take(&mut this.scrub().comparing.borrow_mut().marked);
+            let mut digests = std::mem::take(&mut this.scrub().comparing.borrow_mut().digests);
             digests.push((own, this.scrub().last_digest()));
-            if digests.iter().any(|(_, marked)| marked.mark.slot != mark && marked.passed >= mark) {
+            if digests.iter().any(|(_, digest)| digest.mark.slot != point && digest.passed >= point) {
                 return Ok(None);
             }
-            for (member, marked) in digests.into_iter().filter(|(_, marked)| marked.mark.slot == mark) {
+            for (member, digest) in digests.into_iter().filter(|(_, digest)| digest.mark.slot == point) {
                 sums.retain(|(known, _)| *known != member);
-                sums.push((member, marked));
+                sums.push((member, digest));
             }
             sums.retain(|(member, _)| members.contains(member));
             {
                 let last = &mut this.scrub().comparing.borrow_mut().last;
-                (last.mark, last.member_count) = (mark, members.len());
-                last.sums = sums.iter().map(|(id, marked)| (*id, marked.mark.content_hash)).collect();
+                last.mark = point;
+                last.member_count = members.len();
+                last.sums = sums.iter().map(|(id, digest)| (*id, digest.mark.content_hash)).collect();
             }
             if sums.len() == members.len() {
                 return Ok(Some(sums));
             }
             // The leader has nothing to compare until its own flush ends.
             let is_merged = sums.iter().any(|(member, _)| *member == own);
-            if is_merged && self.runtime.now_ns() >= ask_at_ns {
-                ask_at_ns = self.runtime.now_ns() + RETRY_INTERVAL.as_nanos() as u64;
+            if is_merged && self.runtime.now_ns() >= request_at_ns {
+                request_at_ns = self.runtime.now_ns() + RETRY_INTERVAL.as_nanos() as u64;
                 let keep = this.scrub().comparing.borrow().kept_until_ns > 0;
                 let group = this.group.borrow();
                 for id in members.iter().filter(|id| sums.iter().all(|(known, _)| known != *id)) {
@@ -395,28 +405,29 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     }
 
     /// Finds the ranges in which members differ from the leader, and triggers a rebuild of those that are wrong.
-    async fn narrow(&self, mark: Slot, sums: &[(MemberId, ConsistencyDigest)]) -> Result<(), ScrubError> {
-        let this = self.led()?;
-        let (own, partition) = (this.member(), this.row.id);
-        let tree = this.engine.trees().marked_tree(partition).filter(|tree| tree.mark.slot == mark);
+    async fn narrow(&self, point: Slot, sums: &[(MemberId, ConsistencyDigest)]) -> Result<(), ScrubError> {
+        let this = self.leader()?;
+        let own = this.member();
+        let partition = this.row.id;
+        let tree = this.engine.trees().marked_tree(partition).filter(|tree| tree.mark.slot == point);
         let tree = tree.ok_or("the snapshot at the consistency point is no longer available")?;
         drop(this);
-        for (member, marked) in sums.iter().filter(|(_, marked)| marked.mark != tree.mark) {
-            let ranges = self.ranges(&tree, *member, marked).await?;
-            let difference = Difference { partition, mark, members: [own, *member], ranges };
-            let this = self.led()?;
+        for (member, digest) in sums.iter().filter(|(_, digest)| digest.mark != tree.mark) {
+            let ranges = self.ranges(&tree, *member, digest).await?;
+            let difference = Difference { partition, mark: point, members: [own, *member], ranges };
+            let this = self.leader()?;
             let mut reported = this.hub.scrub.differences.borrow_mut();
             if reported.len() < DIFFERENCES_MAX {
                 reported.push(difference.clone());
             }
             this.scrub().comparing.borrow_mut().last.differences.push(difference);
         }
-        let right = match self.verified(mark, sums).await {
+        let right = match self.verified(point, sums).await {
             Some(right) => right,
             None => self.majority_digest(sums)?,
         };
-        let this = self.led()?;
-        let wrong = sums.iter().filter(|(_, marked)| marked.mark != right).map(|(member, _)| *member);
+        let this = self.leader()?;
+        let wrong = sums.iter().filter(|(_, digest)| digest.mark != right).map(|(member, _)| *member);
         let wrong: Vec<MemberId> = wrong.collect();
         this.scrub().comparing.borrow_mut().last.copying.clone_from(&wrong);
         for &member in wrong.iter().filter(|&&member| member != own) {
@@ -433,13 +444,17 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     }
 
     /// The members' digest that the verifier confirms, if any.
-    async fn verified(&self, mark: Slot, sums: &[(MemberId, ConsistencyDigest)]) -> Option<ConsistencyPoint> {
+    async fn verified(
+        &self,
+        point: Slot,
+        sums: &[(MemberId, ConsistencyDigest)],
+    ) -> Option<ConsistencyPoint> {
         let (verifier, row) = {
             let this = self.partition.upgrade()?;
             (this.hub.config.verifier.clone()?, this.row.clone())
         };
-        let known = self.runtime.within(VERIFIER_TIMEOUT, verifier.hash_at(&row, mark)).await.flatten()?;
-        sums.iter().map(|(_, marked)| marked.mark).find(|mark| mark.content_hash == known)
+        let known = self.runtime.within(VERIFIER_TIMEOUT, verifier.hash_at(&row, point)).await.flatten()?;
+        sums.iter().map(|(_, digest)| digest.mark).find(|point| point.content_hash == known)
     }
 
     /// The digest shared by a majority of all members, counting those not compared.
@@ -447,9 +462,10 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         &self,
         sums: &[(MemberId, ConsistencyDigest)],
     ) -> Result<ConsistencyPoint, ScrubError> {
-        let total = self.led()?.group.borrow().replica.configuration().ids().len();
-        let count = |mark: &ConsistencyPoint| sums.iter().filter(|(_, marked)| marked.mark == *mark).count();
-        let most = sums.iter().map(|(_, marked)| marked.mark).find(|mark| count(mark) > total / 2);
+        let total = self.leader()?.group.borrow().replica.configuration().ids().len();
+        let count =
+            |point: &ConsistencyPoint| sums.iter().filter(|(_, digest)| digest.mark == *point).count();
+        let most = sums.iter().map(|(_, digest)| digest.mark).find(|point| count(point) > total / 2);
         Ok(most.ok_or("no majority of replicas agrees on the data: automatic repair skipped")?)
     }
 
@@ -457,14 +473,15 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     fn agree(&self, sums: &[(MemberId, ConsistencyDigest)]) -> bool {
         let is_one = sums.windows(2).all(|pair| pair[0].1.mark == pair[1].1.mark);
         if is_one
-            && let (Some(this), Some((_, marked))) = (self.partition.upgrade(), sums.first())
+            && let (Some(this), Some((_, digest))) = (self.partition.upgrade(), sums.first())
             && this.hub.config.verifier.is_some()
         {
-            let (partition, generation) = (this.row.id, this.row.generation);
+            let partition = this.row.id;
+            let generation = this.row.generation;
             this.hub.scrub.agreed.add(Agreement {
                 partition,
                 generation,
-                mark: marked.mark,
+                mark: digest.mark,
                 copies: sums.len(),
             });
         }
@@ -475,12 +492,12 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         &self,
         tree: &ConsistencyTree<D, R>,
         member: MemberId,
-        marked: &ConsistencyDigest,
+        digest: &ConsistencyDigest,
     ) -> Result<Vec<KeyRange>, ScrubError> {
-        if marked.root.is_none() && marked.mark.content_hash != 0 {
+        if digest.root.is_none() && digest.mark.content_hash != 0 {
             return Err(format!("replica {member} no longer has its snapshot"));
         }
-        let other = Side { pages: &RemotePages { comparer: self, member }, root: marked.root };
+        let other = Side { pages: &RemotePages { comparer: self, member }, root: digest.root };
         differences(&tree.side(), &other).await.map_err(|error| error.to_string())
     }
 }
@@ -497,15 +514,17 @@ impl<D: Disk, R: Runtime> PageSource for RemotePages<'_, D, R> {
     async fn page(&self, page: PageReference, kind: PageKind) -> Result<Rc<[u8]>, TreeError> {
         let Comparer { partition, runtime } = self.comparer;
         let end_ns = runtime.now_ns() + PAGE_TIMEOUT.as_nanos() as u64;
-        let mut ask_at_ns = 0;
-        while let Some(this) = partition.upgrade().filter(|_| runtime.now_ns() < end_ns) {
+        let mut request_at_ns = 0;
+        while let Some(this) = partition.upgrade()
+            && runtime.now_ns() < end_ns
+        {
             // A late answer may belong to another page.
             let came = this.scrub().comparing.borrow_mut().page.take();
             if let Some(bytes) = came.filter(|bytes| page.matches_message(bytes)) {
                 return Ok(bytes);
             }
-            if runtime.now_ns() >= ask_at_ns {
-                ask_at_ns = runtime.now_ns() + RETRY_INTERVAL.as_nanos() as u64;
+            if runtime.now_ns() >= request_at_ns {
+                request_at_ns = runtime.now_ns() + RETRY_INTERVAL.as_nanos() as u64;
                 this.replication().send_body(
                     &this.group.borrow(),
                     self.member,

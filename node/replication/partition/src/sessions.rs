@@ -98,14 +98,14 @@ impl Sessions {
         {
             return TokenStatus::Stale;
         }
-        if let Some(kept) = self.find(token) {
-            return self.recorded(kept).map_or(TokenStatus::Forgotten, TokenStatus::Done);
+        if let Some(outcome) = self.find(token) {
+            return self.recorded(outcome).map_or(TokenStatus::Forgotten, TokenStatus::Done);
         }
         if self.marker_count > 0
-            && let Some(kept) = self.find(token.marker(Marker::Rejected))
+            && let Some(outcome) = self.find(token.marker(Marker::Rejected))
         {
             return self
-                .recorded(kept)
+                .recorded(outcome)
                 .map_or(TokenStatus::Forgotten, |found| TokenStatus::Rejected(found.old));
         }
         if self.evicted.as_ref().is_some_and(|evicted| evicted.may_contain(token, is_repeated)) {
@@ -125,11 +125,11 @@ impl Sessions {
     }
 
     /// An outcome with its items, if they are there.
-    fn recorded(&self, kept: &CompactOutcome) -> Option<RecordedOutcome> {
-        let images = self.images.get(&kept.slot);
-        let old = kept.old.returned(images.and_then(|images| images.old.as_ref()))?;
-        let new = kept.new.returned(images.and_then(|images| images.new.as_ref()))?;
-        Some(RecordedOutcome { slot: kept.slot, old, new })
+    fn recorded(&self, outcome: &CompactOutcome) -> Option<RecordedOutcome> {
+        let images = self.images.get(&outcome.slot);
+        let old = outcome.old.returned(images.and_then(|images| images.old.as_ref()))?;
+        let new = outcome.new.returned(images.and_then(|images| images.new.as_ref()))?;
+        Some(RecordedOutcome { slot: outcome.slot, old, new })
     }
 
     /// Its memory usage.
@@ -172,35 +172,36 @@ impl Sessions {
                 self.images_bytes -= images.bytes();
                 continue;
             }
-            let Some(kept) = self.older.pop().or_else(|| self.recent.pop()) else { return };
-            if self.is_needed(&kept) {
-                self.evicted_ns = Some(kept.written_ns);
-                let lowest = self.writers.get(&kept.session).map(|writer| writer.lowest);
-                self.evicted.get_or_insert_default().insert(&kept, lowest);
+            let Some(outcome) = self.older.pop().or_else(|| self.recent.pop()) else { return };
+            if self.is_needed(&outcome) {
+                self.evicted_ns = Some(outcome.written_ns);
+                let lowest = self.writers.get(&outcome.session).map(|writer| writer.lowest);
+                self.evicted.get_or_insert_default().insert(&outcome, lowest);
             }
-            self.forget(&kept);
+            self.forget(&outcome);
         }
     }
 
     /// Records the outcome of an entry that is applied now.
     pub fn record(
         &mut self,
-        note: &TokenMetadata<'_>,
+        metadata: &TokenMetadata<'_>,
         slot: Slot,
         timestamp: Timestamp,
         new: Option<&Rc<[u8]>>,
     ) {
         self.pass(timestamp);
         let written_ns = self.time.elapsed_ns;
-        self.insert_token(note, slot, written_ns, new);
-        let is_old = |kept: &CompactOutcome| kept.written_ns.saturating_add(OUTCOME_TTL_NS) < written_ns;
-        while self.older.oldest().is_some_and(|kept| is_old(kept) || !self.is_needed(kept)) {
-            let kept = self.older.pop().expect("checked on the line above");
-            self.forget(&kept);
+        self.insert_token(metadata, slot, written_ns, new);
+        let is_old =
+            |outcome: &CompactOutcome| outcome.written_ns.saturating_add(OUTCOME_TTL_NS) < written_ns;
+        while self.older.oldest().is_some_and(|outcome| is_old(outcome) || !self.is_needed(outcome)) {
+            let outcome = self.older.pop().expect("checked on the line above");
+            self.forget(&outcome);
         }
         while self.older.len() == 0 && self.recent.oldest().is_some_and(is_old) {
-            let kept = self.recent.pop().expect("checked on the line above");
-            self.forget(&kept);
+            let outcome = self.recent.pop().expect("checked on the line above");
+            self.forget(&outcome);
         }
     }
 
@@ -225,25 +226,26 @@ impl Sessions {
 
     fn insert_token(
         &mut self,
-        note: &TokenMetadata<'_>,
+        metadata: &TokenMetadata<'_>,
         slot: Slot,
         written_ns: u64,
         new: Option<&Rc<[u8]>>,
     ) {
-        let RequestToken { session, sequence, lowest } = note.token;
+        let RequestToken { session, sequence, lowest } = metadata.token;
         if lowest > 0 {
             let writer = self.writers.entry(session).or_default();
             writer.lowest = writer.lowest.max(lowest);
         }
-        let old = ItemSummary::of(note.old);
-        let (new, whole) = match note.new {
+        let old = ItemSummary::of(metadata.old);
+        let (new, new_image) = match metadata.new {
             ReturnContent::Nothing => (ItemSummary::of(None), None),
             ReturnContent::Item => (ItemSummary::of(new.map(|new| &new[..])), new.cloned()),
             ReturnContent::Size => {
                 (ItemSummary::of(new.map(|new| size_only(new)).as_ref().map(|new| &new[..])), None)
             }
         };
-        let images = Images { old: note.old.filter(|_| old == ItemSummary::WHOLE).map(Rc::from), new: whole };
+        let old_image = if old == ItemSummary::WHOLE { metadata.old.map(Rc::from) } else { None };
+        let images = Images { old: old_image, new: new_image };
         self.insert_images(slot, images);
         self.keep(CompactOutcome { session, sequence, slot, written_ns, old, new });
     }
@@ -256,33 +258,33 @@ impl Sessions {
         }
     }
 
-    fn keep(&mut self, kept: CompactOutcome) {
-        if let Some(writer) = self.writers.get_mut(&kept.session) {
+    fn keep(&mut self, outcome: CompactOutcome) {
+        if let Some(writer) = self.writers.get_mut(&outcome.session) {
             writer.outcomes += 1;
         }
-        self.marker_count += usize::from(Marker::is_sequence(kept.sequence));
-        self.recent.push(kept);
+        self.marker_count += usize::from(Marker::is_sequence(outcome.sequence));
+        self.recent.push(outcome);
         if self.recent.len() > RECENT_MAX {
-            let kept = self.recent.pop().expect("the queue is over its limit");
-            if self.is_needed(&kept) { self.older.push(kept) } else { self.forget(&kept) }
+            let outcome = self.recent.pop().expect("the queue is over its limit");
+            if self.is_needed(&outcome) { self.older.push(outcome) } else { self.forget(&outcome) }
         }
     }
 
     /// Whether the write may still be retried.
-    fn is_needed(&self, kept: &CompactOutcome) -> bool {
-        self.writers.get(&kept.session).is_none_or(|writer| kept.sequence >= writer.lowest)
+    fn is_needed(&self, outcome: &CompactOutcome) -> bool {
+        self.writers.get(&outcome.session).is_none_or(|writer| outcome.sequence >= writer.lowest)
     }
 
     /// Releases the state of a removed outcome.
-    fn forget(&mut self, kept: &CompactOutcome) {
-        self.marker_count -= usize::from(Marker::is_sequence(kept.sequence));
-        if let Some(images) = self.images.remove(&kept.slot) {
+    fn forget(&mut self, outcome: &CompactOutcome) {
+        self.marker_count -= usize::from(Marker::is_sequence(outcome.sequence));
+        if let Some(images) = self.images.remove(&outcome.slot) {
             self.images_bytes -= images.bytes();
         }
-        if let Some(writer) = self.writers.get_mut(&kept.session) {
+        if let Some(writer) = self.writers.get_mut(&outcome.session) {
             writer.outcomes = writer.outcomes.saturating_sub(1);
             if writer.outcomes == 0 {
-                self.writers.remove(&kept.session);
+                self.writers.remove(&outcome.session);
             }
         }
     }
@@ -311,9 +313,9 @@ mod tests {
     }
 
     pub fn record(sessions: &mut Sessions, sequence: u64, lowest: u64, timestamp: u64) {
-        let note =
+        let metadata =
             TokenMetadata { token: token(sequence, lowest), new: ReturnContent::Item, old: Some(&[1; 1000]) };
-        sessions.record(&note, Slot(sequence), Timestamp(timestamp), Some(&Rc::from([2; 1000])));
+        sessions.record(&metadata, Slot(sequence), Timestamp(timestamp), Some(&Rc::from([2; 1000])));
     }
 
     fn slot(sessions: &Sessions, sequence: u64) -> Option<u64> {
@@ -376,11 +378,11 @@ mod tests {
     #[test]
     fn a_possibly_evicted_token_is_fresh_only_on_its_first_attempt() {
         let mut sessions = Sessions::default();
-        let note =
+        let metadata =
             |sequence| TokenMetadata { token: token(sequence, 0), new: ReturnContent::Size, old: None };
         let item: Rc<[u8]> = Rc::from([outline(77).as_slice(), &[0; 900]].concat());
         let mut put = |sequence: u64| {
-            sessions.record(&note(sequence), Slot(sequence), Timestamp(sequence * SECOND), Some(&item));
+            sessions.record(&metadata(sequence), Slot(sequence), Timestamp(sequence * SECOND), Some(&item));
             sessions.shrink(10 * OUTCOME_BYTES);
         };
         (1..=12).for_each(&mut put);

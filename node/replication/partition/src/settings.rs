@@ -67,19 +67,19 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let pending = self.pending_settings().find(|(_, pending)| pending.version >= settings.version);
         let Some((slot, _)) = pending else { return self.write_settings(settings) };
         self.check_open()?;
-        let term = self.leader_term()?;
-        Ok(Proposal { slot, term })
+        let tenure = self.leader_tenure()?;
+        Ok(Proposal { slot, tenure })
     }
 
     /// Proposes an entry that brings these settings. They must not be older than any in the log.
     pub(crate) fn write_settings(&self, settings: PartitionSettings) -> Result<Proposal, WriteError> {
         self.check_open()?;
-        let term = self.leader_term()?;
-        let note_at =
+        let tenure = self.leader_tenure()?;
+        let make_entry =
             |slot, timestamp| Entry { slot, timestamp, ..EntryMetadata::Settings(settings).entry() };
-        let proposed = self.propose_next(&mut self.group.borrow_mut(), note_at);
+        let proposed = self.propose_next(&mut self.group.borrow_mut(), make_entry);
         let slot = proposed.map_err(|refused| self.propose_error(refused))?;
-        Ok(Proposal { slot, term })
+        Ok(Proposal { slot, tenure })
     }
 
     /// The newest settings in the log, applied or not.
@@ -135,22 +135,22 @@ mod tests {
         let mut own = Writer::default();
         write(&settings, &mut own);
         let earlier = state.len() - own.bytes.len() - 1;
-        let (membership, Metadata { settings: none, kept: nothing, .. }) =
+        let (membership, Metadata { settings: none, features: nothing, .. }) =
             Metadata::decode(&state[..earlier]).unwrap();
         assert_eq!((&membership, none), (&initial_members, PartitionSettings::default()));
         assert!(nothing.is_none());
         assert!((earlier + 1..state.len()).all(|end| Metadata::decode(&state[..end]).is_none()));
 
-        let standing = TransactionState { prepared: 5, has_tokens: true, ..TransactionState::default() };
-        let kept = FeatureState { global: None, table: None, standing };
+        let txn_state = TransactionState { prepared: 5, has_tokens: true, ..TransactionState::default() };
+        let features = FeatureState { global: None, table: None, txn_state };
         let longer =
-            Metadata { settings, kept: kept.clone(), ..Metadata::default() }.encode(&initial_members);
+            Metadata { settings, features: features.clone(), ..Metadata::default() }.encode(&initial_members);
         assert_eq!(
             longer[..state.len()],
             state[..],
             "releases without table features read the same settings"
         );
         assert_eq!(longer[state.len()..], [1, 5, 0, 0, 0, 1, 0, 0, 0, 0]);
-        assert_eq!(Metadata::decode(&longer).unwrap().1.kept, kept);
+        assert_eq!(Metadata::decode(&longer).unwrap().1.features, features);
     }
 }

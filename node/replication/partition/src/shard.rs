@@ -101,21 +101,21 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let witness = Witness::new(engine.run(), !unclean, &engine.memo());
         let hub = Rc::new(Hub::new(runtime.clone(), config, incarnation, unclean, witness));
         let journal = Journal::new();
-        let (waits, clock) = (Rc::clone(&hub.waits), runtime.clone());
+        let waits = Rc::clone(&hub.waits);
+        let clock = runtime.clone();
         runtime
             .spawn(journal.clone().run(move |proposed_ns| waits.record_durable(proposed_ns, clock.now_ns())));
         let progress = Cell::new((0, hub.now()));
-        let (partitions, broken, doubted, first_new, dropped, restores) = Default::default();
         let core = Inner {
             engine,
             hub,
             journal,
-            partitions,
-            broken,
-            doubted,
-            first_new,
-            dropped,
-            restores,
+            partitions: RefCell::default(),
+            broken: RefCell::default(),
+            doubted: RefCell::default(),
+            first_new: Cell::default(),
+            dropped: RefCell::default(),
+            restores: Restores::default(),
             progress,
         };
         let shard = Shard { core: Rc::new(core) };
@@ -281,7 +281,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
             initial_members: Membership::first(initial_members),
             row: stored_row.to_vec(),
         };
-        let (generation, meta) = (row.generation, bootstrap_record.encode());
+        let generation = row.generation;
+        let meta = bootstrap_record.encode();
         if let Some(left) = self.core.superseded(&row, member) {
             return self.core.take_over(&left, meta).await;
         }
@@ -431,12 +432,12 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
     }
 
-    fn deliver(&self, place: ShardAddr, message: GroupMessage) {
+    fn deliver(&self, address: ShardAddr, message: GroupMessage) {
         let GroupMessage { partition, generation, from, to, body } = message;
         let _attribution = Attribution::enter(partition);
         if let Some(partition) = self.partition(partition, generation) {
             partition.replication().record_chosen(&body);
-            partition.replication().receive(place, from, to, body);
+            partition.replication().receive(address, from, to, body);
         }
     }
 
@@ -506,7 +507,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             let _attribution = Attribution::enter(id);
             let partition = self.partitions.borrow().get(&id).cloned();
             match partition {
-                Some(partition) if partition.is_split() => self.part(&partition),
+                Some(partition) if partition.is_split() => self.start_children(&partition),
                 Some(partition) if may_proceed(&partition) => partition.replication().on_deadline(),
                 Some(_) => {}
                 None => self.hub.timers.end_election(id, || self.hub.now()),
@@ -527,7 +528,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Whether this core's WAL is making progress. With a stuck disk it must not renew leases.
     fn wal_is_live(&self) -> bool {
         let statistics = self.engine.statistics();
-        let (now, (durable, since)) = (self.hub.now(), self.progress.get());
+        let now = self.hub.now();
+        let (durable, since) = self.progress.get();
         let waits = statistics.writes_in_flight > 0 || statistics.frames_queued > 0;
         if !waits || statistics.frame_durable != durable {
             self.progress.set((statistics.frame_durable, now));

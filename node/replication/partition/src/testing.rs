@@ -28,8 +28,8 @@ pub fn open_alone(runtime: &TestRuntime, disk: &MemoryDisk, config: EngineConfig
 
 /// A shard with one partition, which owns the keys from 10 to 20.
 pub fn with_partition(runtime: &TestRuntime, disk: &MemoryDisk) -> TestShard {
-    let place = ShardAddr { node: NodeId(1), shard: ShardId(0) };
-    let shard = open_alone(runtime, disk, EngineConfig::small(place, OUTCOME_TTL_NS));
+    let address = ShardAddr { node: NodeId(1), shard: ShardId(0) };
+    let shard = open_alone(runtime, disk, EngineConfig::small(address, OUTCOME_TTL_NS));
     let row = PartitionRow {
         table: TABLE,
         id: WHOLE,
@@ -44,6 +44,6 @@ pub fn with_partition(runtime: &TestRuntime, disk: &MemoryDisk) -> TestShard {
 /// Splits that partition at 15, into 8 and 9.
 pub fn split(runtime: &TestRuntime, disk: &MemoryDisk, shard: &TestShard) {
     let split = PlannedSplit { key: vec![15], left: PartitionId(8), right: PartitionId(9) };
-    let whole = shard.serving(WHOLE, GENERATION).unwrap();
-    runtime.block_on(disk, whole.splitter().split(&split)).unwrap();
+    let parent = shard.serving(WHOLE, GENERATION).unwrap();
+    runtime.block_on(disk, parent.splitter().split(&split)).unwrap();
 }

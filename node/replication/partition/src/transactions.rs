@@ -71,7 +71,7 @@ pub enum PrepareOutcome {
     /// Committed, with the same results.
     Done(Vec<ActionResult>),
     /// The request was already committed.
-    Before,
+    AlreadyCommitted,
     /// The token was already used with different actions.
     OtherRequest,
     /// The request is in progress.
@@ -81,7 +81,7 @@ pub enum PrepareOutcome {
     /// The timestamp is rejected; retry slightly above this one.
     OtherTime(Timestamp),
     /// Not all keys are here any more, or one entry cannot hold it all.
-    Apart,
+    NeedsTwoPhases,
 }
 
 #[derive(Clone, Debug)]
@@ -131,15 +131,16 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// [`crate::Partition::get`].
     pub async fn get_together(self, keys: &[&[u8]]) -> Result<TransactionalRead, ReadError> {
         self.partition.count_request();
-        let term = self.partition.readable().await?;
+        let tenure = self.partition.readable().await?;
         self.partition.global().check_readable()?;
         let ballot = self.partition.ballot();
         self.load_locks().await?;
-        let (before, shown_bytes) = (self.partition.applied(), Cell::new(0));
+        let before = self.partition.applied();
+        let shown_bytes = Cell::new(0);
         let reading = keys.iter().map(|key| self.get_versioned(key, ballot, &shown_bytes));
         let items = at_most(READ_CONCURRENCY, reading).await.into_iter().collect::<Result<_, _>>()?;
         let is_steady = self.partition.applied() == before;
-        self.partition.still_readable(term).await?;
+        self.partition.still_readable(tenure).await?;
         Ok(TransactionalRead { is_steady, items })
     }
 
@@ -181,11 +182,11 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         }
     }
 
-    /// Waits until all proposals of this term are chosen and the lease is held. Required before any response that
+    /// Waits until all proposals of this tenure are chosen and the lease is held. Required before any response that
     /// asserts absence.
-    pub(crate) async fn all_chosen(self, term: u64) -> Result<(), WriteError> {
+    pub(crate) async fn all_chosen(self, tenure: u64) -> Result<(), WriteError> {
         let end = self.partition.group.borrow().replica.end().slot;
-        self.partition.settled(Some(end), term).await
+        self.partition.settled(Some(end), tenure).await
     }
 
     /// The rows that deduplicate a request for a while: its token, stored after the first action's item, and the

@@ -114,21 +114,21 @@ pub(crate) fn token_expiry_ms(token: StoredHeader) -> u64 {
 
 component! {
     /// Deletes expired items and transaction tokens.
-    pub struct Ttl { work: ActiveFeatures }
+    pub struct Ttl { features: ActiveFeatures }
 }
 
 impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
     /// Whether any row here may have an expiry time.
     pub fn may_expire(self) -> bool {
-        let expires = self.work.newest().is_some_and(|plan| plan.table.features.expiry.is_some());
-        expires || self.partition.group.borrow().meta.kept.standing.has_tokens
+        let expires = self.features.newest().is_some_and(|plan| plan.table.features.expiry.is_some());
+        expires || self.partition.group.borrow().meta.features.txn_state.has_tokens
     }
 
     /// Deletes up to `most` rows, starting at `from`, that expired before `now_ms`, in milliseconds since the Unix
     /// epoch. Chosen on return.
     pub async fn sweep(
         self,
-        term: u64,
+        tenure: u64,
         from: &ExpiredRow,
         now_ms: u64,
         most: usize,
@@ -139,18 +139,22 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         let due = rows.iter().take(most).take_while(|due| due.at_ms <= now_ms).count();
         let mut swept = SweepResult { next: rows.get(due).cloned(), ..SweepResult::default() };
         if rows.is_empty() && *from == ExpiredRow::default() {
-            swept.is_left = self.clear_tokens(term, applied).await?;
+            swept.is_left = self.clear_tokens(tenure, applied).await?;
         }
         rows.truncate(due);
         let keys: Vec<Rc<[u8]>> = rows.iter().map(|due| Rc::from(&due.key[..])).collect();
         let latches = self.partition.latches.hold_all(&keys).await;
-        let (mut writes, mut extra, mut bytes) = (Vec::new(), ExtraRows::default(), 0);
-        let (mut latest_ms, mut spent) = (0, Cost::default());
+        let mut writes = Vec::new();
+        let mut extra = ExtraRows::default();
+        let mut bytes = 0;
+        let mut latest_ms = 0;
+        let mut spent = Cost::default();
         for (due, key) in rows.into_iter().zip(keys) {
             match self.action(&due, &key, now_ms, &mut spent).await? {
                 SweepAction::Gone => extra.delete.push(due.row(&self.partition.system)),
                 SweepAction::Paused(at_ms) if at_ms > due.at_ms => {
-                    (swept.is_left, swept.next) = (true, Some(ExpiredRow { at_ms, key: Vec::new() }));
+                    swept.is_left = true;
+                    swept.next = Some(ExpiredRow { at_ms, key: Vec::new() });
                     break;
                 }
                 SweepAction::Keep | SweepAction::Paused(_) => swept.is_left = true,
@@ -185,7 +189,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
             return Err(NotReady::TtlPaused.into());
         }
         swept.expired = writes.len();
-        let proposal = self.partition.propose_many(&writes, extra, term)?;
+        let proposal = self.partition.propose_many(&writes, extra, tenure)?;
         drop(latches);
         self.partition.lifecycle.chosen(proposal).await?;
         Ok(swept)
@@ -194,7 +198,8 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
     /// The scheduled rows, starting at `from`.
     async fn scheduled_from(self, from: &ExpiredRow, most: usize) -> Result<Vec<ExpiredRow>, ReadError> {
         let (_, upper) = self.partition.system.rows(SystemRow::Due);
-        let (lower, upper) = (from.row(&self.partition.system), Some(upper));
+        let lower = from.row(&self.partition.system);
+        let upper = Some(upper);
         let rows = RangeQuery { lower, upper, reverse: false, items_max: most, bytes_max: usize::MAX };
         let page = self.partition.read_rows_in_background(rows).await?;
         Ok(page.items.iter().filter_map(|(key, _)| ExpiredRow::parse(&self.partition.system, key)).collect())
@@ -223,11 +228,12 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         let Some(image) = newest.image else { return Ok(SweepAction::Gone) };
         self.hub().yield_in_loop(spent, Cost::of(&image)).await;
         if !is_item(key) {
-            let is_over = token_expiry_ms(StoredHeader::read(&image)?) <= now_ms;
-            return Ok(if is_over { SweepAction::TokenExpired } else { SweepAction::Keep });
+            let is_expired = token_expiry_ms(StoredHeader::read(&image)?) <= now_ms;
+            return Ok(if is_expired { SweepAction::TokenExpired } else { SweepAction::Keep });
         }
-        let Some(plan) = self.work.newest() else { return Ok(SweepAction::Gone) };
-        let (item, expiry) = (Item::read(&image)?, plan.table.features.expiry.as_ref());
+        let Some(plan) = self.features.newest() else { return Ok(SweepAction::Gone) };
+        let item = Item::read(&image)?;
+        let expiry = plan.table.features.expiry.as_ref();
         let ignores_fractions = self.mutant_enabled(mutants::FRACTIONAL_TTL_IGNORED);
         let expiry = expiry.filter(|expiry| !(ignores_fractions && has_fraction(&item, &expiry.attribute)));
         let is_due = expiry.and_then(|expiry| expiry_ms(&item, &expiry.attribute)) == Some(due.at_ms);
@@ -245,11 +251,11 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
 
     /// Called when nothing is scheduled as of a slot. Logs that there are no transaction tokens either, unless a
     /// backfill may still find some. Returns whether to check again.
-    async fn clear_tokens(self, term: u64, applied: Slot) -> Result<bool, WriteError> {
-        if !self.partition.locks.standing().has_tokens {
+    async fn clear_tokens(self, tenure: u64, applied: Slot) -> Result<bool, WriteError> {
+        if !self.partition.locks.txn_state().has_tokens {
             return Ok(false);
         }
-        let head = self.partition.changelog().head(term).await.map_err(WriteError::from_read)?;
+        let head = self.partition.changelog().head(tenure).await.map_err(WriteError::from_read)?;
         if head.is_some_and(|head| head.walks.iter().any(|walk| walk.index == TableId(0))) {
             return Ok(false);
         }
@@ -258,9 +264,9 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         if !is_latest || self.partition.locks.are_any() {
             return Ok(true);
         }
-        let standing = Some(TransactionState { has_tokens: false, ..self.partition.locks.standing() });
+        let txn_state = Some(TransactionState { has_tokens: false, ..self.partition.locks.txn_state() });
         let proposal =
-            self.partition.propose_many(&[], ExtraRows { standing, ..ExtraRows::default() }, term)?;
+            self.partition.propose_many(&[], ExtraRows { txn_state, ..ExtraRows::default() }, tenure)?;
         self.partition.locks.set_has_tokens(false);
         self.partition.lifecycle.chosen(proposal).await?;
         Ok(false)

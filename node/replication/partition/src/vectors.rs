@@ -127,7 +127,10 @@ fn least<'a>(one: Option<&'a [u8]>, other: Option<&'a [u8]>) -> Option<&'a [u8]>
 
 /// Where a range continues after a page.
 fn continuation(page: &crate::Page) -> Option<Rc<[u8]>> {
-    page.last.as_ref().filter(|_| page.more).map(|last| [last, &[0][..]].concat().into())
+    if !page.more {
+        return None;
+    }
+    page.last.as_ref().map(|last| [last, &[0][..]].concat().into())
 }
 
 component! {
@@ -148,7 +151,10 @@ impl<'a, D: Disk, R: Runtime> Vectors<'a, D, R> {
 
     /// Starts to keep codes, if these are the features of a vector index. Only for storage replicas.
     pub(crate) fn start(self, features: &FeatureState) {
-        let table = features.table.as_ref().filter(|_| self.codes.get().is_none());
+        if self.codes.get().is_some() {
+            return;
+        }
+        let table = features.table.as_ref();
         let Some(index) = table.and_then(|table| table.row.stored_vector_index()) else { return };
         let metric = match index.distance {
             Distance::Cosine => Metric::Cosine,
@@ -156,8 +162,14 @@ impl<'a, D: Disk, R: Runtime> Vectors<'a, D, R> {
             Distance::DotProduct => Metric::DotProduct,
             other => unreachable!("{other:?} has no metric"),
         };
-        let (segments, pending, applied) = Default::default();
-        let codes = Codes { index, metric, segments, pending, applied, is_building: Cell::new(true) };
+        let codes = Codes {
+            index,
+            metric,
+            segments: RefCell::default(),
+            pending: RefCell::default(),
+            applied: Cell::default(),
+            is_building: Cell::new(true),
+        };
         let codes = Rc::clone(self.codes.get_or_init(|| Rc::new(codes)));
         self.partition.watch_keys(PENDING_KEYS_MAX);
         self.partition.spawn(worker::run(self.partition.this(), codes));
@@ -173,7 +185,8 @@ impl<'a, D: Disk, R: Runtime> Vectors<'a, D, R> {
         };
         let (slot, Some(keys)) = self.partition.take_keys() else { return };
         own.pending.borrow_mut().push_back((slot, Rc::new(keys)));
-        let (shared, mut segments) = (own.segment(&right.row.lower), own.segments.take());
+        let shared = own.segment(&right.row.lower);
+        let mut segments = own.segments.take();
         above.segments.replace(segments.split_off(&right.row.lower[..]));
         above.segments.borrow_mut().extend(shared);
         below.segments.replace(segments);

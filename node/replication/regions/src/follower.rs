@@ -28,7 +28,7 @@ const CHANGE_BYTES_INITIAL: usize = 16 * 1024;
 pub(crate) struct Follower<D: Disk, R: Runtime> {
     pub core: Rc<Core<R>>,
     pub partition: Rc<Partition<D, R>>,
-    pub term: u64,
+    pub tenure: u64,
     pub link: Link,
     /// The link as requests name it.
     pub address: ReplicaLink,
@@ -67,7 +67,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
     pub fn new(
         core: &Rc<Core<R>>,
         partition: &Rc<Partition<D, R>>,
-        term: u64,
+        tenure: u64,
         state: &GlobalState,
         peer: &Peer,
     ) -> Self {
@@ -78,7 +78,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         Follower {
             core: Rc::clone(core),
             partition: Rc::clone(partition),
-            term,
+            tenure,
             link,
             address: ReplicaLink { table, epoch: config.epoch, from, to },
             region: peer.region.clone(),
@@ -120,7 +120,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         bytes_max: usize,
     ) -> Result<OutgoingPage, WriteError> {
         let rows_max = bytes_max.div_ceil(self.change_bytes.get()).min(rows_max);
-        let page = self.partition.global().outgoing(self.term, after, rows_max, bytes_max).await?;
+        let page = self.partition.global().outgoing(self.tenure, after, rows_max, bytes_max).await?;
         self.change_bytes.update(|before| page.change_bytes.unwrap_or(before));
         Ok(page)
     }
@@ -186,7 +186,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             let resync_ends = self.changed.until(|| saved.1.is_some() && self.resync.borrow().is_none());
             core.runtime.within(core.settings().intervals(SAVE_INTERVALS), resync_ends).await;
             let next = current();
-            let saving = partition.global().save_progress(self.term, self.link, |progress| {
+            let saving = partition.global().save_progress(self.tenure, self.link, |progress| {
                 (progress.sent, progress.resync, progress.notes) =
                     (next.0, next.1.clone(), next.2.encode(lower));
             });
@@ -296,8 +296,8 @@ mod tests {
         partition.global().configure(&config).await.unwrap();
         let (counts, regions) = Default::default();
         let core = Rc::new(Core { runtime, environment: Box::new(region), counts, regions });
-        let term = partition.term().unwrap();
-        Follower::new(&core, &partition, term, &partition.global().state().unwrap(), &config.peers[0])
+        let tenure = partition.tenure().unwrap();
+        Follower::new(&core, &partition, tenure, &partition.global().state().unwrap(), &config.peers[0])
     }
 
     /// A region that rejects every request with an item, and records the keys of the others.

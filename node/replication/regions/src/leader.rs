@@ -42,16 +42,16 @@ impl<D: Disk, R: Runtime> Replicator<D, R> {
         regions.values().filter_map(Weak::upgrade).map(|limits| limits.used_bytes() as u64).sum()
     }
 
-    /// Starts the workers of a partition for the rest of its leader term, unless they are running.
+    /// Starts the workers of a partition for the rest of its tenure, unless they are running.
     pub fn start(self: &Rc<Self>, partition: &Rc<Partition<D, R>>) {
-        let Some(term) = partition.term().filter(|_| self.leader(partition).is_err()) else { return };
+        let Some(tenure) = partition.tenure().filter(|_| self.leader(partition).is_err()) else { return };
         let (core, partition, id) = (Rc::clone(&self.core), Rc::clone(partition), partition.row().id);
         let (followers, merges, tombstones, applied) = Default::default();
-        let leader = Rc::new(Leader { core, partition, term, followers, merges, tombstones, applied });
+        let leader = Rc::new(Leader { core, partition, tenure, followers, merges, tombstones, applied });
         self.leaders.borrow_mut().insert(id, Rc::downgrade(&leader));
         let replicator = Rc::clone(self);
         self.core.runtime.spawn(attributed(id, async move {
-            unless(leader.partition.changelog().until_outdated(term, u64::MAX), leader.supervise()).await;
+            unless(leader.partition.changelog().until_outdated(tenure, u64::MAX), leader.supervise()).await;
             let mut leaders = replicator.leaders.borrow_mut();
             if leaders.get(&id).is_some_and(|current| current.as_ptr() == Rc::as_ptr(&leader)) {
                 leaders.remove(&id);
@@ -64,20 +64,21 @@ impl<D: Disk, R: Runtime> Replicator<D, R> {
     /// # Errors
     /// It is not led here, is not global, or its workers are about to start.
     pub fn leader(&self, partition: &Partition<D, R>) -> Result<Rc<Leader<D, R>>, RequestError> {
-        let term = partition.term().ok_or_else(|| WriteError::from(partition.redirect()))?;
+        let tenure = partition.tenure().ok_or_else(|| WriteError::from(partition.redirect()))?;
         partition.global().state().filter(|_| !partition.is_deleted()).ok_or(RequestError::NotGlobal)?;
         let leader = self.leaders.borrow().get(&partition.row().id).and_then(Weak::upgrade);
-        let leader = leader
-            .filter(|leader| leader.term == term && std::ptr::eq(Rc::as_ptr(&leader.partition), partition));
+        let leader = leader.filter(|leader| {
+            leader.tenure == tenure && std::ptr::eq(Rc::as_ptr(&leader.partition), partition)
+        });
         leader.ok_or(RequestError::Starting)
     }
 }
 
-/// A global table's partition during one leader term.
+/// A global table's partition during one tenure.
 pub struct Leader<D: Disk, R: Runtime> {
     pub(crate) core: Rc<Core<R>>,
     pub(crate) partition: Rc<Partition<D, R>>,
-    pub(crate) term: u64,
+    pub(crate) tenure: u64,
     /// In the order of the configured peers.
     pub(crate) followers: RefCell<Vec<Rc<Follower<D, R>>>>,
     pub(crate) merges: Merges,
@@ -117,7 +118,7 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
                 Some(index) if old[index].link == link => followers.push(old.remove(index)),
                 previous => {
                     let follower =
-                        Rc::new(Follower::new(&self.core, &self.partition, self.term, &state, peer));
+                        Rc::new(Follower::new(&self.core, &self.partition, self.tenure, &state, peer));
                     if let Some(index) = previous {
                         follower.notes.swap(&old[index].notes);
                     }

@@ -38,7 +38,7 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
         let (global, runtime, mut next) = (self.partition.global(), &self.core.runtime, Some(Vec::new()));
         while let Some(from) = next {
             runtime.yield_if_due().await;
-            let purged = global.purge(self.term, &from, upto, ROWS_MAX).await?;
+            let purged = global.purge(self.tenure, &from, upto, ROWS_MAX).await?;
             add(&self.core.counts.purged, purged.count as u64);
             self.tombstones.set(self.tombstones.get().saturating_sub(purged.count as u64));
             next = purged.next;

@@ -27,7 +27,7 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
         let wakes_table = close_after_ms == u64::MAX && partition.global().take_floor_request();
         if age_ms >= close_after_ms || wakes_table {
             // A full log must not hide the backlog that may have filled it.
-            let _ = partition.global().close_time(self.term).await;
+            let _ = partition.global().close_time(self.tenure).await;
         }
         let (state, mut peers) = (self.state()?, Vec::new());
         for follower in self.current_followers()? {
@@ -58,7 +58,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             self.sent.set(FeedCursor { slot, bytes, ..FeedCursor::default() });
             is_overflowing = false;
         }
-        let watermark = global.watermark(self.term, self.link, self.sent.get().slot).await?;
+        let watermark = global.watermark(self.tenure, self.link, self.sent.get().slot).await?;
         let notes = self.notes.borrow();
         // A difference is reported at once, because a comparison can take days.
         let differences = notes.last.differences.max(notes.running.differences);

@@ -126,7 +126,7 @@ async fn restore_row<D: Disk, R: Runtime>(
     let row = row_of(context, id).await?;
     let [only] = row.replicas[..] else { return Err(RecoverError::HasOthers(id).into()) };
     if only.place != context.identity.place || context.shard.serving(id, row.generation).is_some() {
-        return Err(RecoverError::Whole(id).into());
+        return Err(RecoverError::Intact(id).into());
     }
     let stored = encode_item(&row.to_attributes());
     if is_left {

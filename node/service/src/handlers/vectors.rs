@@ -85,7 +85,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         owner: &'a Partition<D, R>,
     ) -> Result<&'a VectorIndex, Rejection> {
         // A replica that has just restarted is rarely the leader, so that one probably has its codes.
-        if owner.vectors().is_building() && owner.term().is_none() && owner.is_led()
+        if owner.vectors().is_building() && owner.tenure().is_none() && owner.is_led()
             || !owner.serves_eventual() && !owner.is_split()
         {
             return Err(self.context.add_route(

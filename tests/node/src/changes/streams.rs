@@ -26,7 +26,7 @@ fn put(world: &World, id: u64) {
     world.write(id, Some(attributes(id, &[])));
 }
 
-/// Steps the clock, and changes the leader term.
+/// Steps the clock, and changes the tenure.
 fn skip_hours(world: &mut World, hours: i64) {
     world.runtime.jump_wall(hours * 3600 * 1_000_000_000);
     world.pass(5 * SECOND);
@@ -121,7 +121,7 @@ fn a_deleted_table_loses_its_items_and_keeps_its_records() {
     skip_hours(&mut world, 1);
     let left = world.run(async {
         let partition = world.partitions(TABLES).remove(0);
-        partition.changelog().purge_items(partition.term().unwrap(), partition.system().end()).await
+        partition.changelog().purge_items(partition.tenure().unwrap(), partition.system().end()).await
     });
     assert_eq!((left.unwrap(), records(&world).len()), ((0, None), 600));
     assert!(shards(&world, 5)[0].ends.is_some());

@@ -58,7 +58,7 @@ pub struct Network {
     /// Whether each core takes the others for a release without packed rows.
     pub lacks_packed_rows: Cell<bool>,
     /// For each core, whether the others take it for a release without compact items. A leader that has chosen them
-    /// keeps them for its term, so set this before the first write.
+    /// keeps them for its tenure, so set this before the first write.
     pub lacks_compact_items: Cell<[bool; 4]>,
     /// Whether peers are known to read compact items. If `None`, those that do not lack them are.
     pub reads_compact_items: Cell<Option<bool>>,

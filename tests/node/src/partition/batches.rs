@@ -14,17 +14,17 @@ fn both(value: Option<&str>) -> Changes {
     [11, 12].map(|key| (vec![key], value.map(item))).to_vec()
 }
 
-fn write_in(world: &mut World, core: usize, changes: Changes, term: u64) -> Result<(), WriteError> {
+fn write_in(world: &mut World, core: usize, changes: Changes, tenure: u64) -> Result<(), WriteError> {
     let partition = world.partition(core);
-    world.run(5 * SECOND, async move { partition.write_all(&changes, term).await }).unwrap()
+    world.run(5 * SECOND, async move { partition.write_all(&changes, tenure).await }).unwrap()
 }
 
 /// Writes both keys again and again, and deletes them now and then.
 async fn keep_writing(partition: Rc<TestPartition>) {
-    let term = partition.term().unwrap();
+    let tenure = partition.tenure().unwrap();
     for round in 0..30 {
         let value = (round % 5 > 0).then(|| round.to_string());
-        partition.write_all(&both(value.as_deref()), term).await.unwrap();
+        partition.write_all(&both(value.as_deref()), tenure).await.unwrap();
     }
 }
 
@@ -51,17 +51,17 @@ fn readers_see_an_entry_atomically() {
 }
 
 #[test]
-fn changes_of_another_term_or_with_a_foreign_key_are_not_made() {
+fn changes_of_another_tenure_or_with_a_foreign_key_are_not_made() {
     let (mut world, leader) = World::with_leader(3);
-    let (partition, term) = (world.partition(leader), world.partition(leader).term().unwrap());
+    let (partition, tenure) = (world.partition(leader), world.partition(leader).tenure().unwrap());
     let end = partition.report().end;
-    let refused = write_in(&mut world, leader, both(Some("a")), term + 1);
+    let refused = write_in(&mut world, leader, both(Some("a")), tenure + 1);
     assert!(matches!(refused, Err(WriteError::NotLeader(_))), "{refused:?}");
     let foreign = [both(Some("a")), vec![(vec![25], None)]].concat();
-    let refused = write_in(&mut world, leader, foreign, term);
+    let refused = write_in(&mut world, leader, foreign, tenure);
     assert!(matches!(refused, Err(WriteError::NotOwned(_))), "{refused:?}");
-    write_in(&mut world, leader, Vec::new(), term).unwrap();
+    write_in(&mut world, leader, Vec::new(), tenure).unwrap();
     assert_eq!(partition.report().end, end);
-    write_in(&mut world, leader, both(Some("a")), term).unwrap();
+    write_in(&mut world, leader, both(Some("a")), tenure).unwrap();
     assert_eq!(partition.report().end, end.next(), "one entry holds them all");
 }

@@ -169,7 +169,7 @@ async fn run_every_operation(partition: Rc<TestPartition>, keys: Vec<Vec<u8>>, i
     assert_eq!(count_of(&partition.get(&keys[0]).await.unwrap().unwrap()), 2);
 
     let backfill = Backfill { index: GLOBAL_INDEX, from: keys[0].clone() };
-    let walking = partition.changelog().walk(partition.term().unwrap(), &backfill, keys.len());
+    let walking = partition.changelog().walk(partition.tenure().unwrap(), &backfill, keys.len());
     let (walked, steps) = count_steps(partition, walking).await;
     assert!(steps >= walked.unwrap().rows, "backfill: {steps}");
     assert!(is_spaced(partition, &keys, Change::Delete).await, "deletes");
@@ -338,7 +338,7 @@ fn check_transaction(format: Format, length: usize, pauses: u64) {
             Some(Change::Update { program: UpdateView::check(&program).unwrap(), key_item: &key_item });
         let preparation = |is_alone| Preparation { is_alone, ..transaction(&partition, &keys, change, None) };
         let transactions = partition.transactions();
-        assert!(matches!(transactions.prepare(&preparation(true)).await, Ok(PrepareOutcome::Apart)));
+        assert!(matches!(transactions.prepare(&preparation(true)).await, Ok(PrepareOutcome::NeedsTwoPhases)));
         let began = runtime.wall_ns();
         assert!(matches!(transactions.prepare(&preparation(false)).await, Ok(PrepareOutcome::Ready(_))));
         assert!(partition.last_timestamp().0 - began > pauses * ITEMS * 450_000);

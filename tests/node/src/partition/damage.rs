@@ -182,7 +182,7 @@ fn without_an_intact_replica_readable_keys_are_served_and_the_rest_rejected() {
     assert!(world.until(10 * SECOND, all_know));
     let leads = |world: &World| (0..3).any(|core| world.partition(core).serves());
     assert!(world.until(10 * SECOND, leads), "there is still a leader");
-    let leader = (0..3).find(|&core| world.partition(core).standing() == ReplicaRole::Leader).unwrap();
+    let leader = (0..3).find(|&core| world.partition(core).role() == ReplicaRole::Leader).unwrap();
     let partition = world.partition(leader);
     let read = world.run(5 * SECOND, async move { partition.get(&key(3)).await }).unwrap();
     let error = read.unwrap_err();

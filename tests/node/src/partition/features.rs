@@ -204,8 +204,8 @@ fn expired_token_claims_are_deleted_in_one_entry_and_transactions_are_left_to_be
     write(&mut world, leader, &[14], pending, None).unwrap();
     let partition = world.partition(leader);
     let sweeping = async move {
-        let (term, before) = (partition.term().unwrap(), partition.applied());
-        let swept = partition.ttl().sweep(term, &ExpiredRow::default(), UNTIL_S * 1000, 10).await.unwrap();
+        let (tenure, before) = (partition.tenure().unwrap(), partition.applied());
+        let swept = partition.ttl().sweep(tenure, &ExpiredRow::default(), UNTIL_S * 1000, 10).await.unwrap();
         assert_eq!((swept.expired, swept.ledger), (0, vec![vec![14]]));
         assert_eq!(partition.applied().0, before.0 + 1);
         for key in 11..=14 {
@@ -229,8 +229,8 @@ fn stays_when_renewed(mutants: &'static [Mutant]) -> bool {
     // The write is proposed, but the applied item is still expired.
     assert!(world.until(SECOND, |_| partition.report().end > partition.applied()));
     let sweeping = async move {
-        let term = partition.term().unwrap();
-        partition.ttl().sweep(term, &ExpiredRow::default(), UNTIL_S * 1000, 10).await.unwrap();
+        let tenure = partition.tenure().unwrap();
+        partition.ttl().sweep(tenure, &ExpiredRow::default(), UNTIL_S * 1000, 10).await.unwrap();
         partition.get(&[11]).await.unwrap().is_some()
     };
     world.run(5 * SECOND, sweeping).unwrap()

@@ -27,7 +27,7 @@ fn changes(
 
 fn head(world: &mut World, partition: &Rc<TestPartition>) -> Option<Head> {
     let partition = partition.clone();
-    let read = async move { partition.changelog().head(partition.term().unwrap()).await };
+    let read = async move { partition.changelog().head(partition.tenure().unwrap()).await };
     world.run(5 * SECOND, read).unwrap().unwrap()
 }
 
@@ -49,7 +49,7 @@ fn changes_are_read_in_pages_and_gone_when_they_are_trimmed() {
     assert!(rest.rows.len() == 1 && rest.applied >= turns[2].slot);
 
     let (trimmed, gone) = (partition.clone(), turns[..2].to_vec());
-    let trim = async move { trimmed.changelog().trim(trimmed.term().unwrap(), gone).await };
+    let trim = async move { trimmed.changelog().trim(trimmed.tenure().unwrap(), gone).await };
     world.run(5 * SECOND, trim).unwrap().unwrap();
     let left = changes(&mut world, &partition, FeedPosition::default(), 10);
     assert_eq!(left.rows.iter().map(|(turn, _)| *turn).collect::<Vec<_>>(), [turns[2]]);
@@ -67,7 +67,7 @@ fn a_leader_reports_index_progress_after_reading_the_head() {
     let changed = partition.clone();
     let fill = async move {
         let fill = |head: &mut Head| (head.sent[0].filled, head.walks) = (Slot(begins.0 + 1), Vec::new());
-        changed.changelog().update_head(changed.term().unwrap(), fill).await
+        changed.changelog().update_head(changed.tenure().unwrap(), fill).await
     };
     world.run(5 * SECOND, fill).unwrap().unwrap();
     partition.changelog().record_sent(TableId(9), begins.next(), 0);

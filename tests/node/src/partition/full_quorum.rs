@@ -283,12 +283,12 @@ fn a_full_leader_hands_over_and_does_not_get_leadership_back() {
     table.fill(LEADER, LARGE);
     let leader = table.world.leader();
     assert_ne!(leader, LEADER, "{}", table.describe());
-    let term = table.world.partition(leader).term();
+    let tenure = table.world.partition(leader).tenure();
     assert!(!table.world.partition(leader).pass_lead(descriptor(LEADER).member));
     let last = table.fill(leader, SMALL + 1);
     assert!(matches!(last, Some(Ok(()))), "{last:?}; {}", table.describe());
     table.world.pass(15 * SECOND);
-    assert_eq!(table.world.partition(leader).term(), term, "{}", table.describe());
+    assert_eq!(table.world.partition(leader).tenure(), tenure, "{}", table.describe());
 }
 
 #[test]

@@ -78,8 +78,8 @@ fn key(sort: u64) -> Vec<u8> {
     encode_key(&partition_key("a"), Some(&KeyValue::S(format!("{sort:04}"))))
 }
 
-fn term(partition: &TestPartition) -> u64 {
-    partition.term().unwrap()
+fn tenure(partition: &TestPartition) -> u64 {
+    partition.tenure().unwrap()
 }
 
 fn is_busy<T>(result: &Result<T, WriteError>) -> bool {
@@ -112,7 +112,7 @@ async fn raise_floor(partition: &TestPartition, time: u64) {
 }
 
 async fn outgoing(partition: &TestPartition) -> Vec<VersionedRow> {
-    partition.global().outgoing(term(partition), Slot(0), 1000, usize::MAX).await.unwrap().rows
+    partition.global().outgoing(tenure(partition), Slot(0), 1000, usize::MAX).await.unwrap().rows
 }
 
 /// All items and tombstones, which must not depend on the page size.
@@ -133,7 +133,7 @@ async fn scan(partition: &TestPartition) -> Vec<VersionedRow> {
 async fn purge(partition: &TestPartition) -> usize {
     let (mut count, mut next) = (0, Some(Vec::new()));
     while let Some(from) = next {
-        let purged = partition.global().purge(term(partition), &from, NEVER, 2).await.unwrap();
+        let purged = partition.global().purge(tenure(partition), &from, NEVER, 2).await.unwrap();
         (count, next) = (count + purged.count, purged.next);
     }
     count
@@ -221,7 +221,7 @@ fn the_state_survives_snapshots_and_restarts_and_never_goes_back() {
         raise_floor(partition, 7).await;
         partition
             .global()
-            .save_progress(term(partition), LINK, |peer| peer.resync = Some(key(4)))
+            .save_progress(tenure(partition), LINK, |peer| peer.resync = Some(key(4)))
             .await
             .unwrap();
         partition.global().configure(&ReplicationConfig { version: 2, ..config() }).await.unwrap();

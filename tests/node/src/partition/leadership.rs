@@ -50,7 +50,7 @@ fn leadership_is_handed_over_without_a_wait() {
     let new = (old + 1) % 3;
     world.partition(old).transfer(Some(descriptor(new).member));
     let next = world.partition(new);
-    let leads = |_: &World| next.standing() == ReplicaRole::Leader;
+    let leads = |_: &World| next.role() == ReplicaRole::Leader;
     assert!(world.until(Duration::from_millis(50), leads), "no support has to run out");
     put(&mut world, new, 11, "a").unwrap().unwrap();
     assert_eq!(get(&mut world, new, 11), Some(Some("a".to_owned())));
@@ -60,8 +60,8 @@ fn leadership_is_handed_over_without_a_wait() {
 fn an_orderly_stop_hands_leadership_over_within_milliseconds() {
     for seed in seeds(4) {
         let (mut world, leader) = World::with_leader(seed);
-        let term = world.partition(leader).term();
-        assert!(term.is_some(), "seed={seed}");
+        let tenure = world.partition(leader).tenure();
+        assert!(tenure.is_some(), "seed={seed}");
         world.schedule.instant_disks = true;
         assert_eq!(world.shard(leader).hand_over(), 1, "seed={seed}");
         let asked = world.partition(leader);
@@ -69,7 +69,7 @@ fn an_orderly_stop_hands_leadership_over_within_milliseconds() {
         let next = world.run(Duration::from_millis(20), led).flatten();
         assert!(next.is_some_and(|id| id.0 as usize != leader + 1), "seed={seed}: {next:?}");
         assert_eq!(world.shard(leader).hand_over(), 0, "seed={seed}: it leads no more");
-        assert_eq!(world.partition(leader).term(), None, "seed={seed}");
+        assert_eq!(world.partition(leader).tenure(), None, "seed={seed}");
     }
 }
 
@@ -84,12 +84,12 @@ fn no_member_waits_for_a_leader_that_was_dropped_from_its_shard() {
 }
 
 #[test]
-fn a_write_bound_to_a_term_is_not_made_in_another() {
+fn a_write_bound_to_a_tenure_is_not_made_in_another() {
     let (mut world, leader) = World::with_leader(3);
     let partition = world.partition(leader);
-    let term = partition.term();
+    let tenure = partition.tenure();
     let write = move |partition: Rc<TestPartition>| async move {
-        let options = WriteOptions { term, ..WriteOptions::default() };
+        let options = WriteOptions { tenure, ..WriteOptions::default() };
         partition.write(&[11], Change::Put(&item("x")), options).await.map(drop)
     };
     let made = world.run(Duration::from_secs(5), write(partition.clone())).unwrap();
@@ -100,7 +100,7 @@ fn a_write_bound_to_a_term_is_not_made_in_another() {
     let others: Vec<usize> = (0..3).filter(|&core| core != leader).collect();
     let back = world.until(Duration::from_secs(30), |world| {
         others.iter().for_each(|&core| world.partition(core).transfer(Some(descriptor(leader).member)));
-        world.partition(leader).term().is_some()
+        world.partition(leader).tenure().is_some()
     });
     assert!(back);
     let refused = world.run(Duration::from_secs(5), write(partition)).unwrap();

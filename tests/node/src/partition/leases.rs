@@ -37,8 +37,7 @@ fn a_deposed_leader_answers_no_strong_read() {
         });
         let new = loop {
             world.pass(Duration::from_millis(50));
-            let leads =
-                |core: &usize| *core != old && world.partition(*core).standing() == ReplicaRole::Leader;
+            let leads = |core: &usize| *core != old && world.partition(*core).role() == ReplicaRole::Leader;
             if let Some(new) = (0..3).find(leads) {
                 break new;
             }

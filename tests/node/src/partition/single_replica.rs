@@ -402,7 +402,7 @@ fn a_sole_replica_with_lost_records_is_rejected_until_the_loss_is_accepted() {
     assert!(matches!(again, Err(CreateError::Forgotten { .. })), "{again:?}");
     runtime.block_on(&disk, shard.accept_loss(ID)).unwrap();
     let twice = runtime.block_on(&disk, shard.accept_loss(ID));
-    assert!(matches!(twice, Err(RecoverError::Whole(ID))), "{twice:?}");
+    assert!(matches!(twice, Err(RecoverError::Intact(ID))), "{twice:?}");
 
     // Only the lost write is missing. The partition accepts writes and is intact after every later restart.
     let partition = shard.serving(ID, GENERATION).unwrap();

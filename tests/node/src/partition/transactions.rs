@@ -162,7 +162,7 @@ fn a_transaction_in_one_partition_is_one_entry_and_is_made_once() {
     assert!((10..20).all(|key| found(&mut world, leader, key).as_deref() == Some("a")));
 
     let again = prepare(&mut world, leader, &ten);
-    assert!(matches!(again, Ok(PrepareOutcome::Before)), "{again:?}");
+    assert!(matches!(again, Ok(PrepareOutcome::AlreadyCommitted)), "{again:?}");
     let other = prepare(&mut world, leader, &Message { request: (1, 2), ..ten });
     assert!(matches!(other, Ok(PrepareOutcome::OtherRequest)), "{other:?}");
 
@@ -295,7 +295,7 @@ fn a_request_that_is_in_flight_is_not_begun_again() {
     let again = Message { number: 2, ..first };
     assert!(matches!(prepare(&mut world, leader, &again), Ok(PrepareOutcome::InProgress)));
     finish(&mut world, leader, 1, true);
-    assert!(matches!(prepare(&mut world, leader, &again), Ok(PrepareOutcome::Before)));
+    assert!(matches!(prepare(&mut world, leader, &again), Ok(PrepareOutcome::AlreadyCommitted)));
 }
 
 #[test]
@@ -376,7 +376,7 @@ fn repeated_behind_a_split(mutants: &'static [Mutant]) -> PrepareOutcome {
 #[test]
 fn a_child_inherits_the_request_tokens_of_its_items() {
     let result = repeated_behind_a_split(&[]);
-    assert!(matches!(result, PrepareOutcome::Before), "{result:?}");
+    assert!(matches!(result, PrepareOutcome::AlreadyCommitted), "{result:?}");
     // It is written twice.
     let result = repeated_behind_a_split(&[mutants::TOKEN_LEFT_BEHIND]);
     assert!(matches!(result, PrepareOutcome::Done(_)), "{result:?}");
@@ -451,7 +451,7 @@ fn finish_at_deposed_leader(mutants: &'static [Mutant]) -> Result<(), WriteError
     let message = Message::new(&world, 1, false, put_all(11..12, "new"));
     assert!(matches!(prepare(&mut world, leader, &message), Ok(PrepareOutcome::Ready(_))));
     let (partition, decided) = (world.partition(deposed), Timestamp(world.runtime.wall_ns()));
-    assert!(partition.term().is_some(), "it knows that it is deposed");
+    assert!(partition.tenure().is_some(), "it knows that it is deposed");
     world
         .run(5 * SECOND, async move { partition.transactions().finish(1, true, decided).await })
         .expect("it is answered")

@@ -120,7 +120,7 @@ impl Transfer {
         let load = Rc::new(Load::default());
         let replicas = (0..3).filter(|&core| self.world.is_up(core));
         let mut replicas = replicas.filter_map(|core| self.world.shard(core).serving(id, GENERATION));
-        let leader = replicas.find(|replica| replica.term().is_some()).unwrap();
+        let leader = replicas.find(|replica| replica.tenure().is_some()).unwrap();
         for client in 0..clients {
             let (load, leader, runtime) = (load.clone(), leader.clone(), self.world.runtime.clone());
             self.world.runtime.spawn(async move {

@@ -40,7 +40,7 @@ fn a_traced_write_reaches_each_disk_and_is_then_applied() {
 /// The member of a group that leads, if there is one.
 fn leading(world: &World, id: PartitionId) -> Option<Rc<TestPartition>> {
     let mut members = (0..3).filter_map(|core| world.shard(core).serving(id, GENERATION));
-    members.find(|member| member.standing() == ReplicaRole::Leader)
+    members.find(|member| member.role() == ReplicaRole::Leader)
 }
 
 #[test]

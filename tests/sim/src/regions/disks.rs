@@ -97,7 +97,7 @@ impl Simulation {
                         row.id,
                         row.table.0,
                         state.member.0,
-                        replica.standing(),
+                        replica.role(),
                         state.applied.0,
                         state.end.0,
                         engine.counts(row.id),

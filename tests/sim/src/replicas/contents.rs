@@ -57,12 +57,12 @@ impl Contents {
     }
 }
 
-/// All rows of a partition, unless its leader term changed meanwhile.
+/// All rows of a partition, unless its tenure changed meanwhile.
 pub async fn all_rows(partition: Rc<Local>, engine: LocalEngine) -> Option<Rows> {
-    let (term, applied) = (partition.term()?, partition.applied().0);
+    let (tenure, applied) = (partition.tenure()?, partition.applied().0);
     let rows = stored_rows(partition.row().id, &engine).await?;
     // What was applied while it was read may be in it or not.
-    let is_sure = partition.term() == Some(term) && partition.serves();
+    let is_sure = partition.tenure() == Some(tenure) && partition.serves();
     is_sure.then_some(Rows { applied, rows })
 }
 

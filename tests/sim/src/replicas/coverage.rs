@@ -107,7 +107,7 @@ impl Replicas {
             }
             if local.serves() {
                 counted.serving.insert(partition);
-            } else if counted.serving.remove(&partition) && local.standing() == ReplicaRole::Leader {
+            } else if counted.serving.remove(&partition) && local.role() == ReplicaRole::Leader {
                 self.outbox.note("lease lapse");
             }
         }

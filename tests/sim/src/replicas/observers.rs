@@ -81,7 +81,7 @@ impl Node {
         } else if let Ok(batch) = decode::<TakeChanges>(request) {
             // A feed has the id of the partition in which it began.
             let feed = PartitionId(batch.feed.into());
-            if let Some(sender) = self.local(feed).filter(|sender| sender.term().is_some()) {
+            if let Some(sender) = self.local(feed).filter(|sender| sender.tenure().is_some()) {
                 assert!(
                     Slot::from(&batch.upto) <= sender.applied(),
                     "feed {feed} sends changes that are not chosen"

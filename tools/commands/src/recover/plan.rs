@@ -203,11 +203,11 @@ impl TablePlan {
                 if let Some(id) = transaction_of(key).filter(|_| range.contains(item.key)) {
                     prepared.entry(id).or_default().insert((self.row.name.clone(), item.key.to_vec()));
                     match history.commit_time(id).map(|_| item.fate) {
-                        Some(CommitAction::Replaced(new)) => {
+                        Some(CommitAction::Replace(new)) => {
                             committed.insert(item.key.into(), Some(Rc::from(new)))
                         }
-                        Some(CommitAction::Goes) => committed.insert(item.key.into(), None),
-                        Some(CommitAction::Stays) | None => None,
+                        Some(CommitAction::Delete) => committed.insert(item.key.into(), None),
+                        Some(CommitAction::Keep) | None => None,
                     };
                 }
                 Ok(())

@@ -110,7 +110,7 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
     async fn scan_clocks(&mut self) {
         let previous = std::mem::take(&mut self.future);
         for partition in
-            self.archiver.context.shard.partitions().iter().filter(|partition| partition.term().is_some())
+            self.archiver.context.shard.partitions().iter().filter(|partition| partition.tenure().is_some())
         {
             self.archiver.context.runtime.yield_if_due().await;
             let (row, clock, now) =
@@ -139,7 +139,7 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
             age < WATERMARK_RETENTION || archiver.context.engine.generation(*id).is_some()
         });
         let mut due = archiver.context.shard.partitions();
-        due.retain(|partition| partition.term().is_some() && !self.sampled.contains(&partition.row().id));
+        due.retain(|partition| partition.tenure().is_some() && !self.sampled.contains(&partition.row().id));
         let future = &self.future;
         let sample = |partition: Rc<Partition<D, R>>| async move {
             archiver.context.runtime.yield_if_due().await;

@@ -123,7 +123,7 @@ impl OrphanCandidates {
     ) -> Vec<(Rc<Partition<D, R>>, OrphanReason)> {
         let mut all = shard.orphan_candidates();
         self.deserted.retain(|&id, &mut generation| {
-            let follower = shard.serving(id, generation).filter(|here| here.term().is_none());
+            let follower = shard.serving(id, generation).filter(|here| here.tenure().is_none());
             follower.map(|follower| all.push(follower)).is_some()
         });
         let present: HashSet<PartitionId> = all.iter().map(|partition| partition.row().id).collect();
@@ -151,7 +151,7 @@ fn due_for_check<D: Disk, R: Runtime>(
     let mut due_for_check = shard.doubted();
     due_for_check.extend(next);
     // A replaced leader has lost its lease, and learns why when it next runs for election.
-    due_for_check.retain(|partition| partition.term().is_none() && !partition.is_removed());
+    due_for_check.retain(|partition| partition.tenure().is_none() && !partition.is_removed());
     due_for_check
 }
 

@@ -384,7 +384,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         change: Change,
         number: u64,
     ) -> Result<(), String> {
-        let (id, term) = (partition.row().id, partition.term());
+        let (id, tenure) = (partition.row().id, partition.tenure());
         let reserve =
             async || partition.membership().reserve_number().await.map_err(|error| error.to_string());
         if change == Change::Settle {
@@ -428,14 +428,14 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             };
             match begun {
                 Ok(()) => break,
-                Err(ProposeError::SwapPending | ProposeError::Full) if partition.term() == term => {
+                Err(ProposeError::SwapPending | ProposeError::Full) if partition.tenure() == tenure => {
                     self.runtime.sleep(JOIN_POLL_INTERVAL).await;
                 }
                 Err(refused) => return Err(swap_fault(&refused).to_owned()),
             }
         }
         let needed = change.required_nodes(&partition.redirect().members);
-        let admitted = self.until_admitted(partition, &descriptors, &needed, term, number).await;
+        let admitted = self.until_admitted(partition, &descriptors, &needed, tenure, number).await;
         admitted.inspect_err(|_| partition.membership().abandon(&descriptors))?;
         if is_unmade {
             // Until the change is proven chosen, the group needs the old member to survive a failure, and it will never
@@ -528,7 +528,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         partition: &Partition<D, R>,
         descriptors: &[ReplicaDescriptor],
         needed: &[NodeId],
-        term: Option<u64>,
+        tenure: Option<u64>,
         number: u64,
     ) -> Result<(), String> {
         let (mut pause, mut seen_ns) = (JOIN_POLL_INTERVAL, self.runtime.now_ns());
@@ -540,7 +540,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             if descriptors.iter().all(|descriptor| members.contains(descriptor.member)) {
                 return Ok(());
             }
-            if partition.term() != term {
+            if partition.tenure() != tenure {
                 return Err("the group's leader has changed".to_owned());
             }
             self.check_current(partition, number)?;

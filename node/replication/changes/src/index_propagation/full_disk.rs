@@ -12,7 +12,7 @@
 use super::rows::{IndexMapper, Rows};
 use super::{DeliveryError, Group, IndexPropagator, ROUNDS_MAX, cursor_after, parse_changes};
 use crate::mutants;
-use crate::rate_limit::Backoff;
+use crate::rate_limit::JobRetry;
 use crate::transport::{Owner, TableRef, Transport, WorkerReply, WorkerRequest};
 use evenkeel_host::join::all;
 use evenkeel_host::{Disk, Runtime, Slicer, Urgency};
@@ -101,7 +101,7 @@ impl<D: Disk, R: Runtime, W: Transport> IndexPropagator<'_, D, R, W> {
         shape: &IndexMapper<'_>,
         cursor: Slot,
         lookahead: &mut Lookahead,
-        pause: &mut Backoff,
+        pause: &mut JobRetry,
     ) {
         let end = self.partition.changelog().feed_end();
         for _ in 0..BLOCKED_WAITS_MAX {
@@ -176,7 +176,7 @@ impl<D: Disk, R: Runtime, W: Transport> IndexPropagator<'_, D, R, W> {
 
     /// Whether an item has a row with this key now; `None` if it cannot be read.
     async fn has_row(&self, shape: &IndexMapper<'_>, key: &[u8], row_key: &[u8]) -> Option<bool> {
-        let image = match self.partition.changelog().applied_item(self.term, key).await {
+        let image = match self.partition.changelog().applied_item(self.tenure, key).await {
             Ok(image) => image,
             // The feed has changes from before a split.
             Err(ReadError::NotOwned(_)) => {

@@ -56,17 +56,17 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// Backfills up to `items_max` more items and returns the progress. Chosen on return.
     pub async fn walk(
         self,
-        term: u64,
+        tenure: u64,
         walk: &Backfill,
         items_max: usize,
     ) -> Result<BackfillProgress, WriteError> {
-        self.backfill_where(term, walk, items_max, &|key, image| is_covered(walk.index, key, image)).await
+        self.backfill_where(tenure, walk, items_max, &|key, image| is_covered(walk.index, key, image)).await
     }
 
     /// The same for the rows that `filter` accepts.
     pub(crate) async fn backfill_where(
         self,
-        term: u64,
+        tenure: u64,
         walk: &Backfill,
         items_max: usize,
         filter: RowFilter<'_>,
@@ -76,23 +76,29 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         let (page, next) = self.rows_from(&walk.from, items_max).await.map_err(WriteError::from_read)?;
         let bytes = page.items.iter().map(|(key, image)| key.len() + image.len()).sum::<usize>() as u64;
         let mut walked = BackfillProgress { next, rows: page.items.len(), bytes, slot: Slot(0) };
-        let (mut rows, mut spent) = (Vec::new(), Cost::default());
+        let mut rows = Vec::new();
+        let mut spent = Cost::default();
         for (key, image) in page.items {
             self.hub().yield_in_loop(&mut spent, Cost::of_read(Some(&image))).await;
-            rows.extend(filter(&key, &image).then_some((key, image)));
+            if filter(&key, &image) {
+                rows.push((key, image));
+            }
         }
-        let careless = self.mutant_enabled(mutants::REFILL_WITHOUT_LATCH);
-        let keys: Vec<Rc<[u8]>> = rows.iter().map(|(key, _)| key.clone()).filter(|_| !careless).collect();
+        let skips_latches = self.mutant_enabled(mutants::REFILL_WITHOUT_LATCH);
+        let keys: Vec<Rc<[u8]>> =
+            if skips_latches { Vec::new() } else { rows.iter().map(|(key, _)| key.clone()).collect() };
         let latches = self.partition.latches.hold_all(&keys).await;
-        let (mut extra, mut entry_bytes) = (ExtraRows::default(), 0);
+        let mut extra = ExtraRows::default();
+        let mut entry_bytes = 0;
         for (key, read) in rows {
             self.partition.hub.runtime.yield_if_due().await;
-            let image = if careless {
+            let image = if skips_latches {
                 Some(read)
             } else {
                 self.partition.newest(&key).await.map_err(WriteError::from_read)?.image
             };
-            let (Some(image), plan) = (image, self.work.newest()) else { continue };
+            let Some(image) = image else { continue };
+            let plan = self.features.newest();
             let table = plan.as_deref().map(|plan| &plan.table);
             let Some(found) = self.found(table, walk.index, &key, &image)? else { continue };
             let found_bytes = found.bytes();
@@ -110,7 +116,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             }
         }
         if entry_bytes > 0 {
-            let proposal = self.partition.propose_many(&[], extra, term)?;
+            let proposal = self.partition.propose_many(&[], extra, tenure)?;
             drop(latches);
             self.partition.lifecycle.chosen(proposal).await?;
             walked.slot = proposal.slot;
@@ -124,7 +130,8 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         from: &[u8],
         most: usize,
     ) -> Result<(Page, Option<Vec<u8>>), ReadError> {
-        let (system, from) = (&self.partition.system, from.max(&self.partition.row.lower));
+        let system = &self.partition.system;
+        let from = from.max(&self.partition.row.lower);
         let (begin, end) = match self.partition.global().proposed() {
             Some(_) => bookkeeping_rows(system),
             None => (system.begin().to_vec(), system.end().to_vec()),
@@ -139,12 +146,13 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             // The partition was split, and the right child continues.
             return Ok((Page { items: Vec::new(), more: false }, None));
         }
-        let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
+        let lower = lower.to_vec();
+        let upper = upper.map(<[u8]>::to_vec);
         let rows = RangeQuery { lower, upper, reverse: false, items_max: most, bytes_max: PAGE_BYTES_MAX };
         let page = self.partition.read_rows_in_background(rows).await?;
-        let next = match page.items.last().filter(|_| page.more) {
-            Some((last, _)) => Some([&last[..], &[0]].concat()),
-            None => is_before.then_some(end),
+        let next = match page.items.last() {
+            Some((last, _)) if page.more => Some([&last[..], &[0]].concat()),
+            _ => is_before.then_some(end),
         };
         Ok((page, next))
     }

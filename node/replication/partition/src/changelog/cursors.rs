@@ -25,10 +25,10 @@ use std::rc::Rc;
 /// Maximum cursors per engine read.
 const PAGE_ROWS: usize = 10_000;
 
-/// A partition's feed cursors, as last proposed in this term.
+/// A partition's feed cursors, as last proposed in this tenure.
 #[derive(Default)]
 pub(crate) struct Cursors {
-    /// By feed; `None` until read in this term.
+    /// By feed; `None` until read in this tenure.
     known: RefCell<Option<BTreeMap<u64, Cursor>>>,
 }
 
@@ -54,8 +54,8 @@ pub struct Batch<'a> {
 }
 
 impl Cursors {
-    /// Clears the cache at the start of a term.
-    pub fn begin_term(&self) {
+    /// Clears the cache at the start of a tenure.
+    pub fn begin_tenure(&self) {
         self.known.take();
     }
 
@@ -106,30 +106,30 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         self.partition.backpressure().apply().await?;
         // A partition that does not yet know it belongs to an index would lose its cursors in a split.
         let is_index =
-            self.partition.work.newest().is_some_and(|plan| plan.table.features.role == Role::Index);
+            self.partition.features.newest().is_some_and(|plan| plan.table.features.role == Role::Index);
         if !is_index {
             return Err(NotReady::NotAnIndex.into());
         }
         self.load_cursors().await?;
         // Nothing is awaited from here to the proposal.
-        let known = self.partition.term().zip(self.cursors.of(batch.feed));
-        let Some((term, cursor)) = known else { return Err(self.partition.redirect().into()) };
+        let known = self.partition.tenure().zip(self.cursors.of(batch.feed));
+        let Some((tenure, cursor)) = known else { return Err(self.partition.redirect().into()) };
         let are_deletes = !rows.is_empty() && rows.iter().all(|(_, item)| item.is_none());
         // Once the cursor has moved, a row that was deleted ahead may have been put again.
         let is_in_time = cursor.upto == batch.after || self.mutant_enabled(mutants::LATE_DELETES_APPLIED);
         if batch.upto == batch.after && are_deletes && is_in_time {
-            let proposal = self.partition.propose_all(Source::Upstream, &rows, term)?;
+            let proposal = self.partition.propose_all(Source::Upstream, &rows, tenure)?;
             self.partition.committed(proposal).await?;
             return Ok(cursor.upto);
         }
         let is_next = cursor.upto == batch.after && batch.upto > batch.after;
         if !is_next && !self.mutant_enabled(mutants::CURSOR_IGNORED) {
             if !self.mutant_enabled(mutants::CURSOR_BEFORE_CHOSEN) {
-                self.partition.settled(Some(cursor.at), term).await?;
+                self.partition.settled(Some(cursor.at), tenure).await?;
             }
             return Ok(cursor.upto);
         }
-        let proposal = self.propose_batch(rows, batch, term)?;
+        let proposal = self.propose_batch(rows, batch, tenure)?;
         self.cursors.record(batch.feed, Cursor { upto: batch.upto, at: proposal.slot });
         if !self.mutant_enabled(mutants::CURSOR_BEFORE_CHOSEN) {
             self.partition.committed(proposal).await?;
@@ -142,19 +142,19 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         self,
         rows: Vec<ValidatedWrite<'_>>,
         batch: &Batch<'_>,
-        term: u64,
+        tenure: u64,
     ) -> Result<Proposal, WriteError> {
         let (key, image) = row(&self.partition.system, batch.feed, batch.upto);
         let cursor = (key, Some((image.as_slice().into(), header_of(&image))));
         if self.mutant_enabled(mutants::CURSOR_APART) {
-            self.partition.propose_all(Source::Upstream, &rows, term)?;
-            return self.partition.propose_all(Source::Upstream, &[cursor], term);
+            self.partition.propose_all(Source::Upstream, &rows, tenure)?;
+            return self.partition.propose_all(Source::Upstream, &[cursor], tenure);
         }
         let all: Vec<ValidatedWrite<'_>> = rows.into_iter().chain([cursor]).collect();
-        self.partition.propose_all(Source::Upstream, &all, term)
+        self.partition.propose_all(Source::Upstream, &all, tenure)
     }
 
-    /// Loads the cursors once per term, after all adopted entries are applied.
+    /// Loads the cursors once per tenure, after all adopted entries are applied.
     pub(super) async fn load_cursors(self) -> Result<(), WriteError> {
         if self.cursors.are_loaded() {
             return Ok(());
@@ -164,13 +164,13 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         if self.cursors.are_loaded() {
             return Ok(());
         }
-        let term = self.partition.leader_term()?;
+        let tenure = self.partition.leader_tenure()?;
         let end = self.partition.group.borrow().replica.end().slot;
         if !self.mutant_enabled(mutants::CURSORS_READ_EARLY) {
-            self.partition.lifecycle.chosen(Proposal { slot: end, term }).await?;
+            self.partition.lifecycle.chosen(Proposal { slot: end, tenure }).await?;
         }
         let known = self.read_cursors().await.map_err(WriteError::from_read)?;
-        self.partition.check_term(term)?;
+        self.partition.check_tenure(tenure)?;
         self.cursors.known.replace(Some(known));
         Ok(())
     }
@@ -179,16 +179,21 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         let (mut lower, upper) = self.partition.system.rows(SystemRow::Cursor);
         let mut known = BTreeMap::new();
         loop {
-            let (items_max, bytes_max) = (PAGE_ROWS, usize::MAX);
-            let rows = RangeQuery { lower, upper: Some(upper.clone()), reverse: false, items_max, bytes_max };
+            let rows = RangeQuery {
+                lower,
+                upper: Some(upper.clone()),
+                reverse: false,
+                items_max: PAGE_ROWS,
+                bytes_max: usize::MAX,
+            };
             let page = self.partition.read_rows(rows).await?;
             for (key, image) in &page.items {
                 let (feed, upto) = parse(&self.partition.system, key, image)?;
                 known.insert(feed, Cursor { upto, at: Slot(0) });
             }
-            match page.items.last().filter(|_| page.more) {
-                Some((last, _)) => lower = [&last[..], &[0]].concat(),
-                None => return Ok(known),
+            match page.items.last() {
+                Some((last, _)) if page.more => lower = [&last[..], &[0]].concat(),
+                _ => return Ok(known),
             }
         }
     }

@@ -139,7 +139,8 @@ fn change_of(
     }
     // Given one image, an index needs the other to see that its row is unchanged.
     let index_compares = is_indexed && !changes_index && (needed.old || needed.new);
-    let (all, needs_old) = (Projection::All, needed.old || index_compares);
+    let all = Projection::All;
+    let needs_old = needed.old || index_compares;
     let before = old.map(|item| match (needs_old, changes_index) {
         (true, _) => format.convert_owned(held(item, &all)),
         (false, true) => format.convert_owned(with_placeholders(plan, item, held(item, &plan.global_keys))),
@@ -191,7 +192,8 @@ fn reduced_change(
         let keys = indexes.flat_map(GlobalIndex::row_key_attributes).map(|key| key.name.as_str());
         format.convert_owned(with_placeholders(plan, item, item.project(Some(&keys.collect()))))
     };
-    let (before, after) = (old.map(index_keys), new.map(|item| format.convert_owned(item.project(None))));
+    let before = old.map(index_keys);
+    let after = new.map(|item| format.convert_owned(item.project(None)));
     let change =
         Change { stream: plan.stream(), old: before.as_deref(), ..index_update(key, after.as_deref()) };
     let image = change.encode();
@@ -257,7 +259,8 @@ impl DerivedRows {
                 set_aside(&mut image);
                 Some((row, image))
             };
-            let (before, after) = (old.and_then(row), new.and_then(row));
+            let before = old.and_then(row);
+            let after = new.and_then(row);
             self.indexed_bytes += after.as_ref().map_or(0, |(_, image)| stored_item_bytes(image));
             if before == after {
                 continue;
@@ -320,12 +323,15 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             return Ok(found);
         }
         let features = &plan.table.features;
-        let (format, stored) = (self.partition.item_format(), new);
-        let (old, new) = (old.map(|old| Item::read(old)).transpose()?, new.map(Item::read).transpose()?);
-        let (old, new) = (old.as_ref(), new.as_ref());
+        let format = self.partition.item_format();
+        let stored = new;
+        let old = old.map(|old| Item::read(old)).transpose()?;
+        let new = new.map(Item::read).transpose()?;
+        let old = old.as_ref();
+        let new = new.as_ref();
         found.add_local(plan, key, old, new, format);
         let is_checked = source != Source::Request;
-        if let Some(new) = new.filter(|_| !is_checked) {
+        if !is_checked && let Some(new) = new {
             if let Some(fault) = fault(plan, old, new) {
                 return Err(fault.into());
             }
@@ -357,8 +363,10 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         if new.is_some() && !is_checked {
             self.partition.check_change_bytes(change.as_ref().map_or(0, Vec::len))?;
         }
-        let change =
-            change.filter(|_| !self.mutant_enabled(mutants::CHANGE_LEFT_OUT)).map(|image| (image, None));
+        if self.mutant_enabled(mutants::CHANGE_LEFT_OUT) {
+            change = None;
+        }
+        let change = change.map(|image| (image, None));
         if self.mutant_enabled(mutants::CHANGE_DOUBLED) {
             found.changes.extend(change.clone());
         }
@@ -389,7 +397,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// # Errors
     /// [`WriteError::IndexKey`].
     pub(crate) fn check_types(self, change: ItemChange<'_>, old: Option<&Image>) -> Result<(), WriteError> {
-        let plan = self.work.newest().filter(|plan| plan.has_indexes());
+        let plan = self.features.newest().filter(|plan| plan.has_indexes());
         let (Some(plan), ItemChange::Put(item)) = (plan, change) else { return Ok(()) };
         // Other errors are reported after the condition.
         let Ok(item) = Item::check(item) else { return Ok(()) };
@@ -419,7 +427,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// # Errors
     /// [`WriteError::NotForClients`] and [`WriteError::Behind`].
     pub(crate) fn check_write(self, key: &[u8]) -> Result<bool, WriteError> {
-        let Some(plan) = self.work.newest() else { return Ok(false) };
+        let Some(plan) = self.features.newest() else { return Ok(false) };
         if plan.is_index() {
             return Err(WriteError::NotForClients);
         }
@@ -428,7 +436,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             return Err(ItemError::Malformed("the key is reserved for a system row".to_owned()).into());
         }
         let features = &plan.table.features;
-        if let Some(lagging) = self.work.lagging(|| self.hub().runtime.now_ns()) {
+        if let Some(lagging) = self.features.lagging(|| self.hub().runtime.now_ns()) {
             let index = features.global.iter().find(|index| index.table == lagging);
             return Err(WriteError::Behind(index.map_or_else(String::new, |index| index.name.clone())));
         }

@@ -1,5 +1,5 @@
 //! The table features in effect on a leader, from the newest table row in its log, applied or not. Every entry of a
-//! term thus derives its rows by the same rules, regardless of the previous leader.
+//! tenure thus derives its rows by the same rules, regardless of the previous leader.
 
 use super::lag::{Lag, Obstacle};
 use crate::format::features::StoredTable;
@@ -15,7 +15,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// The features active in this term.
+/// The features active in this tenure.
 #[derive(Default)]
 pub(crate) struct ActiveFeatures {
     newest: RefCell<Option<Rc<FeaturePlan>>>,
@@ -50,12 +50,12 @@ pub struct FeaturePlan {
 /// The leader's feed state, as last proposed.
 #[derive(Default)]
 struct Feed {
-    /// Whether the head has been read in this term.
+    /// Whether the head has been read in this tenure.
     is_read: bool,
     head: Option<Head>,
     /// No entry after this slot has changes.
     end: Slot,
-    /// The slot of the last entry of this term that discards stream records.
+    /// The slot of the last entry of this tenure that discards stream records.
     last_discard: Slot,
     lag: Lag,
 }
@@ -76,7 +76,8 @@ fn key_of(index: &GlobalIndex) -> impl Iterator<Item = &str> {
 impl FeaturePlan {
     /// Precomputes what each item write needs.
     pub(crate) fn new(table: TableRow, slot: Slot) -> FeaturePlan {
-        let (schema, features) = (&table.schema, &table.features);
+        let schema = &table.schema;
+        let features = &table.features;
         let own = || names([&schema.partition].into_iter().chain(&schema.sort));
         let local = features.local.iter().map(|index| {
             let held = projected(&index.projection, own().chain([index.sort.name.as_str()]));
@@ -162,8 +163,8 @@ impl ActiveFeatures {
         self.newest.borrow().clone()
     }
 
-    /// Starts a term. `newest` is the last table row in the log with its slot, and `end` is the log's last slot.
-    pub fn begin_term(&self, newest: Option<(Slot, Rc<StoredTable>)>, end: Slot) {
+    /// Starts a tenure. `newest` is the last table row in the log with its slot, and `end` is the log's last slot.
+    pub fn begin_tenure(&self, newest: Option<(Slot, Rc<StoredTable>)>, end: Slot) {
         self.feed.replace(newest.is_some().then(|| Box::new(Feed { end, ..Feed::default() })));
         self.newest.replace(None);
         if let Some((slot, known)) = newest {
@@ -184,7 +185,7 @@ impl ActiveFeatures {
         act(self.feed.borrow_mut().get_or_insert_default())
     }
 
-    /// The head as last proposed, if any. `None` until it is read in this term.
+    /// The head as last proposed, if any. `None` until it is read in this tenure.
     pub(crate) fn head(&self) -> Option<Option<Head>> {
         let feed = self.feed.borrow();
         feed.as_ref().filter(|feed| feed.is_read).map(|feed| feed.head.clone())
@@ -194,7 +195,7 @@ impl ActiveFeatures {
         self.with_feed(|feed| (feed.is_read, feed.head) = (true, head));
     }
 
-    /// The feed report, if there is a feed. `None` until the head is read in this term.
+    /// The feed report, if there is a feed. `None` until the head is read in this tenure.
     pub(crate) fn report(&self) -> Option<Option<FeedReport>> {
         let feed = self.feed.borrow();
         feed.as_ref().filter(|feed| feed.is_read).map(|feed| feed.report())
@@ -302,29 +303,29 @@ mod tests {
 
     #[test]
     fn a_table_without_features_derives_no_rows() {
-        let work = ActiveFeatures::default();
-        assert!(!work.derives_rows());
-        work.set(plan(Vec::new()));
-        assert!(work.derives_rows(), "there is a local index");
+        let active = ActiveFeatures::default();
+        assert!(!active.derives_rows());
+        active.set(plan(Vec::new()));
+        assert!(active.derives_rows(), "there is a local index");
         let mut row = table(6).row.clone();
         row.features.expiry = None;
-        work.set(FeaturePlan::new(row, Slot(5)));
-        assert!(work.is_any() && !work.derives_rows());
+        active.set(FeaturePlan::new(row, Slot(5)));
+        assert!(active.is_any() && !active.derives_rows());
     }
 
     #[test]
     fn a_backfill_completes_when_its_last_change_is_acknowledged() {
-        let work = ActiveFeatures::default();
-        work.set(plan(vec![global(8, "a", Projection::All)]));
-        assert_eq!(work.report(), None, "the head was not read");
+        let active = ActiveFeatures::default();
+        active.set(plan(vec![global(8, "a", Projection::All)]));
+        assert_eq!(active.report(), None, "the head was not read");
         let sent = IndexCursor { index: TableId(8), since: Slot(3), upto: Slot(4), filled: Slot(0) };
         for (filled, upto, is_filled) in [(0, 9, false), (7, 6, false), (7, 7, true)] {
-            work.set(plan(Vec::new()));
-            work.set(plan(vec![global(8, "a", Projection::All)]));
+            active.set(plan(Vec::new()));
+            active.set(plan(vec![global(8, "a", Projection::All)]));
             let sent = IndexCursor { filled: Slot(filled), ..sent };
-            work.set_head(Some(Head { sent: vec![sent], ..Head::default() }));
-            work.record_sent(TableId(8), Slot(upto), 0);
-            let report = work.report().flatten().expect("there is a head");
+            active.set_head(Some(Head { sent: vec![sent], ..Head::default() }));
+            active.record_sent(TableId(8), Slot(upto), 0);
+            let report = active.report().flatten().expect("there is a head");
             assert_eq!(report.sent, [(TableId(8), Slot(upto), is_filled)]);
         }
     }

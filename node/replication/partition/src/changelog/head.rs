@@ -65,7 +65,8 @@ pub(crate) fn updated(
     features: &TableFeatures,
     stamp: EntryStamp,
 ) -> Option<Head> {
-    let (old_stream, stream) = (streams_since(before), streams_since(features));
+    let old_stream = streams_since(before);
+    let stream = streams_since(features);
     let needs_one = features.followed().next().is_some() || stream.is_some() || features.expiry.is_some();
     let first = || Head { feed: own.id.0, begins: stamp.slot, ..Head::default() };
     let mut head = head.or_else(|| needs_one.then(first))?;

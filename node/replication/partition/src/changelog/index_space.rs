@@ -16,21 +16,21 @@ use evenkeel_model::compact::Item;
 impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// Records whether a partition of a global index is full.
     pub fn record_full(self, index: TableId, is_full: bool) {
-        self.work.record_full(index, is_full);
+        self.features.record_full(index, is_full);
     }
 
     /// An item as of the applied slot, even if the partition does not serve clients.
     ///
     /// # Errors
-    /// [`ReadError::NotOwned`] if a split has moved the key, or the term has ended.
-    pub async fn applied_item(self, term: u64, key: &[u8]) -> Result<Option<Image>, ReadError> {
+    /// [`ReadError::NotOwned`] if a split has moved the key, or the tenure has ended.
+    pub async fn applied_item(self, tenure: u64, key: &[u8]) -> Result<Option<Image>, ReadError> {
         if !self.partition.row.owns(key) {
             return Err(ReadError::NotOwned(self.id()));
         }
         let image = self.engine().reader().get(self.id(), key).await;
         let image = image.map_err(|error| self.partition.repair().read_error(error))?;
         // An item must not seem absent because this replica has given up its data meanwhile.
-        self.partition.check_term(term)?;
+        self.partition.check_tenure(tenure)?;
         self.partition.has_content()?;
         Ok(image)
     }
@@ -56,7 +56,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
 
     /// Rejects the next page of an index's backfill. The index keeps its reserve for the writes of clients.
     pub(super) fn check_backfill_space(self, index: TableId) -> Result<(), WriteError> {
-        let Some(plan) = self.work.newest() else { return Ok(()) };
+        let Some(plan) = self.features.newest() else { return Ok(()) };
         if let Some(index) = plan.table.features.followed().find(|followed| followed.table == index)
             && let Some(obstacle) = self.obstacle(index)
         {
@@ -66,7 +66,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     }
 
     fn obstacle(self, index: &GlobalIndex) -> Option<Obstacle> {
-        self.work.obstacle(index.table, || self.hub().runtime.now_ns())
+        self.features.obstacle(index.table, || self.hub().runtime.now_ns())
     }
 }
 

@@ -14,7 +14,7 @@ const STEP_BYTES: u64 = 1024 * 1024;
 /// Maximum steps tracked. By then writes are rejected, except those exempt from throttling.
 const STEPS_MAX: usize = 4 * (LAG_BYTES_MAX / STEP_BYTES) as usize;
 
-/// The changes written in this term, and each index's progress.
+/// The changes written in this tenure, and each index's progress.
 #[derive(Default)]
 pub(crate) struct Lag {
     /// Bytes of all changes.
@@ -64,7 +64,8 @@ pub(crate) enum Obstacle {
 
 impl Lag {
     pub fn track(&mut self, indexes: impl Iterator<Item = TableId>) {
-        let (mut known, bytes) = (std::mem::take(&mut self.indexes), self.bytes);
+        let mut known = std::mem::take(&mut self.indexes);
+        let bytes = self.bytes;
         let next = indexes.map(|index| match known.iter().position(|known| known.index == index) {
             Some(at) => known.swap_remove(at),
             None => IndexProgress { index, upto: Slot(0), bytes, unsent_bytes: 0, space: Space::Available },
@@ -78,7 +79,8 @@ impl Lag {
             return;
         }
         assert!(slot >= self.end, "changes are proposed in log order");
-        (self.bytes, self.end) = (self.bytes + bytes, slot);
+        self.bytes += bytes;
+        self.end = slot;
         if self.bytes - self.stepped_bytes >= STEP_BYTES && self.steps.len() < STEPS_MAX {
             self.steps.push_back(Step { slot, bytes: self.bytes, at_ns: now_ns });
             self.stepped_bytes = self.bytes;
@@ -88,7 +90,8 @@ impl Lag {
     /// Records that an index has all changes up to a slot.
     pub fn advance(&mut self, index: TableId, upto: Slot, unsent_bytes: u64) {
         let Some(reached) = self.indexes.iter_mut().find(|reached| reached.index == index) else { return };
-        (reached.upto, reached.unsent_bytes) = (reached.upto.max(upto), unsent_bytes);
+        reached.upto = reached.upto.max(upto);
+        reached.unsent_bytes = unsent_bytes;
         if matches!(reached.space, Space::Recovering(end) if upto >= end) {
             reached.space = Space::Available;
         }

@@ -54,15 +54,16 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// The shards of the latest or a replaced stream, and an upper bound on the slot of its last record. Both are chosen:
     /// a reader never returns to a shard that it has seen end.
     pub async fn stream_shards(self, stream: u64) -> Result<(Vec<StreamShard>, Slot), ReadError> {
-        let term = self.partition.readable().await?;
-        let mut head = self.head(term).await?;
-        let latest = self.work.newest().and_then(|plan| Some((plan.table.features.stream?.since, plan.slot)));
+        let tenure = self.partition.readable().await?;
+        let mut head = self.head(tenure).await?;
+        let latest =
+            self.features.newest().and_then(|plan| Some((plan.table.features.stream?.since, plan.slot)));
         let bounds =
             head.iter().flat_map(|head| &head.shards).map(|shard| shard.ends.unwrap_or(shard.begins));
         let slot = bounds.chain(latest.map(|(_, slot)| slot)).max().unwrap_or_default();
         let end = self.feed_end().min(self.partition.applied());
         if slot > self.partition.applied()
-            && self.partition.lifecycle.chosen(Proposal { slot, term }).await.is_err()
+            && self.partition.lifecycle.chosen(Proposal { slot, tenure }).await.is_err()
         {
             return Err(self.partition.redirect().into());
         }
@@ -71,15 +72,15 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             let decoded = image.map(|image| Head::decode(&image)).transpose();
             head = decoded.map_err(|error| ItemError::Malformed(error.to_string()))?;
         }
-        self.partition.still_readable(term).await?;
+        self.partition.still_readable(tenure).await?;
         Ok((head.map(|head| head.shards).unwrap_or_default(), end))
     }
 
     /// Closes the open shard and opens its child. Chosen on return.
-    pub async fn rotate_shard(self, term: u64) -> Result<(), WriteError> {
+    pub async fn rotate_shard(self, tenure: u64) -> Result<(), WriteError> {
         let key = self.head_key();
         let latch = self.partition.latches.hold(&key).await;
-        let Some(mut head) = self.head(term).await.map_err(WriteError::from_read)? else { return Ok(()) };
+        let Some(mut head) = self.head(tenure).await.map_err(WriteError::from_read)? else { return Ok(()) };
         self.partition.check_open()?;
         let proposed =
             self.partition.propose_next(&mut self.partition.group.borrow_mut(), |slot, timestamp| {
@@ -89,15 +90,16 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
                 Entry { slot, timestamp, operations, ..Entry::default() }
             });
         let slot = proposed.map_err(|refused| self.partition.propose_error(refused))?;
-        self.work.set_head(Some(head));
+        self.features.set_head(Some(head));
         drop(latch);
-        self.partition.lifecycle.chosen(Proposal { slot, term }).await
+        self.partition.lifecycle.chosen(Proposal { slot, tenure }).await
     }
 
     /// Deletes the shard lists of the streams that were replaced before this time.
-    pub async fn delete_replaced_streams(self, term: u64, before_ms: u64) -> Result<(), WriteError> {
+    pub async fn delete_replaced_streams(self, tenure: u64, before_ms: u64) -> Result<(), WriteError> {
         loop {
-            let (lower, upper) = (self.replaced_key(0), Some(self.replaced_key(u64::MAX)));
+            let lower = self.replaced_key(0);
+            let upper = Some(self.replaced_key(u64::MAX));
             let query =
                 RangeQuery { lower, upper, reverse: false, items_max: DELETES_MAX, bytes_max: usize::MAX };
             let page = self.partition.read_rows(query).await.map_err(WriteError::from_read)?;
@@ -106,50 +108,50 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             if delete.is_empty() {
                 return Ok(());
             }
-            self.commit_rows(term, ExtraRows { delete, ..ExtraRows::default() }).await?;
+            self.commit_rows(tenure, ExtraRows { delete, ..ExtraRows::default() }).await?;
         }
     }
 
     /// Records that the stream records before this position are about to be trimmed, so that later leaders know it.
-    pub async fn save_trim_point(self, term: u64, point: FeedPosition) -> Result<(), WriteError> {
-        let proposal = self.propose_trim_point(term, point).await?;
+    pub async fn save_trim_point(self, tenure: u64, point: FeedPosition) -> Result<(), WriteError> {
+        let proposal = self.propose_trim_point(tenure, point).await?;
         self.partition.lifecycle.chosen(proposal).await
     }
 
-    async fn propose_trim_point(self, term: u64, point: FeedPosition) -> Result<Proposal, WriteError> {
+    async fn propose_trim_point(self, tenure: u64, point: FeedPosition) -> Result<Proposal, WriteError> {
         let key = self.trim_point_key();
         // Expiry and a discard may both move the point. If it moved back, discarded records would reappear.
         let _latch = self.partition.latches.hold(&key).await;
         let point = point.max(self.trim_point().await.map_err(WriteError::from_read)?);
         let put = vec![(key.to_vec(), system_row_image(&point.to_bytes()))];
-        self.partition.propose_many(&[], ExtraRows { put, ..ExtraRows::default() }, term)
+        self.partition.propose_many(&[], ExtraRows { put, ..ExtraRows::default() }, tenure)
     }
 
     /// Discards the applied records of all streams by moving the trim point past them, and returns that point. Chosen
     /// on return. The trimmer of this or a later leader deletes the records once every index and region has them.
     pub async fn discard_records(self) -> Result<FeedPosition, WriteError> {
-        let term = self.partition.readable().await.map_err(WriteError::from_read)?;
-        if self.work.newest().is_none_or(|plan| plan.is_index()) {
+        let tenure = self.partition.readable().await.map_err(WriteError::from_read)?;
+        if self.features.newest().is_none_or(|plan| plan.is_index()) {
             return Ok(FeedPosition::default());
         }
-        let Some(point) = self.records_end(term).await.map_err(WriteError::from_read)? else {
+        let Some(point) = self.records_end(tenure).await.map_err(WriteError::from_read)? else {
             return Ok(FeedPosition::default());
         };
-        let proposal = self.propose_trim_point(term, point).await?;
-        self.work.record_discard(proposal.slot);
+        let proposal = self.propose_trim_point(tenure, point).await?;
+        self.features.record_discard(proposal.slot);
         self.partition.lifecycle.chosen(proposal).await?;
         Ok(point)
     }
 
-    /// The slot of this term's last [discard](Self::discard_records), or 0.
+    /// The slot of this tenure's last [discard](Self::discard_records), or 0.
     pub fn last_discard(self) -> Slot {
-        self.work.last_discard()
+        self.features.last_discard()
     }
 
     /// The position after the last applied stream record, if there is one. A later position would tell the readers that
     /// have every record that they missed some.
-    async fn records_end(self, term: u64) -> Result<Option<FeedPosition>, ReadError> {
-        let Some(head) = self.head(term).await? else { return Ok(None) };
+    async fn records_end(self, tenure: u64) -> Result<Option<FeedPosition>, ReadError> {
+        let Some(head) = self.head(tenure).await? else { return Ok(None) };
         // Changes that are only for indexes pile up behind the records of a disabled stream.
         let last_slot = head.shards.last().and_then(|shard| shard.ends).unwrap_or(self.partition.applied());
         let key = |position: FeedPosition| self.partition.system.key(SystemRow::Change, &position.to_bytes());
@@ -161,7 +163,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             bytes_max: usize::MAX,
         };
         let page = self.partition.read_rows(query).await?;
-        self.partition.still_readable(term).await?;
+        self.partition.still_readable(tenure).await?;
         let is_record = |image: &[u8]| Change::parse(image).is_some_and(|(_, change)| change.stream != 0);
         if let Some((key, _)) = page.items.iter().find(|(_, image)| is_record(image)) {
             return Ok(Some(self.position_of(key)?.successor()));
@@ -188,7 +190,8 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// binary search.
     pub async fn seek(self, at_ms: u64) -> Result<FeedPosition, ReadError> {
         self.partition.readable().await?;
-        let (mut low, mut high) = (self.changes_start().slot, self.partition.applied().next());
+        let mut low = self.changes_start().slot;
+        let mut high = self.partition.applied().next();
         while at_ms > 0 && low < high {
             let middle = Slot(low.0.midpoint(high.0));
             match self.stored_changes(FeedPosition::first_of(middle), 1, 0).await?.rows.first() {
@@ -200,18 +203,18 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     }
 
     /// Deletes a page of a deleted table's items, with their local index rows. Returns their size and the next key.
-    pub async fn purge_items(self, term: u64, from: &[u8]) -> Result<(u64, Option<Vec<u8>>), WriteError> {
+    pub async fn purge_items(self, tenure: u64, from: &[u8]) -> Result<(u64, Option<Vec<u8>>), WriteError> {
         assert!(self.partition.is_deleted(), "only a deleted table is purged");
         let (page, next) = self.rows_from(from, DELETES_MAX).await.map_err(WriteError::from_read)?;
         let delete: Vec<_> = page.items.iter().map(|(key, _)| key.to_vec()).collect();
         if !delete.is_empty() {
-            self.commit_rows(term, ExtraRows { delete, ..ExtraRows::default() }).await?;
+            self.commit_rows(tenure, ExtraRows { delete, ..ExtraRows::default() }).await?;
         }
         Ok((page.items.iter().map(|(key, image)| (key.len() + image.len()) as u64).sum(), next))
     }
 
-    async fn commit_rows(self, term: u64, rows: ExtraRows) -> Result<(), WriteError> {
-        let proposal = self.partition.propose_many(&[], rows, term)?;
+    async fn commit_rows(self, tenure: u64, rows: ExtraRows) -> Result<(), WriteError> {
+        let proposal = self.partition.propose_many(&[], rows, tenure)?;
         self.partition.lifecycle.chosen(proposal).await
     }
 }

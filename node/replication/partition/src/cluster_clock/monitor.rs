@@ -74,7 +74,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// Maintains the cluster time for as long as it is polled. `read_clock` requests another shard's wall clock.
     pub async fn monitor_clock(&self, read_clock: impl AsyncFn(ShardAddr) -> Option<u64>) {
-        let (hub, clock) = (&self.core.hub, self.clock());
+        let hub = &self.core.hub;
+        let clock = self.clock();
         let runtime = &hub.runtime;
         if runtime.mutant_enabled(mutants::LOCAL_CLOCK_TRUSTED) {
             return;
@@ -83,7 +84,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
             let sent_ns = runtime.now_ns();
             Some(Sample { wall_ns: read_clock(peer).await?, sent_ns, received_ns: runtime.now_ns() })
         };
-        let (mut poll_ns, mut scan) = (0, Scan::default());
+        let mut poll_ns = 0;
+        let mut scan = Scan::default();
         let report = self.health().retry(Job::Clock, None);
         clock.update(runtime.wall_ns(), runtime.now_ns(), &[]);
         loop {
@@ -106,8 +108,9 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     fn scan_clocks(&self, scan: &mut Scan) {
-        let (partitions, now_ns) = (self.in_turn(scan.cursor, PARTITIONS_PER_CHECK), self.wall_ns());
-        let led = partitions.iter().filter(|partition| partition.term().is_some());
+        let partitions = self.in_turn(scan.cursor, PARTITIONS_PER_CHECK);
+        let now_ns = self.wall_ns();
+        let led = partitions.iter().filter(|partition| partition.tenure().is_some());
         let leads =
             led.map(|partition| (partition.last_timestamp().0.saturating_sub(now_ns), partition.row().id));
         scan.furthest = scan.furthest.max(leads.max());

@@ -37,7 +37,7 @@ pub(crate) enum EntryMetadata<'a> {
     /// A write's token, and what its response must contain.
     Token(TokenMetadata<'a>),
     /// A consistency point: a flush must end here.
-    Mark,
+    ConsistencyPoint,
     /// The settings of the table from here on.
     Settings(PartitionSettings),
     /// The log ends here, and the child partitions take over.
@@ -71,7 +71,7 @@ impl<'a> EntryMetadata<'a> {
                 to.raw(&[TOKEN, VERSION]);
                 token.write(&mut to);
             }
-            EntryMetadata::Mark => to.raw(&[MARK, VERSION]),
+            EntryMetadata::ConsistencyPoint => to.raw(&[MARK, VERSION]),
             EntryMetadata::Settings(known) => {
                 to.raw(&[SETTINGS, settings::VERSION]);
                 settings::write(known, &mut to);
@@ -88,16 +88,16 @@ impl<'a> EntryMetadata<'a> {
                 to.raw(&[GLOBAL, VERSION]);
                 state.write(&mut to);
             }
-            EntryMetadata::TxnState(standing) => {
+            EntryMetadata::TxnState(txn_state) => {
                 to.raw(&[TXN_STATE, VERSION]);
-                standing.write(&mut to);
-                to.u64(standing.decided.0);
+                txn_state.write(&mut to);
+                to.u64(txn_state.decided.0);
             }
         }
         Entry {
             note: to.bytes,
             has_kind: true,
-            lasting: !matches!(self, EntryMetadata::Token(_) | EntryMetadata::Mark),
+            lasting: !matches!(self, EntryMetadata::Token(_) | EntryMetadata::ConsistencyPoint),
             ..Entry::default()
         }
     }
@@ -111,10 +111,10 @@ impl<'a> EntryMetadata<'a> {
             bytes => (if entry.lasting { MEMBERS } else { TOKEN }, VERSION, bytes),
         };
         let mut from = Reader::new(bytes);
-        let note = match (kind, version) {
+        let metadata = match (kind, version) {
             (MEMBERS, VERSION) => Membership::read(&mut from).map(EntryMetadata::Members),
             (TOKEN, VERSION) => TokenMetadata::read(&mut from).map(EntryMetadata::Token),
-            (MARK, VERSION) => Some(EntryMetadata::Mark),
+            (MARK, VERSION) => Some(EntryMetadata::ConsistencyPoint),
             (SETTINGS, settings::VERSION) => settings::read(&mut from).map(EntryMetadata::Settings),
             (SPLIT, VERSION) => Split::read(&mut from).map(|split| EntryMetadata::Split(Box::new(split))),
             (TABLE, VERSION) => {
@@ -125,13 +125,16 @@ impl<'a> EntryMetadata<'a> {
                 GlobalState::read(&mut from).map(|state| EntryMetadata::Global(Rc::new(state)))
             }
             (TXN_STATE, VERSION) => {
-                TransactionState::read(&mut from).zip(from.u64()).map(|(standing, decided)| {
-                    EntryMetadata::TxnState(TransactionState { decided: Timestamp(decided), ..standing })
+                TransactionState::read(&mut from).zip(from.u64()).map(|(txn_state, decided)| {
+                    EntryMetadata::TxnState(TransactionState { decided: Timestamp(decided), ..txn_state })
                 })
             }
             _ => None,
         };
-        note.filter(|_| from.is_empty()).map(Some).ok_or(UnknownMetadata { kind, version })
+        match metadata {
+            Some(metadata) if from.is_empty() => Ok(Some(metadata)),
+            _ => Err(UnknownMetadata { kind, version }),
+        }
     }
 
     pub fn members(entry: &'a Entry) -> Option<Membership> {
@@ -187,9 +190,9 @@ mod tests {
     /// The child rows of a partition with these members.
     fn children() -> [PartitionRow; 2] {
         let descriptors: Vec<ReplicaDescriptor> = members().descriptors().collect();
-        let whole = PartitionRow { id: PartitionId(9), ..PartitionRow::catalogue(descriptors.clone()) };
+        let parent = PartitionRow { id: PartitionId(9), ..PartitionRow::catalogue(descriptors.clone()) };
         let split = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
-        whole.halves(&split, Generation(0x31), &descriptors)
+        parent.halves(&split, Generation(0x31), &descriptors)
     }
 
     fn split() -> EntryMetadata<'static> {
@@ -212,15 +215,15 @@ mod tests {
 
     #[test]
     fn the_bytes_of_entry_metadata_are_frozen() {
-        let standing =
+        let txn_state =
             TransactionState { prepared: 5, has_tokens: true, reserved_bytes: 0, decided: Timestamp(0x0302) };
-        let reserving = TransactionState { reserved_bytes: 0x0504, ..standing };
+        let reserving = TransactionState { reserved_bytes: 0x0504, ..txn_state };
         for (note, frozen) in [
             (EntryMetadata::Members(members()), format!("0101{MEMBERS_BYTES}")),
             (EntryMetadata::Token(token()), format!("0201{TOKEN_BYTES}")),
-            (EntryMetadata::Mark, "0301".to_owned()),
+            (EntryMetadata::ConsistencyPoint, "0301".to_owned()),
             (EntryMetadata::Settings(settings()), format!("0401{SETTINGS_BYTES}")),
-            (EntryMetadata::TxnState(standing), "070105000000010203000000000000".to_owned()),
+            (EntryMetadata::TxnState(txn_state), "070105000000010203000000000000".to_owned()),
             (EntryMetadata::TxnState(reserving), "0701050000000304050000000000000203000000000000".to_owned()),
         ] {
             let entry = note.entry();
@@ -274,7 +277,10 @@ mod tests {
             EntryMetadata::of(&without(bytes(TOKEN_BYTES), false)),
             Ok(Some(EntryMetadata::Token(token())))
         );
-        assert_eq!(EntryMetadata::of(&without(b"mark".to_vec(), false)), Ok(Some(EntryMetadata::Mark)));
+        assert_eq!(
+            EntryMetadata::of(&without(b"mark".to_vec(), false)),
+            Ok(Some(EntryMetadata::ConsistencyPoint))
+        );
     }
 
     #[test]

@@ -32,7 +32,7 @@ const HAS_RESERVATION: u8 = 2;
 pub(crate) struct FeatureState {
     /// The table row, if the table has features.
     pub table: Option<Rc<StoredTable>>,
-    pub standing: TransactionState,
+    pub txn_state: TransactionState,
     /// The replication state, if the table is or was global.
     pub global: Option<Rc<GlobalState>>,
 }
@@ -99,7 +99,7 @@ impl FeatureState {
 
     pub fn needs_workers(&self) -> bool {
         let has_features = |table: &StoredTable| table.row.features.role != Role::Index;
-        self.standing.is_any() || self.table.as_deref().is_some_and(has_features)
+        self.txn_state.is_any() || self.table.as_deref().is_some_and(has_features)
     }
 
     /// The initial state of a child partition. Nothing is prepared at a split.
@@ -107,14 +107,14 @@ impl FeatureState {
         FeatureState {
             table: self.table.clone(),
             global: self.global.clone(),
-            standing: TransactionState { prepared: 0, reserved_bytes: 0, ..self.standing },
+            txn_state: TransactionState { prepared: 0, reserved_bytes: 0, ..self.txn_state },
         }
     }
 
     /// Applies an entry's metadata. Returns whether the leader has new background work.
-    pub fn pass(&mut self, note: &EntryMetadata<'_>) -> bool {
+    pub fn pass(&mut self, metadata: &EntryMetadata<'_>) -> bool {
         let needed_it = self.needs_workers();
-        match note {
+        match metadata {
             EntryMetadata::Table(table) => {
                 let is_newer = |known: &Rc<StoredTable>| known.row.version < table.row.version;
                 if self.table.as_ref().is_none_or(is_newer) {
@@ -122,8 +122,8 @@ impl FeatureState {
                     self.global.take_if(|_| table.is_deleted);
                 }
             }
-            EntryMetadata::TxnState(standing) => {
-                self.standing = TransactionState { decided: Timestamp(0), ..*standing }
+            EntryMetadata::TxnState(txn_state) => {
+                self.txn_state = TransactionState { decided: Timestamp(0), ..*txn_state }
             }
             EntryMetadata::Global(state) => self.global = Some(state.clone()),
             _ => return false,
@@ -134,7 +134,7 @@ impl FeatureState {
     /// Appends it after the settings in an encoded state. Older releases stop reading before it.
     pub fn write(&self, to: &mut Writer) {
         to.u8(if self.global.is_some() { VERSION_GLOBAL } else { VERSION });
-        self.standing.write(to);
+        self.txn_state.write(to);
         to.optional(self.table.as_ref().map(|table| &table.stored[..]));
         if let Some(global) = &self.global {
             global.write(to);
@@ -145,13 +145,13 @@ impl FeatureState {
         match from.u8() {
             None => Some(FeatureState::default()),
             Some(version @ (VERSION | VERSION_GLOBAL)) => {
-                let standing = TransactionState::read(from)?;
+                let txn_state = TransactionState::read(from)?;
                 let table = match from.optional()? {
                     Some(stored) => Some(Rc::new(StoredTable::parse(stored).ok()?)),
                     None => None,
                 };
                 let global = if version == VERSION { None } else { Some(Rc::new(GlobalState::read(from)?)) };
-                Some(FeatureState { table, standing, global })
+                Some(FeatureState { table, txn_state, global })
             }
             Some(_) => None,
         }
@@ -182,42 +182,45 @@ pub(crate) mod tests {
 
     #[test]
     fn the_newest_row_and_last_transaction_state_win() {
-        let mut kept = FeatureState::default();
-        assert!(kept.is_none() && !kept.needs_workers());
-        assert!(kept.pass(&EntryMetadata::Table(table(5))), "there is something to see to");
-        assert!(!kept.pass(&EntryMetadata::Table(table(4))) && !kept.pass(&EntryMetadata::Mark));
-        assert_eq!(kept.table, Some(table(5)));
-        let standing = TransactionState { prepared: 2, has_tokens: true, ..TransactionState::default() };
-        let note = EntryMetadata::TxnState(TransactionState { decided: Timestamp(9), ..standing });
-        kept.pass(&note);
-        assert_eq!(kept.standing, standing, "when something was decided is said of one entry");
-        assert_eq!(crate::decided_in(true, &note.entry().note), Some(Timestamp(9)));
-        let reserving = TransactionState { reserved_bytes: 70, decided: Timestamp(9), ..standing };
+        let mut features = FeatureState::default();
+        assert!(features.is_none() && !features.needs_workers());
+        assert!(features.pass(&EntryMetadata::Table(table(5))), "there is something to see to");
+        assert!(
+            !features.pass(&EntryMetadata::Table(table(4)))
+                && !features.pass(&EntryMetadata::ConsistencyPoint)
+        );
+        assert_eq!(features.table, Some(table(5)));
+        let txn_state = TransactionState { prepared: 2, has_tokens: true, ..TransactionState::default() };
+        let metadata = EntryMetadata::TxnState(TransactionState { decided: Timestamp(9), ..txn_state });
+        features.pass(&metadata);
+        assert_eq!(features.txn_state, txn_state, "when something was decided is said of one entry");
+        assert_eq!(crate::decided_in(true, &metadata.entry().note), Some(Timestamp(9)));
+        let reserving = TransactionState { reserved_bytes: 70, decided: Timestamp(9), ..txn_state };
         let entry = EntryMetadata::TxnState(reserving).entry();
         assert_eq!(crate::decided_in(true, &entry.note), Some(Timestamp(9)));
-        assert_eq!(crate::decided_in(true, &EntryMetadata::Mark.entry().note), None);
-        assert_eq!(kept.for_child().standing, TransactionState { prepared: 0, ..standing });
-        kept.pass(&EntryMetadata::TxnState(TransactionState::default()));
+        assert_eq!(crate::decided_in(true, &EntryMetadata::ConsistencyPoint.entry().note), None);
+        assert_eq!(features.for_child().txn_state, TransactionState { prepared: 0, ..txn_state });
+        features.pass(&EntryMetadata::TxnState(TransactionState::default()));
         assert_eq!(
-            kept,
-            FeatureState { global: None, table: Some(table(5)), standing: TransactionState::default() }
+            features,
+            FeatureState { global: None, table: Some(table(5)), txn_state: TransactionState::default() }
         );
     }
 
     #[test]
     fn feature_state_round_trips_and_rejects_truncation() {
-        let standing = TransactionState { prepared: 7, ..TransactionState::default() };
-        let reserving = TransactionState { reserved_bytes: 70, ..standing };
-        for kept in [
+        let txn_state = TransactionState { prepared: 7, ..TransactionState::default() };
+        let reserving = TransactionState { reserved_bytes: 70, ..txn_state };
+        for features in [
             FeatureState::default(),
-            FeatureState { global: None, table: None, standing },
-            FeatureState { global: None, table: None, standing: reserving },
-            FeatureState { global: None, table: Some(table(5)), standing },
-            FeatureState { global: None, table: Some(table(5)), standing: TransactionState::default() },
+            FeatureState { global: None, table: None, txn_state },
+            FeatureState { global: None, table: None, txn_state: reserving },
+            FeatureState { global: None, table: Some(table(5)), txn_state },
+            FeatureState { global: None, table: Some(table(5)), txn_state: TransactionState::default() },
         ] {
             let mut to = Writer::default();
-            kept.write(&mut to);
-            assert_eq!(FeatureState::read(&mut Reader::new(&to.bytes)), Some(kept));
+            features.write(&mut to);
+            assert_eq!(FeatureState::read(&mut Reader::new(&to.bytes)), Some(features));
             (1..to.bytes.len())
                 .for_each(|end| assert_eq!(FeatureState::read(&mut Reader::new(&to.bytes[..end])), None));
         }

@@ -34,13 +34,19 @@ impl GlobalState {
     }
 
     pub(crate) fn read(from: &mut Reader<'_>) -> Option<GlobalState> {
-        let (global_table, version, replica) = (from.u128()?, from.u64()?, ReplicaId(from.u64()?));
-        let (epoch, closed, horizon) = (from.u64()?, Timestamp(from.u64()?), Timestamp(from.u64()?));
-        let (logged, is_serving) = (Timestamp(from.u64()?), from.u8()? == 1);
-        let (mut peers, mut progress) = (Vec::new(), Vec::new());
+        let global_table = from.u128()?;
+        let version = from.u64()?;
+        let replica = ReplicaId(from.u64()?);
+        let epoch = from.u64()?;
+        let closed = Timestamp(from.u64()?);
+        let horizon = Timestamp(from.u64()?);
+        let logged = Timestamp(from.u64()?);
+        let is_serving = from.u8()? == 1;
+        let mut peers = Vec::new();
+        let mut progress = Vec::new();
         for _ in 0..from.u32()? {
-            let (replica, region) =
-                (ReplicaId(from.u64()?), str::from_utf8(from.prefixed()?).ok()?.to_owned());
+            let replica = ReplicaId(from.u64()?);
+            let region = str::from_utf8(from.prefixed()?).ok()?.to_owned();
             peers.push(Peer { replica, region, round: from.u64()? });
             progress.push(PeerProgress {
                 sent: Slot(from.u64()?),
@@ -72,7 +78,8 @@ mod tests {
         };
         let progress =
             vec![PeerProgress { sent: Slot(10), resync: Some(b"k".to_vec()), notes: b"n".to_vec() }];
-        let (state, mut to) = (GlobalState { config, progress, logged: Timestamp(7) }, Writer::default());
+        let state = GlobalState { config, progress, logged: Timestamp(7) };
+        let mut to = Writer::default();
         state.write(&mut to);
         let mut frozen = [1, 0, 2, 3, 4, 5, 6, 7].map(u64::to_le_bytes).concat();
         frozen.extend(b"\x01\x01\0\0\0\x08\0\0\0\0\0\0\0\x02\0\0\0eu");

@@ -69,17 +69,21 @@ impl Membership {
     }
 
     pub(crate) fn read(from: &mut Reader<'_>) -> Option<Membership> {
-        let (version, id_max, count) = (from.u32()?, MemberId(from.u32()?), from.u32()? as usize);
+        let version = from.u32()?;
+        let id_max = MemberId(from.u32()?);
+        let count = from.u32()? as usize;
         if count > MEMBERS_MAX {
             return None;
         }
-        let (mut members, mut places) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut places = Vec::new();
         for _ in 0..count {
             let id = MemberId(from.u32()?);
             let kind = kind(from.u8()?)?;
             from.u8()?;
             members.push(Member { id, kind });
-            let (shard, node) = (ShardId(from.u16()?), NodeId(from.u32()?));
+            let shard = ShardId(from.u16()?);
+            let node = NodeId(from.u32()?);
             places.push(ShardAddr { node, shard });
         }
         Some(Membership { configuration: Configuration::restore(version, id_max, &members)?, places })

@@ -13,13 +13,13 @@ use std::rc::Rc;
 pub(crate) struct Metadata {
     pub sessions: Sessions,
     pub settings: PartitionSettings,
-    pub kept: FeatureState,
+    pub features: FeatureState,
 }
 
 impl Metadata {
     /// The same without the outcomes of writes, which log replicas do not have.
     pub fn without_sessions(&self) -> Metadata {
-        Metadata { sessions: Sessions::default(), settings: self.settings, kept: self.kept.clone() }
+        Metadata { sessions: Sessions::default(), settings: self.settings, features: self.features.clone() }
     }
 
     pub fn encode(&self, membership: &Membership) -> Rc<[u8]> {
@@ -30,8 +30,8 @@ impl Metadata {
         settings::write(&self.settings, &mut to);
         // Release 412d0969 ignores what follows the features.
         let has_evicted = self.sessions.evicted_bytes() > 0;
-        if has_evicted || !self.kept.is_none() {
-            self.kept.write(&mut to);
+        if has_evicted || !self.features.is_none() {
+            self.features.write(&mut to);
         }
         if has_evicted {
             self.sessions.write_evicted(&mut to);
@@ -42,15 +42,16 @@ impl Metadata {
     /// Earlier releases stored no settings.
     pub fn decode(state: &[u8]) -> Option<(Membership, Metadata)> {
         let mut from = Reader::new(state);
-        let (membership, mut sessions) = (Membership::read(&mut from)?, Sessions::read(&mut from)?);
+        let membership = Membership::read(&mut from)?;
+        let mut sessions = Sessions::read(&mut from)?;
         let settings = match from.u8() {
             None => PartitionSettings::default(),
             Some(settings::VERSION) => settings::read(&mut from)?,
             Some(_) => return None,
         };
-        let kept = FeatureState::read(&mut from)?;
+        let features = FeatureState::read(&mut from)?;
         sessions.read_evicted(&mut from);
-        Some((membership, Metadata { sessions, settings, kept }))
+        Some((membership, Metadata { sessions, settings, features }))
     }
 
     /// Shortens an encoded state by dropping its oldest evicted tokens.

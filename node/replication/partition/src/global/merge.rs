@@ -89,7 +89,7 @@ pub enum MergeError {
 /// A merge in progress.
 struct Merge<'a> {
     batch: &'a RemoteBatch<'a>,
-    term: u64,
+    tenure: u64,
     merged: Merged,
     /// Rows that wait for a transaction.
     locked: Vec<RemoteRow<'a>>,
@@ -121,10 +121,12 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             batch.rows.iter().zip(&items).map(|(row, item)| RemoteRow { item: item.as_deref(), ..*row });
         let rows: Vec<RemoteRow<'_>> = rows.collect();
         self.partition.lead().await?;
-        let (term, transactions) = (self.partition.lifecycle.term(), self.partition.transactions());
+        let tenure = self.partition.lifecycle.tenure();
+        let transactions = self.partition.transactions();
         self.floor_for(batch)?;
         transactions.load_locks().await.map_err(WriteError::from_read)?;
-        let mut merge = Merge { batch, term, merged: Merged::default(), locked: Vec::new(), no_space: None };
+        let mut merge =
+            Merge { batch, tenure, merged: Merged::default(), locked: Vec::new(), no_space: None };
         self.merge_rows(&rows, &mut merge).await?;
         for _ in 0..LOCK_WAITS_MAX {
             let Some(first) = merge.locked.first() else { break };
@@ -136,7 +138,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             return Err(WriteError::Conflict.into());
         }
         // A row may have lost to a write that is not chosen yet.
-        transactions.all_chosen(term).await?;
+        transactions.all_chosen(tenure).await?;
         match merge.no_space {
             Some(error) => Err(error.into()),
             None => Ok(merge.merged),
@@ -179,9 +181,11 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         merge: &mut Merge<'r>,
     ) -> Result<(), MergeError> {
         let size = |row: &RemoteRow<'_>| row.item.map_or(0, <[u8]>::len);
-        let (mut pending_groups, mut pending_bytes) = (0, 0);
+        let mut pending_groups = 0;
+        let mut pending_bytes = 0;
         while !rows.is_empty() {
-            let (mut keys, mut bytes) = (BTreeSet::new(), 0);
+            let mut keys = BTreeSet::new();
+            let mut bytes = 0;
             let fitting = rows.iter().take(LATCHED_MAX).take_while(|row| {
                 bytes += size(row);
                 bytes <= GROUP_BYTES_MAX && keys.insert(row.key)
@@ -192,8 +196,9 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             pending_groups += 1;
             pending_bytes += group.iter().map(size).sum::<usize>();
             if pending_groups >= PENDING_GROUPS_MAX || pending_bytes >= PENDING_BYTES_MAX {
-                self.partition.transactions().all_chosen(merge.term).await?;
-                (pending_groups, pending_bytes) = (0, 0);
+                self.partition.transactions().all_chosen(merge.tenure).await?;
+                pending_groups = 0;
+                pending_bytes = 0;
             }
             self.hub().runtime.yield_if_due().await;
         }
@@ -230,15 +235,17 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         merge: &mut Merge<'r>,
     ) -> Result<(), MergeError> {
         self.partition.backpressure().apply().await?;
-        let (conflicts, locked_count) = (merge.merged.conflicts, merge.locked.len());
+        let conflicts = merge.merged.conflicts;
+        let locked_count = merge.locked.len();
         let bytes =
             rows.iter().map(|row| row.key.len() + row.item.map_or(0, <[u8]>::len)).sum::<usize>() as u64;
-        let (runtime, began_ns) = (&self.hub().runtime, self.hub().runtime.now_ns());
+        let runtime = &self.hub().runtime;
+        let began_ns = self.hub().runtime.now_ns();
         for _ in 0..BUSY_WAITS_MAX {
-            let term = merge.term;
+            let tenure = merge.tenure;
             let has_room = || {
                 !self.partition.is_congested(crate::WriteDemand::Heavy(bytes))
-                    || self.partition.term() != Some(term)
+                    || self.partition.tenure() != Some(tenure)
             };
             let waited = Duration::from_nanos(runtime.now_ns().saturating_sub(began_ns));
             runtime
@@ -262,7 +269,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             // The next attempt finds these rows again.
             merge.merged.conflicts = conflicts;
             merge.locked.truncate(locked_count);
-            self.partition.transactions().all_chosen(merge.term).await?;
+            self.partition.transactions().all_chosen(merge.tenure).await?;
             self.hub().runtime.sleep(BUSY_PAUSE).await;
         }
         Err(WriteError::NotReady(NotReady::MergeContended).into())
@@ -277,7 +284,8 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         // Nothing is awaited from here to the proposals.
         let floor = self.floor_for(merge.batch)?;
         let keeps_ties = self.mutant_enabled(mutants::VERSION_TIE_KEPT);
-        let (mut writes, mut present) = (Vec::new(), Vec::new());
+        let mut writes = Vec::new();
+        let mut present = Vec::new();
         for (row, stored) in rows.iter().zip(stored) {
             let (stored, write) = stored?;
             match stored {
@@ -298,7 +306,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             }
         }
         self.propose_merged(&writes, merge)?;
-        Ok(present.into_iter().try_for_each(|row| self.complete_indexes(row, merge.term))?)
+        Ok(present.into_iter().try_for_each(|row| self.complete_indexes(row, merge.tenure))?)
     }
 
     /// The stored version of a latched key, and the write that would replace it, still without its item.
@@ -328,7 +336,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
                 bytes <= BATCH_BYTES_MAX
             };
             let (entry, rest) = writes.split_at(writes.iter().take_while(fits).count().max(1));
-            self.partition.propose_many(entry, ExtraRows::default(), merge.term)?;
+            self.partition.propose_many(entry, ExtraRows::default(), merge.tenure)?;
             merge.merged.applied += entry.len() as u64;
             writes = rest;
         }
@@ -337,16 +345,19 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
 
     /// Sends global indexes an item whose own entry may have had no room for it in the change. A duplicate row does so too:
     /// a failover can lose this entry alone, and the sender then retries.
-    fn complete_indexes(self, row: &RemoteRow<'_>, term: u64) -> Result<(), WriteError> {
-        // The row may have been converted before this term began.
+    fn complete_indexes(self, row: &RemoteRow<'_>, tenure: u64) -> Result<(), WriteError> {
+        // The row may have been converted before this tenure began.
         let item = row.item.map(|item| self.partition.item_format().convert(item));
         let is_huge = !WriteSize::of(row.key, None, item.as_deref()).fits_any_table();
         let is_indexed = || {
-            self.partition.work.newest().is_some_and(|plan| plan.table.features.followed().next().is_some())
+            self.partition
+                .features
+                .newest()
+                .is_some_and(|plan| plan.table.features.followed().next().is_some())
         };
         if is_huge && is_indexed() {
             let changes = vec![index_update(row.key, item.as_deref()).encode()];
-            self.partition.propose_many(&[], ExtraRows { changes, ..ExtraRows::default() }, term)?;
+            self.partition.propose_many(&[], ExtraRows { changes, ..ExtraRows::default() }, tenure)?;
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         self.active.with(|leader| leader.outgoing_end).unwrap_or_default()
     }
 
-    /// The size of the keys and items of the local writes proposed in this term.
+    /// The size of the keys and items of the local writes proposed in this tenure.
     pub fn outgoing_bytes(self) -> u64 {
         self.active.with(|leader| leader.outgoing_bytes).unwrap_or_default()
     }
@@ -62,12 +62,12 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     /// may be empty although more follow.
     pub async fn outgoing(
         self,
-        term: u64,
+        tenure: u64,
         after: Slot,
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<OutgoingPage, WriteError> {
-        self.partition.check_term(term)?;
+        self.partition.check_tenure(tenure)?;
         let replica = self.state().ok_or(NotReady::NotGlobal)?.config.replica;
         if after >= self.outgoing_end() {
             return Ok(OutgoingPage { upto: after.max(self.partition.applied()), ..OutgoingPage::default() });
@@ -94,11 +94,11 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     /// `None` until the end of its resync is saved, and for an outdated link.
     pub async fn watermark(
         self,
-        term: u64,
+        tenure: u64,
         link: Link,
         acknowledged: Slot,
     ) -> Result<Option<Timestamp>, WriteError> {
-        self.partition.check_term(term)?;
+        self.partition.check_tenure(tenure)?;
         let saved =
             || Some(self.state()?.progress_of(link).filter(|progress| progress.resync.is_none())?.sent);
         let Some(sent) = saved().map(|saved| saved.max(acknowledged)) else { return Ok(None) };

@@ -43,7 +43,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     /// previous step's [`Purged::next`]. Chosen on return.
     pub async fn purge(
         self,
-        term: u64,
+        tenure: u64,
         from: &[u8],
         upto: Timestamp,
         rows_max: usize,
@@ -68,7 +68,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let count = delete.len();
         delete.extend(due.rows.iter().map(|(time, key)| schedule_key(&self.partition.system, *time, key)));
         let proposal =
-            self.partition.propose_many(&[], ExtraRows { delete, ..ExtraRows::default() }, term)?;
+            self.partition.propose_many(&[], ExtraRows { delete, ..ExtraRows::default() }, tenure)?;
         self.active.with(|leader| leader.purged = leader.purged.max(newest.min(leader.state.floor())));
         drop(latches);
         self.partition.lifecycle.chosen(proposal).await?;
@@ -85,12 +85,17 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
 
     /// Counts the tombstones that await a purge, reading at most `count_max` schedule rows.
     pub async fn count_tombstones(self, count_max: usize) -> Result<usize, WriteError> {
-        let (mut count, mut read, mut next) = (0, 0, Some(Vec::new()));
-        while let Some(from) = next.filter(|_| read < count_max) {
+        let mut count = 0;
+        let mut read = 0;
+        let mut next = Some(Vec::new());
+        while let Some(from) = next
+            && read < count_max
+        {
             let page =
                 self.schedule(&from, Timestamp(u64::MAX), COUNT_PAGE_ROWS.min(count_max - read)).await?;
             count += page.rows.iter().filter(|(_, key)| self.partition.row.owns(key)).count();
-            (read, next) = (read + page.rows.len(), page.next);
+            read += page.rows.len();
+            next = page.next;
             self.hub().runtime.yield_if_due().await;
         }
         Ok(count)
@@ -114,7 +119,10 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let rows = page.items.iter().filter_map(|(key, _)| parse_schedule_key(system, key));
         Ok(SchedulePage {
             rows: rows.map(|(time, key)| (time, Rc::from(key))).collect(),
-            next: page.items.last().filter(|_| page.more).map(|(key, _)| [&key[..], &[0]].concat()),
+            next: match page.items.last() {
+                Some((key, _)) if page.more => Some([&key[..], &[0]].concat()),
+                _ => None,
+            },
         })
     }
 }

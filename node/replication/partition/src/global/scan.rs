@@ -42,7 +42,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<VersionedPage, WriteError> {
-        let term = self.partition.readable().await.map_err(WriteError::from_read)?;
+        let tenure = self.partition.readable().await.map_err(WriteError::from_read)?;
         let from = from.max(&self.partition.row.lower);
         let upper = upper.into_iter().chain(self.partition.row.upper.as_deref()).min();
         let is_inside = |key: &[u8]| from <= key && upper.is_none_or(|upper| key < upper);
@@ -64,7 +64,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
                 page.rows.push(VersionedRow { key, version: Version::of(&image)?, item });
             }
         }
-        self.partition.still_readable(term).await.map_err(WriteError::from_read)?;
+        self.partition.still_readable(tenure).await.map_err(WriteError::from_read)?;
         if self.partition.is_deleted() {
             return Err(WriteError::NotOwned(self.id()));
         }
@@ -118,11 +118,16 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
 
     /// Keeps a page from ending between an item key and its tombstone. Returns where the next page starts.
     async fn complete_last_key(self, page: &mut Page) -> Result<Option<Vec<u8>>, ReadError> {
-        let Some((key, image)) = page.items.last().filter(|_| page.more).cloned() else { return Ok(None) };
+        if !page.more {
+            return Ok(None);
+        }
+        let Some((key, image)) = page.items.last().cloned() else { return Ok(None) };
         let mut last = key.to_vec();
         if !is_system_row(&image) {
             last = tombstone_key(&key);
-        } else if let Some(item_key) = item_of_token(&key).filter(|_| deleted_key(&key, &image).is_none()) {
+        } else if let Some(item_key) = item_of_token(&key)
+            && deleted_key(&key, &image).is_none()
+        {
             last = tombstone_key(item_key);
             let stored = self.engine().reader().get(self.id(), &last).await;
             let stored = stored.map_err(|error| self.partition.repair().read_error(error))?;

@@ -68,7 +68,7 @@ impl GlobalState {
         }
         let progress = |link: Link| {
             let link = if ignores_epoch { Link { epoch: self.config.epoch, ..link } } else { link };
-            let known = self.progress_of(link).filter(|_| is_same).cloned();
+            let known = if is_same { self.progress_of(link).cloned() } else { None };
             known.unwrap_or_else(|| {
                 let earlier = self
                     .links()

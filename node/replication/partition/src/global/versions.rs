@@ -51,7 +51,8 @@ impl Versioning {
         timestamp: Timestamp,
         to: &mut Operations,
     ) {
-        let (time, empty) = (self.at(timestamp).time, system_row_image(&[]));
+        let time = self.at(timestamp).time;
+        let empty = system_row_image(&[]);
         let mut tombstone = system_put(tombstone_key(key), &empty, slot, timestamp);
         if let Operation::Put { image, .. } = &mut tombstone {
             self.stamp(image, timestamp);
@@ -91,18 +92,19 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         key: &[u8],
         old: &Image,
     ) -> Result<Option<Versioning>, WriteError> {
-        let expired =
-            Some(Version::of(old)?.time).filter(|_| !self.mutant_enabled(mutants::EXPIRY_BEATS_LATER_WRITE));
+        let time = Version::of(old)?.time;
+        let expired = if self.mutant_enabled(mutants::EXPIRY_BEATS_LATER_WRITE) { None } else { Some(time) };
         let versioning = self.versioning(key, Some(old), true).await?;
         Ok(versioning.map(|versioning| Versioning { expired, ..versioning }))
     }
 
     /// Whether an item is below the floor, so that every write still on its way has a later version time.
     pub(crate) fn is_below_floor(self, item: &[u8]) -> bool {
-        let state =
-            self.proposed().filter(|_| self.has_peers() && !self.mutant_enabled(mutants::TTL_IGNORES_FLOOR));
-        let is_below =
-            state.is_none_or(|state| Version::of(item).is_ok_and(|version| version.time < state.floor()));
+        let Some(state) = self.proposed() else { return true };
+        if !self.has_peers() || self.mutant_enabled(mutants::TTL_IGNORES_FLOOR) {
+            return true;
+        }
+        let is_below = Version::of(item).is_ok_and(|version| version.time < state.floor());
         if !is_below {
             self.request_floor();
         }
@@ -118,7 +120,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     }
 
     fn local(self, item: Option<Version>, tombstone: Option<Version>) -> Option<Versioning> {
-        let stored = item.or(tombstone).filter(|_| !self.mutant_enabled(mutants::LOCAL_WRITE_BLIND));
+        let stored = if self.mutant_enabled(mutants::LOCAL_WRITE_BLIND) { None } else { item.or(tombstone) };
         let time = Timestamp(stored.map_or(0, |stored| stored.time.0.saturating_add(1)));
         let version = Version { time, replica: self.proposed()?.config.replica };
         Some(Versioning {
@@ -131,7 +133,10 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
 
     /// Rejects a write if the table has become global, or ceased to be, since the write read its key.
     pub(crate) fn check_versioning(self, versioning: Option<Versioning>) -> Result<(), WriteError> {
-        let own = self.proposed().filter(|_| self.has_peers()).map(|state| state.config.replica);
+        let own = match self.proposed() {
+            Some(state) if self.has_peers() => Some(state.config.replica),
+            _ => None,
+        };
         let is_current = match versioning {
             Some(Versioning { is_local: false, .. }) => own.is_some(),
             local => local.map(|local| local.version.replica) == own,
@@ -144,7 +149,8 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     pub async fn rewrite(self, key: &[u8]) -> Result<(), WriteError> {
         self.partition.check_key(key)?;
         self.partition.lead().await?;
-        let (term, key) = (self.partition.leader_term()?, Rc::<[u8]>::from(key));
+        let tenure = self.partition.leader_tenure()?;
+        let key = Rc::<[u8]>::from(key);
         self.partition.transactions().until_unlocked(&key).await?;
         let latch = self.partition.latches.hold(&key).await;
         let before = self.partition.newest(&key).await.map_err(WriteError::from_read)?.image;
@@ -156,7 +162,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         }
         let item = before.as_deref().map(<[u8]>::to_vec);
         let write = Write { key, before, item, cause: Cause::Request, versioning };
-        let proposal = self.partition.propose_many(&[write], ExtraRows::default(), term)?;
+        let proposal = self.partition.propose_many(&[write], ExtraRows::default(), tenure)?;
         drop(latch);
         self.partition.lifecycle.chosen(proposal).await
     }

@@ -42,16 +42,26 @@ pub struct FollowerProgress {
 impl<D: Disk, R: Runtime> Partition<D, R> {
     fn sample(&self, failing_cores: &BTreeSet<usize>) -> ReplicaHealth {
         let is_leased = self.serves();
-        let (group, now) = (self.group.borrow(), self.hub.now());
-        let (replica, facts) = (&group.replica, self.environment(&group.places));
+        let group = self.group.borrow();
+        let now = self.hub.now();
+        let replica = &group.replica;
+        let environment = self.environment(&group.addresses);
         let follower = |(id, durable)| {
             let member = replica.configuration().members().find(|member| member.id == id)?;
-            let core = group.places.core(id).filter(|_| member.kind == MemberKind::Storage)?;
-            let is_streaming = replica.lags(id, durable, now, &facts).is_some();
+            if member.kind != MemberKind::Storage {
+                return None;
+            }
+            let core = group.addresses.core(id)?;
+            let is_streaming = replica.lags(id, durable, now, &environment).is_some();
             // Failing cores include slow ones, which still send heartbeats.
             let is_reachable =
                 !failing_cores.contains(&core) || self.hub.peers.supports().received(core).live(now);
-            Some(FollowerProgress { place: group.places.place(id)?, durable, is_streaming, is_reachable })
+            Some(FollowerProgress {
+                place: group.addresses.address(id)?,
+                durable,
+                is_streaming,
+                is_reachable,
+            })
         };
         let prepared = self
             .transactions()

@@ -47,7 +47,8 @@ impl Clocks {
 
     /// Whether the clocks have advanced equally since the last reading.
     pub fn agree(&self, (now_ns, ticks): (u64, u64)) -> bool {
-        let (begun, now) = (self.begun.get(), Reading { now_ns, ticks });
+        let begun = self.begun.get();
+        let now = Reading { now_ns, ticks };
         let passed_ns = now_ns.saturating_sub(begun.now_ns);
         if let Some(ns_per_tick) = self.ns_per_tick.get() {
             let counted_ns = ticks.wrapping_sub(begun.ticks) as f64 * ns_per_tick;
@@ -65,7 +66,8 @@ impl Clocks {
         let least_ns = if self.ns_per_tick.get().is_some() { WINDOW_NS } else { CALIBRATION_NS };
         if passed_ns >= least_ns {
             let origin = self.origin.get();
-            let (measured_ns, prefixed) = (now_ns - origin.now_ns, ticks.wrapping_sub(origin.ticks));
+            let measured_ns = now_ns - origin.now_ns;
+            let prefixed = ticks.wrapping_sub(origin.ticks);
             self.ns_per_tick.set((prefixed > 0).then(|| measured_ns as f64 / prefixed as f64));
             self.diverged.set(false);
             self.begun.set(now);

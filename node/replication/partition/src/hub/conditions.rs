@@ -16,7 +16,8 @@ const TURN_WORK: usize = 8 * SLICE_WORK;
 #[inline]
 pub(crate) fn holds_at_once(condition: Option<ConditionView<'_>>, image: Option<&[u8]>) -> bool {
     let Some(condition) = condition else { return true };
-    let (Ok(item), mut budget) = (image.map(Item::read).transpose(), SLICE_WORK) else { return false };
+    let Ok(item) = image.map(Item::read).transpose() else { return false };
+    let mut budget = SLICE_WORK;
     !Cost::of_program(condition.encoded_bytes()).needs_turn()
         && condition.evaluator().step(item.as_ref(), &mut budget) == Some(true)
 }

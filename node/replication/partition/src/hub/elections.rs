@@ -27,7 +27,7 @@ pub(crate) struct Candidate {
     /// others, and take turns by this time.
     pub led_elsewhere: Option<Time>,
     /// This member's rank in the group.
-    pub place: usize,
+    pub rank: usize,
     pub id: PartitionId,
 }
 
@@ -59,7 +59,11 @@ impl Elections {
 
     /// Ends a group's election. Returns whether another group may be waiting.
     pub fn end(&mut self, id: PartitionId) -> bool {
-        !self.in_flight.is_empty() && self.in_flight.remove(&id).is_some() && !self.waiting.is_empty()
+        if self.in_flight.is_empty() {
+            return false;
+        }
+        let was_in_flight = self.in_flight.remove(&id).is_some();
+        was_in_flight && !self.waiting.is_empty()
     }
 
     /// Some of the groups that may begin now.
@@ -98,8 +102,8 @@ impl Elections {
 mod tests {
     use super::*;
 
-    fn candidate(id: u64, place: usize) -> Candidate {
-        Candidate { lacks_quorum: false, led_elsewhere: None, place, id: PartitionId(id) }
+    fn candidate(id: u64, rank: usize) -> Candidate {
+        Candidate { lacks_quorum: false, led_elsewhere: None, rank, id: PartitionId(id) }
     }
 
     fn begin(elections: &mut Elections, now: u64) -> Vec<u64> {
@@ -143,8 +147,8 @@ mod tests {
         for id in 1000..1020 {
             elections.may_proceed(Candidate { lacks_quorum: true, ..candidate(id, 0) });
         }
-        for (id, place) in [(1, 2), (2, 1), (3, 0), (4, 7), (5, 0)] {
-            elections.may_proceed(candidate(id, place));
+        for (id, rank) in [(1, 2), (2, 1), (3, 0), (4, 7), (5, 0)] {
+            elections.may_proceed(candidate(id, rank));
         }
         let begun = begin(&mut elections, 1);
         assert_eq!((&begun[..6], begun.len()), (&[3, 5, 2, 1, 4, 1000][..], NO_QUORUM_MAX));

@@ -68,7 +68,7 @@ pub(crate) struct Peers<R> {
 /// Another core.
 #[derive(Default)]
 struct PeerCore {
-    place: ShardAddr,
+    address: ShardAddr,
     /// Since when it has been needed; `None` while it is idle.
     since: Option<Time>,
     /// When a group last named it.
@@ -136,8 +136,9 @@ impl<R: Runtime> Peers<R> {
     }
 
     fn measure_paths(&self, peers: &[(usize, ShardAddr)]) {
-        let longest = peers.iter().filter_map(|(_, place)| self.config.outbox.long_round_trip(*place)).max();
-        let longest = longest.filter(|_| !self.runtime.mutant_enabled(mutants::PATH_IGNORED));
+        let longest =
+            peers.iter().filter_map(|(_, address)| self.config.outbox.long_round_trip(*address)).max();
+        let longest = if self.runtime.mutant_enabled(mutants::PATH_IGNORED) { None } else { longest };
         self.round_trip_ns.set(longest.map_or(0, |longest| ROUND_TRIP_NS_MAX.min(longest.as_nanos() as u64)));
         self.timers.set_round_trip(self.round_trip_ns());
         self.detector.borrow_mut().round_trip_ns = self.round_trip_ns();
@@ -165,25 +166,27 @@ impl<R: Runtime> Peers<R> {
     /// One responsive core on each of up to `count_max` other nodes.
     pub fn live_peers(&self, count_max: usize) -> Vec<ShardAddr> {
         let mut nodes = BTreeSet::new();
-        self.live().into_iter().filter(|place| nodes.insert(place.node)).take(count_max).collect()
+        self.live().into_iter().filter(|address| nodes.insert(address.node)).take(count_max).collect()
     }
 
     /// All responsive cores on other nodes.
     pub fn live(&self) -> Vec<ShardAddr> {
-        let (now, cores, supports) = (self.now(), self.cores.borrow(), self.supports.borrow());
+        let now = self.now();
+        let cores = self.cores.borrow();
+        let supports = self.supports.borrow();
         let live = cores.iter().enumerate().filter(|(at, core)| core.live.1 || supports.given(*at).live(now));
-        live.map(|(_, core)| core.place).filter(|place| place.node != self.config.place.node).collect()
+        live.map(|(_, core)| core.address).filter(|address| address.node != self.config.place.node).collect()
     }
 
     /// The number of a core that is or was a peer.
-    pub fn find(&self, place: ShardAddr) -> Option<usize> {
-        self.numbers.borrow().get(&place).copied()
+    pub fn find(&self, address: ShardAddr) -> Option<usize> {
+        self.numbers.borrow().get(&address).copied()
     }
 
-    pub fn set_slow(&self, place: ShardAddr, is_slow: bool) {
-        if place == self.config.place {
+    pub fn set_slow(&self, address: ShardAddr, is_slow: bool) {
+        if address == self.config.place {
             self.is_slow.set(is_slow);
-        } else if let Some(core) = self.find(place) {
+        } else if let Some(core) = self.find(address) {
             self.cores.borrow_mut()[core].slow_until =
                 self.now().after(if is_slow { SLOW_NOTICE_NS } else { 0 });
         }
@@ -201,29 +204,29 @@ impl<R: Runtime> Peers<R> {
     }
 
     /// The peer number of a core that a group needs; `None` for this core.
-    pub fn core(&self, place: ShardAddr) -> Option<usize> {
-        let core = self.number(place)?;
+    pub fn core(&self, address: ShardAddr) -> Option<usize> {
+        let core = self.number(address)?;
         self.cores.borrow_mut()[core].named = self.now();
         self.activate(core);
         Some(core)
     }
 
     /// The peer number of a message's sender.
-    fn sender(&self, place: ShardAddr) -> Option<usize> {
-        let core = self.number(place)?;
+    fn sender(&self, address: ShardAddr) -> Option<usize> {
+        let core = self.number(address)?;
         self.cores.borrow_mut()[core].last_seen = self.now();
         self.linked.borrow_mut().insert(core);
         Some(core)
     }
 
-    fn number(&self, place: ShardAddr) -> Option<usize> {
-        if place == self.config.place {
+    fn number(&self, address: ShardAddr) -> Option<usize> {
+        if address == self.config.place {
             return None;
         }
-        Some(*self.numbers.borrow_mut().entry(place).or_insert_with(|| {
+        Some(*self.numbers.borrow_mut().entry(address).or_insert_with(|| {
             let now = self.now();
-            self.cores.borrow_mut().push(PeerCore { place, named: now, ..PeerCore::default() });
-            self.witness.borrow_mut().add_peer(place);
+            self.cores.borrow_mut().push(PeerCore { address, named: now, ..PeerCore::default() });
+            self.witness.borrow_mut().add_peer(address);
             self.detector.borrow_mut().add_peer(now);
             self.registry.borrow_mut().add_peer();
             let number = self.supports.borrow_mut().add_peer();
@@ -235,7 +238,8 @@ impl<R: Runtime> Peers<R> {
 
     /// Starts heartbeats and failure detection for a new or idle peer.
     fn activate(&self, core: usize) {
-        let (now, peer) = (self.now(), &mut self.cores.borrow_mut()[core]);
+        let now = self.now();
+        let peer = &mut self.cores.borrow_mut()[core];
         if peer.since.is_none() {
             peer.since = Some(now);
             self.linked.borrow_mut().insert(core);
@@ -254,7 +258,7 @@ impl<R: Runtime> Peers<R> {
         self.idle_check_due.set(now.after(IDLE_CHECK_NS));
         let count = self.cores.borrow().len();
         for core in 0..count {
-            let PeerCore { place, named, last_seen, .. } = self.cores.borrow()[core];
+            let PeerCore { address, named, last_seen, .. } = self.cores.borrow()[core];
             if now < named.after(IDLE_CHECK_NS) || is_needed(core) {
                 self.activate(core);
                 continue;
@@ -265,14 +269,16 @@ impl<R: Runtime> Peers<R> {
             self.detector.borrow_mut().suspend(core);
             if now >= last_seen.after(IDLE_CHECK_NS) && peer.live == (false, false) {
                 self.linked.borrow_mut().remove(&core);
-                self.config.outbox.release(place);
+                self.config.outbox.release(address);
             }
         }
     }
 
     /// Whether a node has peers that are needed, and `holds` for each, given its support and since when it is needed.
     fn all_of(&self, node: NodeId, holds: impl Fn(Grant, Time) -> bool) -> bool {
-        let (numbers, cores, supports) = (self.numbers.borrow(), self.cores.borrow(), self.supports.borrow());
+        let numbers = self.numbers.borrow();
+        let cores = self.cores.borrow();
+        let supports = self.supports.borrow();
         let [first, last] = [0, u16::MAX].map(|shard| ShardAddr { node, shard: ShardId(shard) });
         let mut results = numbers
             .range(first..=last)
@@ -283,7 +289,8 @@ impl<R: Runtime> Peers<R> {
     /// Whether no core of a node has sent a heartbeat for a lease duration. Nothing is known of a node that shares no
     /// group with this core.
     pub fn is_silent(&self, node: NodeId) -> bool {
-        let (now, lease_ns) = (self.now(), self.config.support.lease_ns);
+        let now = self.now();
+        let lease_ns = self.config.support.lease_ns;
         self.all_of(node, |given, since| now >= given.until.max(since.after(lease_ns)))
     }
 
@@ -354,7 +361,8 @@ impl<R: Runtime> Peers<R> {
 
     /// The cores whose support has lapsed since the last call.
     pub fn lapsed(&self) -> Vec<usize> {
-        let (now, supports) = (self.now(), self.supports.borrow());
+        let now = self.now();
+        let supports = self.supports.borrow();
         let live = |grant: Grant| grant.live(now);
         let mut lapsed = Vec::new();
         let mut cores = self.cores.borrow_mut();
@@ -385,16 +393,16 @@ impl<R: Runtime> Peers<R> {
         let wal_is_live = wal_is_live();
         let recipients = self.recipients();
         self.measure_paths(&recipients);
-        for (core, place) in recipients {
+        for (core, address) in recipients {
             if !self.witness.borrow().may_send_to(core) {
                 continue;
             }
             if let PeerCore { since: None, credit, .. } = &mut self.cores.borrow_mut()[core] {
                 *credit -= CREDIT_SPENT;
             }
-            self.repeat_disk_report(place);
+            self.repeat_disk_report(address);
             let support = self.supports.borrow_mut().message(now, core, wal_is_live);
-            self.config.outbox.send(place, CoreMessage::Support { support, chosen: chosen(core) });
+            self.config.outbox.send(address, CoreMessage::Support { support, chosen: chosen(core) });
         }
         true
     }
@@ -405,7 +413,7 @@ impl<R: Runtime> Peers<R> {
             return;
         }
         self.full_disks.borrow_mut().record(None, report, self.now());
-        self.recipients().into_iter().for_each(|(_, place)| self.send_disk_report(place, report));
+        self.recipients().into_iter().for_each(|(_, address)| self.send_disk_report(address, report));
     }
 
     /// Precedes each heartbeat, so that a peer that has just started knows of a full disk before it can lead.
@@ -430,10 +438,11 @@ impl<R: Runtime> Peers<R> {
 
     /// The peers that are due a heartbeat.
     fn recipients(&self) -> Vec<(usize, ShardAddr)> {
-        let (cores, linked) = (self.cores.borrow(), self.linked.borrow());
+        let cores = self.cores.borrow();
+        let linked = self.linked.borrow();
         let due =
             linked.iter().filter(|&&core| cores[core].since.is_some() || cores[core].credit >= CREDIT_SPENT);
-        due.map(|&core| (core, cores[core].place)).collect()
+        due.map(|&core| (core, cores[core].address)).collect()
     }
 
     /// Sends a group message to a core that has confirmed the local WAL is not stale. Requests that confirmation if it
@@ -454,7 +463,7 @@ impl<R: Runtime> Peers<R> {
 
     /// Sends any due stale-disk messages to all peers. `end` is the local WAL position.
     pub fn send_wal_reports(&self, end: Option<LogEnd>) {
-        self.recipients().into_iter().for_each(|(core, place)| self.send_wal_report(core, place, end));
+        self.recipients().into_iter().for_each(|(core, address)| self.send_wal_report(core, address, end));
     }
 
     fn send_wal_report(&self, core: usize, to: ShardAddr, end: Option<LogEnd>) {
@@ -489,8 +498,8 @@ impl<R: Runtime> Peers<R> {
         self.detector.borrow().is_degraded(core, self.now())
     }
 
-    pub fn is_steady(&self, place: ShardAddr) -> bool {
-        self.core(place).is_none_or(|core| self.detector.borrow().is_steady(core, self.now()))
+    pub fn is_steady(&self, address: ShardAddr) -> bool {
+        self.core(address).is_none_or(|core| self.detector.borrow().is_steady(core, self.now()))
     }
 }
 
@@ -531,9 +540,9 @@ pub struct CoreConfig {
 
 impl CoreConfig {
     /// The settings that production uses.
-    pub fn new(place: ShardAddr, outbox: Rc<dyn Outbox>) -> CoreConfig {
+    pub fn new(address: ShardAddr, outbox: Rc<dyn Outbox>) -> CoreConfig {
         CoreConfig {
-            place,
+            place: address,
             epoch: 0,
             settings: Settings::default(),
             support: SupportSettings::default(),
@@ -551,7 +560,7 @@ impl CoreConfig {
     }
 
     /// The settings for a core with only single-member groups.
-    pub fn alone(place: ShardAddr) -> CoreConfig {
-        CoreConfig::new(place, Rc::new(NullOutbox))
+    pub fn alone(address: ShardAddr) -> CoreConfig {
+        CoreConfig::new(address, Rc::new(NullOutbox))
     }
 }

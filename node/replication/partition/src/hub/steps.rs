@@ -112,7 +112,8 @@ impl<R: Runtime> Hub<R> {
 
     async fn begin_step(&self, cost: Cost) {
         let permit = self.waits.during(Wait::Queue, self.steps.acquire()).await;
-        let (runtime, began_ns) = (self.runtime.clone(), self.runtime.now_ns());
+        let runtime = self.runtime.clone();
+        let began_ns = self.runtime.now_ns();
         // This task first runs when the caller's step has ended.
         self.runtime.spawn(async move {
             runtime.sleep(cost.pause(runtime.now_ns().saturating_sub(began_ns))).await;

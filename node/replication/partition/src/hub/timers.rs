@@ -17,7 +17,7 @@ pub(crate) struct Timers {
     /// Consensus timeouts.
     deadlines: RefCell<TimerQueue>,
     /// When leaders write their next consistency check point.
-    marks: RefCell<TimerQueue>,
+    checks: RefCell<TimerQueue>,
     elections: RefCell<Elections>,
     notices: RefCell<CommitNotices>,
     /// When the timer task runs next, and how to wake it earlier.
@@ -28,15 +28,14 @@ pub(crate) struct Timers {
 
 impl Timers {
     pub fn new() -> Timers {
-        let (deadlines, marks, elections, notices, task_waker, closed) = Default::default();
         Timers {
-            deadlines,
-            marks,
-            elections,
-            notices,
+            deadlines: RefCell::default(),
+            checks: RefCell::default(),
+            elections: RefCell::default(),
+            notices: RefCell::default(),
             planned: Cell::new(Time(u64::MAX)),
-            task_waker,
-            closed,
+            task_waker: RefCell::default(),
+            closed: Cell::default(),
         }
     }
 
@@ -73,13 +72,13 @@ impl Timers {
 
     /// Like [`Timers::set_deadline`], for a group's next consistency point.
     pub fn set_check(&self, id: PartitionId, before: Option<Time>, at: Option<Time>) {
-        self.marks.borrow_mut().set(id, before, at);
+        self.checks.borrow_mut().set(id, before, at);
         at.into_iter().for_each(|at| self.wake_by(at));
     }
 
     /// A batch of groups whose consistency points are due.
     pub fn due_checks(&self, now: Time) -> Vec<PartitionId> {
-        self.marks.borrow_mut().take(now, GROUPS_PER_TURN)
+        self.checks.borrow_mut().take(now, GROUPS_PER_TURN)
     }
 
     /// Whether a group may proceed with an election. If not, [`Timers::due_elections`] returns it later.
@@ -101,9 +100,11 @@ impl Timers {
 
     /// The timer task's next deadline.
     pub fn next_due(&self, now: Time, support: Option<Time>) -> Time {
-        let (deadline, mark) = (self.deadlines.borrow().next(), self.marks.borrow().next());
-        let (election, notice) = (self.elections.borrow().due(), self.notices.borrow().next());
-        let all = [deadline, mark, election, notice, support].into_iter().flatten();
+        let deadline = self.deadlines.borrow().next();
+        let check = self.checks.borrow().next();
+        let election = self.elections.borrow().due();
+        let notice = self.notices.borrow().next();
+        let all = [deadline, check, election, notice, support].into_iter().flatten();
         let next = all.fold(now.after(SLEEP_NS_MAX), Time::min);
         self.planned.set(next);
         next

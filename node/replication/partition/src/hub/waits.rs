@@ -1,6 +1,6 @@
-//! Notes what a request's task waits for, so that the time of a slow request can be explained.
+//! Records what a request's task waits for, so that the time of a slow request can be explained.
 //!
-//! Code that is about to wait leaves a note here, and whatever polls the task takes it after that poll. The request path
+//! Code that is about to wait records the reason here, and whatever polls the task takes it after that poll. The request path
 //! therefore passes no timer around, and a request that never waits pays nothing.
 
 use evenkeel_host::queue::{Flow, ShardQueue};
@@ -36,21 +36,21 @@ pub enum Wait {
 /// The waits of one core.
 #[derive(Default)]
 pub struct Waits {
-    note: Cell<Option<Wait>>,
+    latest: Cell<Option<Wait>>,
     proposal_count: Cell<u64>,
     /// For recent WAL writes in order: the time of the last proposal in each, and when it became durable.
     wal_writes: RefCell<VecDeque<(u64, u64)>>,
 }
 
 impl Waits {
-    /// Runs a future, and notes `wait` whenever it is pending.
+    /// Runs a future, and records `wait` whenever it is pending.
     #[inline]
     pub async fn during<F: Future>(&self, wait: Wait, future: F) -> F::Output {
         let mut future = pin!(future);
         poll_fn(|context| {
             let polled = future.as_mut().poll(context);
             if polled.is_pending() {
-                self.note.set(Some(wait));
+                self.latest.set(Some(wait));
             }
             polled
         })
@@ -71,23 +71,23 @@ impl Waits {
             let polled = read.as_mut().poll(context);
             if polled.is_pending() {
                 let is_queued = scope.is_some_and(|scope| scope.is_queued());
-                self.note.set(Some(if is_queued { Wait::DriveQueue } else { Wait::PageRead }));
+                self.latest.set(Some(if is_queued { Wait::DriveQueue } else { Wait::PageRead }));
             }
             polled
         })
         .await
     }
 
-    /// Removes the latest note. Tasks that are not timed leave theirs, so call this before a poll too.
+    /// Removes the latest reason. Tasks that are not timed leave theirs, so call this before a poll too.
     #[inline]
     pub fn take(&self) -> Option<Wait> {
-        self.note.take()
+        self.latest.take()
     }
 
-    /// The latest note, which stays in place.
+    /// The latest reason, which stays in place.
     #[inline]
     pub fn latest(&self) -> Option<Wait> {
-        self.note.get()
+        self.latest.get()
     }
 
     /// If this changes while a task is polled, the task may have proposed an entry.

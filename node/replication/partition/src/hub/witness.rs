@@ -55,7 +55,7 @@ pub(crate) struct Witness {
 
 /// The state of one peer.
 struct PeerWal {
-    place: ShardAddr,
+    address: ShardAddr,
     /// Its last reported WAL position.
     known: Option<LogEnd>,
     has_answered: bool,
@@ -79,10 +79,10 @@ impl Witness {
     }
 
     /// Adds a core that shares groups with this one.
-    pub fn add_peer(&mut self, place: ShardAddr) {
-        let known = self.persisted.remove(&place);
+    pub fn add_peer(&mut self, address: ShardAddr) {
+        let known = self.persisted.remove(&address);
         self.others.push(PeerWal {
-            place,
+            address,
             known,
             has_answered: false,
             next_query: Time::default(),
@@ -139,7 +139,7 @@ impl Witness {
             return false;
         }
         if !is_held {
-            self.newer_at = Some(other.place);
+            self.newer_at = Some(other.address);
             return false;
         }
         !std::mem::replace(&mut other.has_answered, true)
@@ -163,10 +163,10 @@ impl Witness {
         self.write_by = Time(u64::MAX);
         let mut memo = Writer::default();
         memo.u8(MEMO_FORMAT);
-        for PeerWal { place, known, .. } in &self.others {
+        for PeerWal { address, known, .. } in &self.others {
             let Some(LogEnd { run, frame }) = known else { continue };
-            memo.u32(place.node.0);
-            memo.u16(place.shard.0);
+            memo.u32(address.node.0);
+            memo.u16(address.shard.0);
             memo.u64(*run);
             memo.u64(*frame);
         }
@@ -182,8 +182,8 @@ fn read_memo(memo: &[u8]) -> Option<BTreeMap<ShardAddr, LogEnd>> {
         return None;
     }
     while !reader.is_empty() {
-        let place = ShardAddr { node: NodeId(reader.u32()?), shard: ShardId(reader.u16()?) };
-        known.insert(place, LogEnd { run: reader.u64()?, frame: reader.u64()? });
+        let address = ShardAddr { node: NodeId(reader.u32()?), shard: ShardId(reader.u16()?) };
+        known.insert(address, LogEnd { run: reader.u64()?, frame: reader.u64()? });
     }
     Some(known)
 }
@@ -194,14 +194,14 @@ mod tests {
 
     const NOW: Time = Time(1_000_000_000);
 
-    fn place(node: u32) -> ShardAddr {
+    fn address(node: u32) -> ShardAddr {
         ShardAddr { node: NodeId(node), shard: ShardId(3) }
     }
 
     #[test]
     fn sending_waits_for_the_peers_response_in_this_run() {
         let mut witness = Witness::new(7, false, &[]);
-        witness.add_peer(place(2));
+        witness.add_peer(address(2));
         assert!(!witness.may_send_to(0));
         assert_eq!(witness.wal_report(0, NOW, None), Some(WalReport::Question { run: 7 }));
         assert_eq!(witness.wal_report(0, NOW, None), None, "asked a moment ago");
@@ -216,9 +216,9 @@ mod tests {
     #[test]
     fn a_core_with_a_stale_disk_sends_nothing() {
         let mut witness = Witness::new(7, false, &[]);
-        [2, 3].map(place).into_iter().for_each(|place| witness.add_peer(place));
+        [2, 3].map(address).into_iter().for_each(|address| witness.add_peer(address));
         assert!(witness.compare(0, 7, true) && !witness.compare(1, 7, false));
-        assert_eq!(witness.newer_at(), Some(place(3)));
+        assert_eq!(witness.newer_at(), Some(address(3)));
         assert!(!witness.may_send_to(0) && !witness.may_send_to(1));
         assert_eq!(witness.wal_report(0, NOW, Some(LogEnd { run: 7, frame: 9 })), None);
     }
@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn peer_positions_survive_a_restart() {
         let mut witness = Witness::new(7, true, &[]);
-        witness.add_peer(place(2));
+        witness.add_peer(address(2));
         assert_eq!(witness.memo(NOW), Some(vec![MEMO_FORMAT]), "the run itself is to be written down");
         assert_eq!(witness.memo(NOW), None);
         let end = LogEnd { run: 5, frame: 9 };
@@ -236,7 +236,7 @@ mod tests {
         assert_eq!(witness.memo(NOW), None);
         let memo = witness.memo(NOW.after(PERSIST_DELAY_NS)).unwrap();
         let mut next = Witness::new(8, false, &memo);
-        next.add_peer(place(2));
+        next.add_peer(address(2));
         assert_eq!(next.answer(0, 6), WalReport::Answer { run: 6, known: Some(end) });
         next.persist_soon();
         assert_eq!(next.memo(NOW), Some(memo));
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn a_peers_new_run_is_persisted_immediately() {
         let mut witness = Witness::new(7, true, &[]);
-        witness.add_peer(place(2));
+        witness.add_peer(address(2));
         witness.memo(NOW);
         let mut is_written = |run, frame| {
             witness.record(0, LogEnd { run, frame }, NOW);

@@ -39,7 +39,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
                     return Poll::Pending;
                 };
                 let partition = self.core.partitions.borrow().get(&id).cloned();
-                let is_led = |here: &Rc<Partition<D, R>>| here.term().is_some() && !here.is_closed();
+                let is_led = |here: &Rc<Partition<D, R>>| here.tenure().is_some() && !here.is_closed();
                 if let Some(partition) = partition.filter(is_led) {
                     return Poll::Ready(partition);
                 }

@@ -15,27 +15,27 @@ pub(crate) type ValidatedWrite<'a> = (Rc<[u8]>, Option<EncodedItem<'a>>);
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Atomically puts or deletes several items, each in either format. The write is fenced by the given
-    /// term ([`Partition::term`]), and the caller must exclude other writers of these keys. Chosen on return.
+    /// tenure ([`Partition::tenure`]), and the caller must exclude other writers of these keys. Chosen on return.
     ///
     /// # Errors
     /// See [`WriteError`]. As with [`Partition::write`], either all or none of it may be chosen.
     pub async fn write_all(
         &self,
         changes: &[(Vec<u8>, Option<Vec<u8>>)],
-        term: u64,
+        tenure: u64,
     ) -> Result<(), WriteError> {
-        self.write_pipelined(changes, term, || ()).await
+        self.write_pipelined(changes, tenure, || ()).await
     }
 
     /// Like [`write_all`](Self::write_all), but calls `on_proposed` once the entry has its slot. A later write in the same
-    /// term is chosen only if this one is, so it may build on it without waiting.
+    /// tenure is chosen only if this one is, so it may build on it without waiting.
     ///
     /// # Errors
     /// As [`write_all`](Self::write_all).
     pub async fn write_pipelined(
         &self,
         changes: &[(Vec<u8>, Option<Vec<u8>>)],
-        term: u64,
+        tenure: u64,
         on_proposed: impl FnOnce(),
     ) -> Result<(), WriteError> {
         self.count_request();
@@ -46,7 +46,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         self.lead().await?;
         self.backpressure().apply().await?;
-        let proposal = self.propose_all(Source::Proposal, &checked, term)?;
+        let proposal = self.propose_all(Source::Proposal, &checked, tenure)?;
         on_proposed();
         self.committed(proposal).await
     }
@@ -56,7 +56,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         &self,
         changes: &[(&[u8], Option<&'a [u8]>)],
     ) -> Result<Vec<ValidatedWrite<'a>>, WriteError> {
-        let (mut writes, mut spent) = (Vec::with_capacity(changes.len()), Cost::default());
+        let mut writes = Vec::with_capacity(changes.len());
+        let mut spent = Cost::default();
         for &(key, item) in changes {
             self.hub.take_turn_in_loop(&mut spent, Cost::of_all(item)).await;
             writes.push(self.check_write(key, item)?);
@@ -74,13 +75,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         &self,
         source: Source,
         changes: &[ValidatedWrite<'_>],
-        term: u64,
+        tenure: u64,
     ) -> Result<Proposal, WriteError> {
         self.check_open()?;
-        self.check_term(term)?;
+        self.check_tenure(tenure)?;
         self.global().check_versioning(None)?;
         self.engine.admits_new_write(self.row.id)?;
-        // The rows may have been encoded before this term began.
+        // The rows may have been encoded before this tenure began.
         let is_compact = |(item, _): &EncodedItem<'_>| Format::of(item) == Format::Compact;
         if self.item_format() == Format::Archive
             && changes.iter().filter_map(|(_, item)| item.as_ref()).any(is_compact)
@@ -97,6 +98,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             Entry { slot, timestamp, operations: changes.iter().map(operation).collect(), ..Entry::default() }
         });
         let slot = proposed.map_err(|refused| self.write_error(refused))?;
-        Ok(Proposal { slot, term })
+        Ok(Proposal { slot, tenure })
     }
 }

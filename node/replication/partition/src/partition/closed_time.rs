@@ -27,21 +27,21 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub async fn close_time(&self, time: Timestamp) -> Result<Position, WriteError> {
         self.lead().await?;
         self.check_open()?;
-        let is_over = self.group.borrow().meta.sessions.last_timestamp() > time;
-        if !is_over && !self.mutant_enabled(mutants::SECOND_LEFT_OPEN) {
+        let has_passed = self.group.borrow().meta.sessions.last_timestamp() > time;
+        if !has_passed && !self.mutant_enabled(mutants::SECOND_LEFT_OPEN) {
             self.observe(time);
             // Consensus may recreate an empty entry without its timestamp.
             let proposal = self.write_settings(self.newest_settings())?;
             self.lifecycle.chosen(proposal).await?;
         }
-        let term = self.lifecycle.term();
+        let tenure = self.lifecycle.tenure();
         while self.oldest_prepared().await?.is_some_and(|prepared| prepared <= time)
             && !self.mutant_enabled(mutants::CLOSED_WHILE_PREPARED)
         {
             self.hub.runtime.sleep(TRANSACTION_POLL).await;
             self.check_open()?;
         }
-        self.drain_proposals(term).await
+        self.drain_proposals(tenure).await
     }
 
     /// Closes a time without writing an entry. Returns a chosen slot and a time, at most `time`, such that the log up to the
@@ -53,16 +53,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// This replica does not hold the lease, or cannot read its prepared rows.
     pub async fn watermark(&self, time: Timestamp) -> Result<(Slot, Timestamp), WriteError> {
         self.check_open()?;
-        let term = self.readable().await.map_err(WriteError::from_read)?;
+        let tenure = self.readable().await.map_err(WriteError::from_read)?;
         self.lead().await?;
         let time = time.min(Timestamp(self.hub.wall_ns()));
         self.observe(time);
-        let open = self
-            .oldest_prepared()
-            .await?
-            .filter(|_| !self.mutant_enabled(mutants::WATERMARK_PASSES_PREPARED));
+        let open = self.oldest_prepared().await?;
+        let open = if self.mutant_enabled(mutants::WATERMARK_PASSES_PREPARED) { None } else { open };
         let time = open.map_or(time, |prepared| time.min(Timestamp(prepared.0.saturating_sub(1))));
-        Ok((self.drain_proposals(term).await?.slot, time))
+        Ok((self.drain_proposals(tenure).await?.slot, time))
     }
 
     /// The cluster time, in nanoseconds since the Unix epoch.
@@ -92,9 +90,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Ok(times.into_iter().min())
     }
 
-    /// Waits until everything proposed in this leader term is chosen. Returns the last applied entry.
-    async fn drain_proposals(&self, term: u64) -> Result<Position, WriteError> {
-        if self.term() != Some(term) {
+    /// Waits until everything proposed in this tenure is chosen. Returns the last applied entry.
+    async fn drain_proposals(&self, tenure: u64) -> Result<Position, WriteError> {
+        if self.tenure() != Some(tenure) {
             return Err(if self.is_split() {
                 WriteError::NotOwned(self.row.id)
             } else {
@@ -102,7 +100,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             });
         }
         let slot = self.group.borrow().replica.end().slot;
-        self.lifecycle.chosen(Proposal { slot, term }).await?;
+        self.lifecycle.chosen(Proposal { slot, tenure }).await?;
         let id = self.row.id;
         // If it has split meanwhile, its children take over.
         let is_here = self.engine.generation(id) == Some(self.row.generation);

@@ -113,7 +113,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// The change log that feeds global indexes and streams.
     pub fn changelog(&self) -> ChangeLog<'_, D, R> {
-        ChangeLog::new(self, &self.work)
+        ChangeLog::new(self, &self.features)
     }
 
     /// Applies a table's changes to a partition of a global index.
@@ -127,7 +127,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     pub fn ttl(&self) -> Ttl<'_, D, R> {
-        Ttl::new(self, &self.work)
+        Ttl::new(self, &self.features)
     }
 
     pub fn vectors(&self) -> Vectors<'_, D, R> {

@@ -130,7 +130,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     #[inline]
     pub(super) fn pack_returned<'a>(&self, item: &'a [u8]) -> Cow<'a, [u8]> {
         let packs = item.len() > PACKED_ITEM_BYTES_MAX && self.reads_packed_rows(&self.group.borrow());
-        packs.then(|| pack(item)).flatten().map_or(Cow::Borrowed(item), Cow::Owned)
+        if packs && let Some(packed) = pack(item) { Cow::Owned(packed) } else { Cow::Borrowed(item) }
     }
 
     /// Packs the version 1 rows of a large entry.
@@ -168,16 +168,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Whether all members can read packed rows.
     pub(crate) fn reads_packed_rows(&self, group: &Group) -> bool {
-        let members = group.places.membership(group.replica.configuration());
+        let members = group.addresses.membership(group.replica.configuration());
         self.row.id != PartitionId::CATALOGUE
             && self.engine.log_version() >= PACKED_ROWS_FROM
-            && !members.places.iter().any(|&place| self.hub.config.outbox.lacks_packed_rows(place))
+            && !members.places.iter().any(|&address| self.hub.config.outbox.lacks_packed_rows(address))
     }
 
     /// Upper bound for what a write adds to an entry of this partition. It holds even if the table gains a stream, a
     /// global index or TTL before the entry is proposed; local indexes never change.
     pub(crate) fn entry_bytes(&self, write: WriteSize) -> usize {
-        let local_indexes = self.work.newest().map_or(0, |plan| plan.table.features.local.len());
+        let local_indexes = self.features.newest().map_or(0, |plan| plan.table.features.local.len());
         write.entry_bytes(local_indexes, self.system.begin().len())
     }
 }

@@ -75,11 +75,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if must_queue || !self.meets_preconditions(key, options) {
             return None;
         }
-        let (mut before, mut versioning) = (None, None);
+        let mut before = None;
+        let mut versioning = None;
         if self.reads_old(change, options) {
             let newest = before.insert(self.try_newest(key)?);
             // A failed condition waits until the image that it saw is chosen.
-            holds_at_once(options.condition, newest.image.as_deref()).then_some(())?;
+            if !holds_at_once(options.condition, newest.image.as_deref()) {
+                return None;
+            }
             if self.global().has_peers() {
                 self.global().check_serving().ok()?;
                 let deletes = matches!(change, Change::Delete);
@@ -99,12 +102,13 @@ impl<D: Disk, R: Runtime> ReadyWrite<'_, D, R> {
     pub fn propose(self) -> Result<ProposedWrite, WriteError> {
         let ReadyWrite { partition, key, change, options, before, versioning } = self;
         partition.count_request();
-        let (key, old) = (Rc::from(key), before.map(|before| before.image));
+        let key = Rc::from(key);
+        let old = before.map(|before| before.image);
         let previous = old
             .as_ref()
             .map_or(PreviousItem::Unread, |old| PreviousItem::Read(old.as_ref(), versioning.as_ref()));
-        let term = options.term.unwrap_or(partition.lifecycle.term());
-        let (new, proposal) = partition.propose_change(&key, change, previous, options, term)?;
+        let tenure = options.tenure.unwrap_or(partition.lifecycle.tenure());
+        let (new, proposal) = partition.propose_change(&key, change, previous, options, tenure)?;
         let written = Written::new(proposal.slot, old, new, options);
         Ok(ProposedWrite { proposal, proposed_ns: partition.hub.proposed_ns.get(), key, written })
     }

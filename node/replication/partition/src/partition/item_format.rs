@@ -13,17 +13,17 @@ use evenkeel_storage::COMPACT_ITEMS_FROM;
 use std::borrow::Cow;
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// The format of the items that this replica proposes. Within a leader term it never returns to version 1, so rows
+    /// The format of the items that this replica proposes. Within a tenure it never returns to version 1, so rows
     /// that were encoded before an await may still be proposed after it.
     #[inline]
     pub fn item_format(&self) -> Format {
-        let term = Some(self.lifecycle.term());
-        if self.compact_term.get() != term {
+        let tenure = Some(self.lifecycle.tenure());
+        if self.compact_tenure.get() != tenure {
             let outbox = &self.hub.config.outbox;
             if !self.has_adopted_compact_items() || !self.all_peers(|peer| outbox.reads_compact_items(peer)) {
                 return Format::Archive;
             }
-            self.compact_term.set(term.filter(|_| self.group.borrow().leads()));
+            self.compact_tenure.set(if self.group.borrow().leads() { tenure } else { None });
         }
         Format::Compact
     }
@@ -42,8 +42,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     fn all_peers(&self, test: impl Fn(ShardAddr) -> bool) -> bool {
         let group = self.group.borrow();
-        let members = group.places.membership(group.replica.configuration());
-        members.places.iter().all(|&place| place == self.hub.config.place || test(place))
+        let members = group.addresses.membership(group.replica.configuration());
+        members.places.iter().all(|&address| address == self.hub.config.place || test(address))
     }
 
     /// A stored row as a write needs it: unpacked and, if it is an item, in the [present format](Self::item_format). It

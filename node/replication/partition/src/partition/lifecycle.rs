@@ -1,44 +1,127 @@
-//! The runtime state of a replica: whether it leads, how far it has applied, why it has stopped, and who waits for that.
+//! The state of a replica between opening and dropping it, and the tasks that wait for that state to change.
+//!
+//! The state has six dimensions, with an enum each. A replica opens in the leftmost state of each. Nothing here is
+//! stored, so a restart begins there again. The arrows are all the transitions, labelled with the methods that make
+//! them. A method that is called in a state without such an arrow changes nothing, unless a rule below forbids the call.
+//!
+//! ```text
+//! Role         Follower ──set_leading(true)──► Leader
+//!                       ◄──set_leading(false)──            ends the tenure
+//!
+//! ApplyState   Applying ──suspend_apply──► Suspended
+//!                       ◄──resume_apply───
+//!
+//! LogState     Running ──drain──► Draining ──halt──► Halted(error)
+//!                 └───────────────halt───────────────────▲
+//!
+//! SplitState   Unsplit ──begin_split──► AwaitingChildren ──finish_split──► Finished
+//!
+//! MemberState  Member ──mark_removed──► Removed
+//!
+//! OpenState    Open ──close──► Closed
+//! ```
+//!
+//! Three rules connect the dimensions. Apart from them, any combination is legal.
+//!
+//! 1. A replica resumes applying before it becomes `Leader`, or it would serve reads from stale data. Asserted.
+//! 2. `begin_split` is followed at once by `set_leading(false)` and `halt`. From then on the replica is a `Halted`
+//!    `Follower`, and `set_leading(true)` is ignored.
+//! 3. `finish_split` is illegal before those three steps, or parent and children would serve the same keys. Asserted.
+//!
+//! In particular, closing, halting and removal do not end a tenure: a `Leader` may be `Closed` or `Halted`. So a
+//! proposal checks those two states as well as the role.
 
-mod term;
+mod tenure;
 mod waiters;
 
 use super::Proposal;
 use crate::error::WriteError;
 use crate::pending_writes::QueueHandle;
 use evenkeel_model::Slot;
-use evenkeel_paxos::Time;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
-use term::Term;
+use tenure::Tenure;
 use waiters::Waiters;
+
+/// Whether the replica leads its group, as last reported by consensus.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Role {
+    /// Includes a candidate.
+    #[default]
+    Follower,
+    Leader,
+}
+
+/// Whether chosen entries are applied, provided that the log is [`LogState::Running`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum ApplyState {
+    #[default]
+    Applying,
+    /// A snapshot is about to replace a follower's damaged data, and must not fall behind the applied slot.
+    Suspended,
+}
+
+/// Whether the replica still writes and applies log entries. Once it has stopped, it never starts again.
+#[derive(Debug, Default)]
+enum LogState {
+    #[default]
+    Running,
+    /// It writes and applies nothing more, but has no error to report yet, so waiting writes keep waiting. Either the WAL
+    /// has failed and its error is on the way, or the engine has dropped the replica's records.
+    Draining,
+    /// It writes and applies nothing more. New proposals fail with this error, and waiting writes end.
+    Halted(WriteError),
+}
+
+/// How far the replica is in splitting into two children.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum SplitState {
+    /// No split entry is applied, though one may be in the log.
+    #[default]
+    Unsplit,
+    /// The split entry, which ends the log, is applied. Opening the children is retried until it succeeds.
+    AwaitingChildren,
+    /// The children have started on this shard, or never will because the replica was dropped or is not their member.
+    Finished,
+}
+
+/// Whether the replica belongs to its group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum MemberState {
+    #[default]
+    Member,
+    /// A chosen swap or split has left it out, so it may be dropped.
+    Removed,
+}
+
+/// Whether the replica accepts requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum OpenState {
+    #[default]
+    Open,
+    /// The partition is about to be dropped, or the shard to stop.
+    Closed,
+}
 
 #[derive(Default)]
 pub(crate) struct Lifecycle {
-    term: Term,
+    role: Cell<Role>,
+    apply: Cell<ApplyState>,
+    log: RefCell<LogState>,
+    split: Cell<SplitState>,
+    member: Cell<MemberState>,
+    open: Cell<OpenState>,
+    tenure: Tenure,
+    /// The last applied slot. It never decreases.
     applied: Cell<Slot>,
     waiters: Waiters,
-    is_closed: Cell<bool>,
-    is_halted: Cell<bool>,
-    halted_by: RefCell<Option<WriteError>>,
-    is_suspended: Cell<bool>,
-    is_blocked: Cell<bool>,
-    is_removed: Cell<bool>,
-    is_split: Cell<bool>,
-    has_children: Cell<bool>,
-    missed_since: Cell<Option<Time>>,
-    is_out_of_space: Cell<bool>,
 }
 
+/// Transitions.
 impl Lifecycle {
     pub fn new(applied: Slot) -> Lifecycle {
         Lifecycle { applied: Cell::new(applied), ..Lifecycle::default() }
-    }
-
-    #[inline]
-    pub fn applied(&self) -> Slot {
-        self.applied.get()
     }
 
     #[inline]
@@ -48,24 +131,130 @@ impl Lifecycle {
         self.waiters.applied(slot);
     }
 
-    #[inline]
-    pub fn leads(&self) -> bool {
-        self.term.leads()
-    }
-
-    /// The local leader term: how often this replica has lost leadership.
-    #[inline]
-    pub fn term(&self) -> u64 {
-        self.term.number()
-    }
-
+    /// Records that leadership was won or lost. Wakes all waiters even if the role stays, since the ballot may be new.
     pub fn set_leading(&self, leads: bool) {
-        self.term.change(leads && !self.is_split(), self.applied());
+        if leads && !self.is_split() {
+            assert!(!self.is_suspended(), "a replica resumes applying before it leads");
+            self.role.set(Role::Leader);
+        } else if self.leads() {
+            self.role.set(Role::Follower);
+            self.tenure.end(self.applied());
+        }
         self.waiters.wake_all();
     }
 
+    pub fn suspend_apply(&self) {
+        self.apply.set(ApplyState::Suspended);
+    }
+
+    /// Returns whether applying was suspended.
+    pub fn resume_apply(&self) -> bool {
+        self.apply.replace(ApplyState::Applying) == ApplyState::Suspended
+    }
+
+    /// Stops writing and applying, without failing the writes that wait.
+    pub fn drain(&self) {
+        if !self.is_halted() {
+            self.log.replace(LogState::Draining);
+        }
+    }
+
+    /// Stops writing and applying, and ends the writes that wait. The first error is kept, because it is the cause.
+    pub fn halt(&self, error: WriteError) {
+        if !matches!(*self.log.borrow(), LogState::Halted(_)) {
+            self.log.replace(LogState::Halted(error));
+        }
+        self.waiters.wake_all();
+    }
+
+    /// Records that the split entry is applied.
+    pub fn begin_split(&self) {
+        if self.split.get() == SplitState::Unsplit {
+            self.split.set(SplitState::AwaitingChildren);
+        }
+    }
+
+    /// Records that no children are left to start on this shard.
+    pub fn finish_split(&self) {
+        assert!(self.is_split(), "children start only after the split entry is applied");
+        assert!(self.is_halted() && !self.leads(), "children start only after the parent has stopped");
+        self.split.set(SplitState::Finished);
+        self.waiters.wake_all();
+    }
+
+    pub fn mark_removed(&self) {
+        self.member.set(MemberState::Removed);
+    }
+
+    pub fn close(&self) {
+        self.open.set(OpenState::Closed);
+        self.waiters.wake_all();
+    }
+}
+
+/// Queries.
+impl Lifecycle {
+    #[inline]
+    pub fn applied(&self) -> Slot {
+        self.applied.get()
+    }
+
+    #[inline]
+    pub fn leads(&self) -> bool {
+        self.role.get() == Role::Leader
+    }
+
+    /// The number of the current tenure as leader, or of the next one: how often this replica has lost leadership.
+    #[inline]
+    pub fn tenure(&self) -> u64 {
+        self.tenure.number()
+    }
+
+    pub fn is_suspended(&self) -> bool {
+        self.apply.get() == ApplyState::Suspended
+    }
+
+    /// Whether the log has stopped, with or without an error.
+    #[inline]
+    pub fn is_halted(&self) -> bool {
+        matches!(*self.log.borrow(), LogState::Draining | LogState::Halted(_))
+    }
+
+    /// Why the log has stopped, if known.
+    pub fn halted_by(&self) -> Option<WriteError> {
+        match &*self.log.borrow() {
+            LogState::Running | LogState::Draining => None,
+            LogState::Halted(error) => Some(error.clone()),
+        }
+    }
+
+    /// Whether the split entry is applied.
+    pub fn is_split(&self) -> bool {
+        self.split.get() != SplitState::Unsplit
+    }
+
+    pub fn is_split_finished(&self) -> bool {
+        self.split.get() == SplitState::Finished
+    }
+
+    pub fn is_removed(&self) -> bool {
+        self.member.get() == MemberState::Removed
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.open.get() == OpenState::Closed
+    }
+
+    /// Whether it is closed or halted. Both are final, so its background tasks end.
+    pub fn is_stopped(&self) -> bool {
+        self.is_closed() || self.is_halted()
+    }
+}
+
+/// Waiting.
+impl Lifecycle {
     /// Waits until a proposal is chosen. No member can ever know that one will not be.
-    pub(crate) async fn chosen(&self, proposal: Proposal) -> Result<(), WriteError> {
+    pub async fn chosen(&self, proposal: Proposal) -> Result<(), WriteError> {
         poll_fn(|context| {
             if let Some(outcome) = self.outcome(proposal) {
                 return Poll::Ready(outcome);
@@ -78,13 +267,14 @@ impl Lifecycle {
 
     /// Whether a proposal was chosen; `None` while this member may still learn that.
     #[inline]
-    pub(crate) fn outcome(&self, Proposal { slot, term }: Proposal) -> Option<Result<(), WriteError>> {
-        let (now, lost_at) = (self.term.number(), self.term.end_of(term));
-        if now == term && self.applied() >= slot || lost_at.is_some_and(|ended| ended >= slot) {
-            return Some(Ok(()));
+    pub fn outcome(&self, Proposal { slot, tenure }: Proposal) -> Option<Result<(), WriteError>> {
+        if tenure != self.tenure() {
+            // A slot applied after the tenure ended may hold another leader's entry.
+            let was_applied = self.tenure.end_of(tenure).is_some_and(|applied| applied >= slot);
+            return Some(if was_applied { Ok(()) } else { Err(WriteError::Unknown) });
         }
-        if now != term {
-            return Some(Err(WriteError::Unknown));
+        if self.applied() >= slot {
+            return Some(Ok(()));
         }
         let error = self.halted_by()?;
         Some(Err(if matches!(error, WriteError::Log(_)) { error } else { WriteError::Unknown }))
@@ -92,7 +282,7 @@ impl Lifecycle {
 
     /// The queue of the writes that wait without a task, while there are any.
     #[inline]
-    pub(crate) fn write_queue(&self) -> &RefCell<Option<QueueHandle>> {
+    pub fn write_queue(&self) -> &RefCell<Option<QueueHandle>> {
         &self.waiters.write_queue
     }
 
@@ -126,109 +316,5 @@ impl Lifecycle {
     #[inline]
     pub fn wake_readers(&self) {
         self.waiters.wake_readers();
-    }
-
-    /// The partition is about to be dropped, or the shard to stop.
-    pub(crate) fn close(&self) {
-        self.is_closed.set(true);
-        self.waiters.wake_all();
-    }
-
-    pub(crate) fn is_closed(&self) -> bool {
-        self.is_closed.get()
-    }
-
-    /// Stops all writes.
-    pub(crate) fn halt(&self) {
-        self.is_halted.set(true);
-    }
-
-    /// The same, with the reason, unless there is one already.
-    pub(crate) fn halt_with(&self, error: WriteError) {
-        self.halt();
-        self.halted_by.borrow_mut().get_or_insert(error);
-        self.waiters.wake_all();
-    }
-
-    pub(crate) fn is_halted(&self) -> bool {
-        self.is_halted.get()
-    }
-
-    /// Why writes have stopped, if known.
-    pub(super) fn halted_by(&self) -> Option<WriteError> {
-        self.halted_by.borrow().clone()
-    }
-
-    /// Whether it has stopped writing and applying for good.
-    pub(crate) fn is_over(&self) -> bool {
-        self.is_closed() || self.is_halted()
-    }
-
-    /// Suspends applying, because a snapshot is about to replace the data.
-    pub(crate) fn rest(&self) {
-        self.is_suspended.set(true);
-    }
-
-    pub(crate) fn is_suspended(&self) -> bool {
-        self.is_suspended.get()
-    }
-
-    /// Resumes applying. Returns whether it was suspended.
-    pub(crate) fn resume_apply(&self) -> bool {
-        self.is_suspended.replace(false)
-    }
-
-    /// Others reach the leader, but this member has not for too long.
-    pub(crate) fn block(&self) {
-        self.is_blocked.set(true);
-    }
-
-    pub(super) fn is_blocked(&self) -> bool {
-        self.is_blocked.get()
-    }
-
-    /// A chosen swap has removed this member.
-    pub(crate) fn remove(&self) {
-        self.is_removed.set(true);
-    }
-
-    pub(crate) fn is_removed(&self) -> bool {
-        self.is_removed.get()
-    }
-
-    /// The log has ended with a split.
-    pub(crate) fn split(&self) {
-        self.is_split.set(true);
-    }
-
-    pub(crate) fn is_split(&self) -> bool {
-        self.is_split.get()
-    }
-
-    /// The children have started on this shard.
-    pub(crate) fn part(&self) {
-        assert!(self.is_split(), "children start only after the parent has stopped");
-        self.has_children.set(true);
-        self.waiters.wake_all();
-    }
-
-    pub(crate) fn has_children(&self) -> bool {
-        self.has_children.get()
-    }
-
-    /// Records whether the last snapshot transfer ran out of disk space.
-    pub(crate) fn set_out_of_space(&self, is_out_of_space: bool) {
-        self.is_out_of_space.set(is_out_of_space);
-    }
-
-    pub(super) fn is_out_of_space(&self) -> bool {
-        self.is_out_of_space.get()
-    }
-
-    /// Records that it has missed a split. Returns when that was first detected.
-    pub(crate) fn miss_split(&self, now: Time) -> Time {
-        let since = self.missed_since.get().unwrap_or(now);
-        self.missed_since.set(Some(since));
-        since
     }
 }

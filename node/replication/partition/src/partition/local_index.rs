@@ -22,31 +22,38 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub async fn range_of_index(
         &self,
         index: u8,
-        whole: bool,
-        asked: RangeRequest<'_>,
+        fetches_items: bool,
+        request: RangeRequest<'_>,
         strong: bool,
     ) -> Result<Page, ReadError> {
         self.count_request();
-        let term = if strong { Some(self.readable().await?) } else { self.has_content().map(|()| None)? };
-        let page = if whole { self.full_items(index, asked).await? } else { self.page(asked, index).await? };
-        if let Some(term) = term {
-            self.still_readable(term).await?;
+        let tenure = if strong { Some(self.readable().await?) } else { self.has_content().map(|()| None)? };
+        let page = if fetches_items {
+            self.full_items(index, request).await?
+        } else {
+            self.page(request, index).await?
+        };
+        if let Some(tenure) = tenure {
+            self.still_readable(tenure).await?;
         }
         Ok(page)
     }
 
-    async fn full_items(&self, id: u8, asked: RangeRequest<'_>) -> Result<Page, ReadError> {
-        let table = self.group.borrow().meta.kept.table.clone().ok_or(ReadError::NotCaughtUp)?;
+    async fn full_items(&self, id: u8, request: RangeRequest<'_>) -> Result<Page, ReadError> {
+        let table = self.group.borrow().meta.features.table.clone().ok_or(ReadError::NotCaughtUp)?;
         let index = table.row.features.local.iter().find(|index| index.id == id);
         let index = index.ok_or(ReadError::NotCaughtUp)?;
         // The filter is for the items.
-        let mut page = self.page(RangeRequest { filter: None, ..asked.clone() }, id).await?;
-        let (rows, end) = (std::mem::take(&mut page.items), page.last.take());
-        (page.scanned, page.scanned_bytes) = (0, 0);
-        let (mut memory_bytes, mut filter) = (0, self.hub.filter(asked.filter).await);
+        let mut page = self.page(RangeRequest { filter: None, ..request.clone() }, id).await?;
+        let rows = std::mem::take(&mut page.items);
+        let end = page.last.take();
+        page.scanned = 0;
+        page.scanned_bytes = 0;
+        let mut memory_bytes = 0;
+        let mut filter = self.hub.filter(request.filter).await;
         let mut spent = Cost::default();
         for (key, row) in rows {
-            if page.scanned_bytes >= asked.bytes_max as u64 || memory_bytes >= PAGE_MEMORY_BYTES_MAX {
+            if page.scanned_bytes >= request.bytes_max as u64 || memory_bytes >= PAGE_MEMORY_BYTES_MAX {
                 page.more = true;
                 return Ok(page);
             }

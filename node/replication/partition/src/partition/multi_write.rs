@@ -56,7 +56,9 @@ impl Write {
             (None, None) => to.push(Operation::Delete { key }),
             (None, Some(versioning)) => {
                 // Deleting an absent key would lower the item count until the next flush.
-                to.extend(self.before.is_some().then_some(Operation::Delete { key }));
+                if self.before.is_some() {
+                    to.push(Operation::Delete { key });
+                }
                 versioning.add_tombstone(&self.key, system, slot, timestamp, to);
             }
         }
@@ -73,7 +75,7 @@ pub(crate) struct ExtraRows {
     /// Images of changes, which get the next feed positions.
     pub changes: Vec<Vec<u8>>,
     /// The transaction state after the entry, if it changes.
-    pub standing: Option<TransactionState>,
+    pub txn_state: Option<TransactionState>,
     /// Who has admitted the entry before.
     pub source: storage::Source,
 }
@@ -88,21 +90,21 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         &self,
         writes: &[Write],
         extra: ExtraRows,
-        term: u64,
+        tenure: u64,
     ) -> Result<Proposal, WriteError> {
         self.check_open()?;
-        self.check_term(term)?;
-        if self.work.is_deleted()
-            && (!writes.is_empty() || extra.standing.is_some_and(|state| state.prepared > 0))
+        self.check_tenure(tenure)?;
+        if self.features.is_deleted()
+            && (!writes.is_empty() || extra.txn_state.is_some_and(|state| state.prepared > 0))
         {
             return Err(WriteError::NotOwned(self.row.id));
         }
-        let ExtraRows { put, delete, changes, standing, source } = extra;
-        let standing = standing.map(|state| self.transactions().for_log(state));
+        let ExtraRows { put, delete, changes, txn_state, source } = extra;
+        let txn_state = txn_state.map(|state| self.transactions().for_log(state));
         let items = writes.iter().map(|write| write.encoded(self.item_format()));
         let items = items.collect::<Result<Vec<_>, ItemError>>()?;
         let mut more = DerivedRows::default();
-        if let Some(plan) = self.work.newest() {
+        if let Some(plan) = self.features.newest() {
             for (Write { key, before, cause, versioning, .. }, item) in writes.iter().zip(&items) {
                 self.global().check_versioning(*versioning)?;
                 let item = item.as_ref().map(|(item, _)| &item[..]);
@@ -126,12 +128,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             operations.extend(put.into_iter().map(|(key, image)| system_put(key, &image, slot, timestamp)));
             operations.extend(delete.into_iter().map(|key| Operation::Delete { key: Rc::from(key) }));
             let metadata =
-                standing.map_or_else(Entry::default, |standing| EntryMetadata::TxnState(standing).entry());
+                txn_state.map_or_else(Entry::default, |txn_state| EntryMetadata::TxnState(txn_state).entry());
             Entry { slot, timestamp, operations, ..metadata }
         });
         let slot = proposed.map_err(|refused| self.write_error(refused))?;
         if change_bytes > 0 {
-            self.work.record_changes(slot, change_bytes, self.hub.runtime.now_ns());
+            self.features.record_changes(slot, change_bytes, self.hub.runtime.now_ns());
         }
         for write in
             writes.iter().filter(|write| write.versioning.is_some_and(|versioning| versioning.is_local))
@@ -139,11 +141,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             self.global().record_outgoing(slot, &write.key, write.item.as_deref());
         }
         if head.is_some() {
-            self.work.set_head(head);
+            self.features.set_head(head);
         }
         if writes.iter().any(|write| write.item.is_none()) {
             self.locks.record_delete(slot);
         }
-        Ok(Proposal { slot, term })
+        Ok(Proposal { slot, tenure })
     }
 }

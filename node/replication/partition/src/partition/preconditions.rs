@@ -57,7 +57,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 // reporting a failed condition. An inline write never reports one.
                 Precondition::FeaturesAllow => {
                     limits.is_collection_full =
-                        self.work.is_any() && self.changelog().is_full_for(key).await?;
+                        self.features.is_any() && self.changelog().is_full_for(key).await?;
                 }
                 _ if self.is_met(precondition, key) => {}
                 Precondition::ValidKey => self.check_key(key)?,
@@ -84,7 +84,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             Precondition::NoBackpressure => !self.backpressure().may_throttle(),
             Precondition::Unlocked => !self.locks.holds(key),
             Precondition::FeaturesAllow => {
-                !self.work.is_any() || matches!(self.changelog().check_write(key), Ok(false))
+                !self.features.is_any() || matches!(self.changelog().check_write(key), Ok(false))
             }
         }
     }

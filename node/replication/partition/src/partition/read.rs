@@ -38,8 +38,14 @@ pub struct RangeRequest<'a> {
 impl RangeRequest<'_> {
     /// All keys in ascending order, without limits or a filter.
     pub fn all() -> Self {
-        let (items_max, bytes_max) = (usize::MAX, usize::MAX);
-        RangeRequest { lower: &[], upper: None, reverse: false, items_max, bytes_max, filter: None }
+        RangeRequest {
+            lower: &[],
+            upper: None,
+            reverse: false,
+            items_max: usize::MAX,
+            bytes_max: usize::MAX,
+            filter: None,
+        }
     }
 }
 
@@ -75,7 +81,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Whether its table was deleted. It then serves only stream records.
     pub fn is_deleted(&self) -> bool {
-        self.group.borrow().meta.kept.table.as_ref().is_some_and(|table| table.is_deleted)
+        self.group.borrow().meta.features.table.as_ref().is_some_and(|table| table.is_deleted)
     }
 
     /// Whether requests for this item belong here.
@@ -88,7 +94,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         !self.is_closed() && self.has_content().is_ok()
     }
 
-    /// The current term, if this member may serve strongly consistent reads now.
+    /// The current tenure, if this member may serve strongly consistent reads now.
     pub(crate) fn may_read(&self) -> Option<u64> {
         // The children accept writes from now on, whatever is left of the parent's lease.
         if self.is_split() {
@@ -97,35 +103,36 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let group = self.group.borrow();
         // A sole member cannot be replaced, so it saves the clock reading.
         let now = if group.replica.is_sole() { Time(0) } else { self.hub.peers.now_for_lease() };
-        let facts = self.environment(&group.places);
-        group.replica.may_read(now, &facts).then(|| self.lifecycle.term())
+        let environment = self.environment(&group.addresses);
+        group.replica.may_read(now, &environment).then(|| self.lifecycle.tenure())
     }
 
     /// If this member leads, waits briefly for the lease.
     pub(crate) async fn readable(&self) -> Result<u64, ReadError> {
-        if let Some(term) = self.may_read() {
-            return Ok(term);
+        if let Some(tenure) = self.may_read() {
+            return Ok(tenure);
         }
         let sure = poll_fn(|context| {
-            let (term, group) = (self.may_read(), self.group.borrow());
-            let may_be = !self.lifecycle.is_over() && (group.leads() || group.replica.is_sole());
-            if term.is_some() || !may_be {
-                return Poll::Ready(term);
+            let tenure = self.may_read();
+            let group = self.group.borrow();
+            let may_be = !self.lifecycle.is_stopped() && (group.leads() || group.replica.is_sole());
+            if tenure.is_some() || !may_be {
+                return Poll::Ready(tenure);
             }
             self.lifecycle.await_leader(context.waker());
             Poll::Pending
         });
-        let term =
+        let tenure =
             self.hub.runtime.within(LEASE_TIMEOUT, self.hub.waits.during(Wait::Leader, sure)).await.flatten();
-        term.ok_or_else(|| self.redirect().into())
+        tenure.ok_or_else(|| self.redirect().into())
     }
 
-    /// Whether a read that began in `term` may be answered, now that the data is read; waits like
+    /// Whether a read that began in `tenure` may be answered, now that the data is read; waits like
     /// [`readable`](Self::readable).
-    pub(crate) async fn still_readable(&self, term: u64) -> Result<(), ReadError> {
+    pub(crate) async fn still_readable(&self, tenure: u64) -> Result<(), ReadError> {
         let unchecked = self.mutant_enabled(mutants::LEASE_NOT_CHECKED_AGAIN);
         // Holding a lease again is not enough: another member may have led in between.
-        if unchecked || self.readable().await? == term { Ok(()) } else { Err(self.redirect().into()) }
+        if unchecked || self.readable().await? == tenure { Ok(()) } else { Err(self.redirect().into()) }
     }
 
     /// Whether this member has content from which to answer eventually consistent reads.
@@ -151,10 +158,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// The stored item of a key, strongly consistent.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Image>, ReadError> {
         self.count_request();
-        let term = self.readable().await?;
+        let tenure = self.readable().await?;
         let image = self.read(key).await?;
         // The read may have waited for the disk beyond the end of the lease.
-        self.still_readable(term).await?;
+        self.still_readable(tenure).await?;
         Ok(image)
     }
 
@@ -221,9 +228,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// for that part, and `more` does not count it.
     pub async fn range(&self, request: RangeRequest<'_>) -> Result<Page, ReadError> {
         self.count_request();
-        let term = self.readable().await?;
+        let tenure = self.readable().await?;
         let page = self.page(request, INDEX_TABLE).await?;
-        self.still_readable(term).await?;
+        self.still_readable(tenure).await?;
         Ok(page)
     }
 

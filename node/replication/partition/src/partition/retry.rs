@@ -80,14 +80,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         change: Change<'_>,
         options: &WriteOptions<'_>,
     ) -> Result<Option<Outcome>, WriteError> {
-        let token = options.token.filter(|_| !self.mutant_enabled(mutants::DUPLICATE_APPLIED_TWICE));
-        let Some(token) = token.filter(|&token| !self.is_fresh(token, options.is_repeated)) else {
+        let Some(token) = options.token else { return Ok(None) };
+        if self.mutant_enabled(mutants::DUPLICATE_APPLIED_TWICE) || self.is_fresh(token, options.is_repeated)
+        {
             return Ok(None);
-        };
+        }
         // An attempt that is proposed but not chosen may still go either way, so neither writing again nor reporting
         // success would be safe.
         if let Some(slot) = pending_slot(&self.group, token) {
-            self.until_chosen(Proposal { slot, term: self.lifecycle.term() }).await?;
+            self.until_chosen(Proposal { slot, tenure: self.lifecycle.tenure() }).await?;
         }
         let sizes = Sizes::default();
         let outcome = match self.known(token, options.is_repeated) {
@@ -137,14 +138,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Marks a retry whose write is about to be proposed. The marker comes first, so that no log has only the write.
     #[inline]
-    pub(super) fn mark_retry(&self, options: &WriteOptions<'_>, term: u64) -> Result<(), WriteError> {
-        let Some(token) = options.token.filter(|_| options.is_repeated) else { return Ok(()) };
+    pub(super) fn mark_retry(&self, options: &WriteOptions<'_>, tenure: u64) -> Result<(), WriteError> {
+        if !options.is_repeated {
+            return Ok(());
+        }
+        let Some(token) = options.token else { return Ok(()) };
         let is_marked = pending_slot(&self.group, token.marker(Marker::Retried)).is_some()
             || self.group.borrow().meta.sessions.was_retried(token);
         if is_marked || self.mutant_enabled(mutants::RETRY_NOT_MARKED) {
             return Ok(());
         }
-        self.propose_marker(token.marker(Marker::Retried), None, term).map(drop)
+        self.propose_marker(token.marker(Marker::Retried), None, tenure).map(drop)
     }
 
     /// Makes the result of a retry final, if it is a rejection that SDKs do not retry. Returns the result to report.
@@ -164,19 +168,21 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 None => return result,
             },
         };
-        let token = options.token.filter(|_| !self.mutant_enabled(mutants::RETRY_NOT_MARKED));
-        let Some(token) = token else { return result };
+        let Some(token) = options.token else { return result };
+        if self.mutant_enabled(mutants::RETRY_NOT_MARKED) {
+            return result;
+        }
         let latch = self.latches.hold(key).await;
-        let term = self.lifecycle.term();
+        let tenure = self.lifecycle.tenure();
         // Another attempt may have been applied or marked since this one was rejected.
         if let Some(outcome) = self.replay(key, change, options).await? {
             return Ok(outcome);
         }
         // The first attempt may still be in the network, and its condition may hold when it arrives. The marker rejects
         // it then, under any leader.
-        let slot = self.propose_marker(token.marker(Marker::Rejected), old.as_deref(), term)?;
+        let slot = self.propose_marker(token.marker(Marker::Rejected), old.as_deref(), tenure)?;
         drop(latch);
-        self.until_chosen(Proposal { slot, term }).await?;
+        self.until_chosen(Proposal { slot, tenure }).await?;
         result
     }
 
@@ -202,11 +208,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         &self,
         token: RequestToken,
         old: Option<&[u8]>,
-        term: u64,
+        tenure: u64,
     ) -> Result<Slot, WriteError> {
         self.check_open()?;
-        self.check_term(term)?;
-        // The item may have been read in an earlier term.
+        self.check_tenure(tenure)?;
+        // The item may have been read in an earlier tenure.
         let old = old.map(|old| self.item_format().convert(old));
         let old = old.as_deref().map(|old| self.pack_returned(old));
         let old = old.as_deref();

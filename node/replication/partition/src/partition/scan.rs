@@ -53,7 +53,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             scanned_bytes: 0,
             last: None,
         };
-        let (mut left_out, mut filter) = (Skipped::default(), self.hub.filter(request.filter).await);
+        let mut left_out = Skipped::default();
+        let mut filter = self.hub.filter(request.filter).await;
         for mut stretch in self.subranges(&request).into_iter().flatten() {
             while !stretch.is_empty() {
                 if page.scanned > 0 && page.is_full(&request) {
@@ -75,12 +76,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                     page.more = true;
                     return Ok(page);
                 }
-                let Some(end) = end.filter(|_| more) else { break };
+                if !more {
+                    break;
+                }
+                let Some(end) = end else { break };
                 left_out.add(others);
                 // A full page ends at its last item, whose key the client gets.
                 if left_out.memory_bytes > SKIPPED_BYTES_MAX && !(page.scanned > 0 && page.is_full(&request))
                 {
-                    (page.more, page.last) = (true, Some(end));
+                    page.more = true;
+                    page.last = Some(end);
                     return Ok(page);
                 }
                 stretch.advance(&end, index, request.reverse);
@@ -110,13 +115,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     fn subranges(&self, request: &RangeRequest<'_>) -> [Option<Subrange>; 2] {
         let lower = request.lower.max(&self.row.lower).to_vec();
         let upper = match (request.upper, self.row.upper.as_deref()) {
-            (Some(asked), Some(own)) => Some(asked.min(own).to_vec()),
-            (asked, own) => asked.or(own).map(<[u8]>::to_vec),
+            (Some(requested), Some(own)) => Some(requested.min(own).to_vec()),
+            (requested, own) => requested.or(own).map(<[u8]>::to_vec),
         };
-        if !self.work.is_any() && self.group.borrow().meta.kept.is_none() {
+        if !self.features.is_any() && self.group.borrow().meta.features.is_none() {
             return [Some(Subrange { lower, upper }), None];
         }
-        let (begin, end) = (self.system.begin(), self.system.end());
+        let begin = self.system.begin();
+        let end = self.system.end();
         let before = upper.as_deref().map_or(begin, |upper| upper.min(begin)).to_vec();
         let before = Subrange { lower: lower.clone(), upper: Some(before) };
         let behind = Subrange { lower: lower.max(end.to_vec()), upper };
@@ -189,7 +195,9 @@ impl Page {
 
     /// Truncates the rows to the page's remaining capacity. Returns whether any were dropped.
     fn truncate(&self, rows: &mut Vec<Row>, request: &RangeRequest<'_>) -> bool {
-        let (mut count, mut item_bytes, mut bytes) = (self.scanned, self.scanned_bytes, self.memory_bytes());
+        let mut count = self.scanned;
+        let mut item_bytes = self.scanned_bytes;
+        let mut bytes = self.memory_bytes();
         let has_room = |(key, image): &&Row| {
             let has_room = count < request.items_max
                 && item_bytes < request.bytes_max as u64
@@ -229,7 +237,8 @@ fn skip_rows(rows: &mut Vec<Row>, index: u8) -> Skipped {
             index => is_system_row(image) && index_of(key) == Some(index),
         };
         if !is_wanted {
-            let (item_bytes, memory_bytes) = (stored_item_bytes(image), key.len() + image.len());
+            let item_bytes = stored_item_bytes(image);
+            let memory_bytes = key.len() + image.len();
             left_out.add(Skipped { rows: 1, item_bytes, memory_bytes });
         }
         is_wanted
@@ -239,7 +248,8 @@ fn skip_rows(rows: &mut Vec<Row>, index: u8) -> Skipped {
 
 /// The key to seek to after a row of another index in the same collection. `None` for any other row.
 fn seek_key(row: &[u8], index: u8, reverse: bool) -> Option<Vec<u8>> {
-    let (collection, found) = (collection_of(row)?, index_of(row)?);
+    let collection = collection_of(row)?;
+    let found = index_of(row)?;
     if usize::from(found) > LOCAL_INDEXES_MAX {
         return None;
     }

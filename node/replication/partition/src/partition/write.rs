@@ -31,7 +31,7 @@ use std::task::Poll;
 #[derive(Clone, Copy)]
 pub(crate) struct Proposal {
     pub slot: Slot,
-    pub term: u64,
+    pub tenure: u64,
 }
 
 /// What is known of the item that a write replaces.
@@ -140,8 +140,8 @@ pub struct WriteOptions<'a> {
     pub token: Option<RequestToken>,
     /// Whether an earlier attempt of the write may have arrived.
     pub is_repeated: bool,
-    /// Fences the write to this leader term ([`Partition::term`]), so that reads from that term are still valid.
-    pub term: Option<u64>,
+    /// Fences the write to this tenure ([`Partition::tenure`]), so that reads from that tenure are still valid.
+    pub tenure: Option<u64>,
     /// How long the write has already been delayed at this leader.
     pub waited_ms: u16,
 }
@@ -209,9 +209,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             if self.mutant_enabled(mutants::LATCH_NOT_HELD) {
                 latch = None;
             }
-            // The term is taken before the read, and `propose` compares it. A latch excludes only local writes, so
+            // The tenure is taken before the read, and `propose` compares it. A latch excludes only local writes, so
             // another leader could have changed the item in between.
-            let term = options.term.unwrap_or(self.lifecycle.term());
+            let tenure = options.tenure.unwrap_or(self.lifecycle.tenure());
             // Two attempts can both pass the check in `write` and then queue for the latch. The second finds the first
             // here.
             if let Some(outcome) = self.replay(key, change, &options).await? {
@@ -226,7 +226,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             };
             if !self.hub.holds(options.condition, before.image.as_deref()).await? {
                 drop(latch);
-                return self.condition_failed(before, change, options, term).await;
+                return self.condition_failed(before, change, options, tenure).await;
             }
             // A turn ends at the next wait, so it is taken after those for the lock, the latch and the disk. It
             // precedes the choice of a global version, which should not age while the write waits.
@@ -241,14 +241,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             } else {
                 PreviousItem::Read(old.as_ref(), versioning.as_ref())
             };
-            let (new, proposal) = self.propose_change(key, change, known, &options, term)?;
+            let (new, proposal) = self.propose_change(key, change, known, &options, tenure)?;
             (old, new, proposal)
         } else {
             // This write holds no latch, so nothing may be awaited between finding it free and proposing.
             self.hub.take_turn(change.cost()).await;
             self.hub.waits.during(Wait::Queue, self.latches.wait_free(key)).await;
-            let term = options.term.unwrap_or(self.lifecycle.term());
-            let (new, proposal) = self.propose_change(key, change, PreviousItem::Unread, &options, term)?;
+            let tenure = options.tenure.unwrap_or(self.lifecycle.tenure());
+            let (new, proposal) = self.propose_change(key, change, PreviousItem::Unread, &options, tenure)?;
             (None, new, proposal)
         };
         // The latch is free again, so the writes of a hot key share one round of replication.
@@ -264,7 +264,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         options.return_old != ReturnContent::Nothing
             || options.condition.is_some()
             || matches!(change, Change::Update { .. })
-            || self.work.derives_rows()
+            || self.features.derives_rows()
     }
 
     /// Waits until the entry just proposed is chosen, and records its commit latency. Nothing may be awaited in between,
@@ -288,17 +288,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         newest: LatestImage,
         change: Change<'_>,
         options: WriteOptions<'_>,
-        term: u64,
+        tenure: u64,
     ) -> Result<Outcome, WriteError> {
         // A failed condition is a read without a log entry. Without this wait it could report a write that a failover
         // then discards, or come from a leader that has been replaced.
         if !self.mutant_enabled(mutants::UNCHOSEN_REVEALED) {
-            self.settled(newest.pending, term).await?;
+            self.settled(newest.pending, tenure).await?;
         }
         self.hub.take_turn(change.cost()).await;
         self.changelog().check_types(change, newest.image.as_ref())?;
         let sizes = Sizes { old: Some(size(&newest.image)), new: None };
-        let old = newest.image.filter(|_| options.return_old_on_failure);
+        let old = if options.return_old_on_failure { newest.image } else { None };
         Ok(Outcome::ConditionFailed { old, sizes })
     }
 
@@ -346,22 +346,23 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     pub(crate) fn try_newest(&self, key: &[u8]) -> Option<LatestImage> {
-        self.engine
-            .reader()
-            .try_newest(self.row.id, key)
-            .filter(|newest| !Cost::of_all(newest.image.as_deref()).needs_turn())
-            .filter(|_| !self.mutant_enabled(mutants::CONDITION_ON_APPLIED))
-            .map(|newest| LatestImage { image: newest.image.map(|row| self.for_write(row)), ..newest })
+        let newest = self.engine.reader().try_newest(self.row.id, key)?;
+        if Cost::of_all(newest.image.as_deref()).needs_turn()
+            || self.mutant_enabled(mutants::CONDITION_ON_APPLIED)
+        {
+            return None;
+        }
+        Some(LatestImage { image: newest.image.map(|row| self.for_write(row)), ..newest })
     }
 
-    /// Waits until this term's entry in a slot is applied and this member holds the lease. Every response that reveals
+    /// Waits until this tenure's entry in a slot is applied and this member holds the lease. Every response that reveals
     /// the entry waits for this, because the entry could still be lost or already be stale.
-    pub(crate) async fn settled(&self, pending: Option<Slot>, term: u64) -> Result<(), WriteError> {
+    pub(crate) async fn settled(&self, pending: Option<Slot>, tenure: u64) -> Result<(), WriteError> {
         if let Some(slot) = pending {
-            self.until_chosen(Proposal { slot, term }).await?;
+            self.until_chosen(Proposal { slot, tenure }).await?;
         }
         self.readable().await.map_err(WriteError::from_read)?;
-        if self.lifecycle.term() == term { Ok(()) } else { Err(self.redirect().into()) }
+        if self.lifecycle.tenure() == tenure { Ok(()) } else { Err(self.redirect().into()) }
     }
 
     /// Makes the new image from the change and proposes it.
@@ -371,7 +372,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         change: Change<'_>,
         before: PreviousItem<'_>,
         options: &WriteOptions<'_>,
-        term: u64,
+        tenure: u64,
     ) -> Result<(Option<Image>, Proposal), WriteError> {
         let old = match before {
             PreviousItem::Unread => None,
@@ -388,27 +389,27 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         // If the response has the old item, so does the entry. Any later leader can then give a retry that response.
         let old = options.token.and_then(|_| returned(old.cloned(), options.return_old));
         let old = old.as_deref().map(|old| self.pack_returned(old));
-        let note =
+        let metadata =
             options.token.map(|token| TokenMetadata { token, new: options.return_new, old: old.as_deref() });
-        self.propose(key, item, before, note, options, term).map_err(|error| match (error, change) {
+        self.propose(key, item, before, metadata, options, tenure).map_err(|error| match (error, change) {
             (WriteError::IndexKey(fault), Change::Update { .. }) => fault.of_update().into(),
             (error, _) => error,
         })
     }
 
     /// Assigns a slot and passes the write to consensus, which persists and sends it concurrently. Nothing is awaited,
-    /// so a latched read remains valid within the term.
+    /// so a latched read remains valid within the tenure.
     fn propose(
         &self,
         key: &Rc<[u8]>,
         item: Option<(&[u8], StoredHeader)>,
         before: PreviousItem<'_>,
-        note: Option<TokenMetadata<'_>>,
+        metadata: Option<TokenMetadata<'_>>,
         options: &WriteOptions<'_>,
-        term: u64,
+        tenure: u64,
     ) -> Result<(Option<Image>, Proposal), WriteError> {
         self.check_open()?;
-        if !self.group.borrow().leads() || self.lifecycle.term() != term {
+        if !self.group.borrow().leads() || self.lifecycle.tenure() != tenure {
             return Err(self.redirect().into());
         }
         // A transaction may have locked the key during the caller's waits. Its commit would overwrite this write.
@@ -418,7 +419,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.global().check_serving()?;
         let mut versioning = None;
         let mut source = Source::Proposal;
-        let derived = match (self.work.newest(), before) {
+        let derived = match (self.features.newest(), before) {
             (Some(plan), _) if plan.is_deleted => return Err(WriteError::NotOwned(self.row.id)),
             (Some(plan), _) if plan.is_index() => return Err(WriteError::NotForClients),
             (Some(plan), PreviousItem::Read(old, read) | PreviousItem::Full(old, read)) => {
@@ -439,11 +440,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             _ => DerivedRows::default(),
         };
         self.engine.admits_new_write(self.row.id)?;
-        self.mark_retry(options, term)?;
+        self.mark_retry(options, tenure)?;
         let change_bytes = derived.change_bytes();
         let mut group = self.group.borrow_mut();
         let mut image = None;
-        let token = note.as_ref().map(|note| note.token);
+        let token = metadata.as_ref().map(|metadata| metadata.token);
         let proposed = self.propose_next_as(source, &mut group, |slot, timestamp| {
             image = item.map(|(bytes, header)| stamped(bytes, header, slot, timestamp));
             if let (Some(versioning), Some(image)) = (versioning, &mut image) {
@@ -459,8 +460,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             }
             // Local index rows, the feed's change and the token share the item's entry, so no crash can separate them.
             derived.add_to(&self.system, slot, timestamp, &mut operations);
-            let noted = note.map_or_else(Entry::default, |note| EntryMetadata::Token(note).entry());
-            Entry { slot, timestamp, operations, ..noted }
+            let template =
+                metadata.map_or_else(Entry::default, |metadata| EntryMetadata::Token(metadata).entry());
+            Entry { slot, timestamp, operations, ..template }
         });
         let slot = match proposed {
             Ok(slot) => slot,
@@ -471,7 +473,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         };
         // The session table learns the token only when the entry is applied. A retry that arrives earlier must wait for
         // this slot instead of writing again.
-        if let Some(token) = token.filter(|_| self.applied() < slot) {
+        if let Some(token) = token
+            && self.applied() < slot
+        {
             group.pending_tokens.insert((token.session, token.sequence), slot);
         }
         if image.is_none() {
@@ -481,9 +485,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             self.global().record_outgoing(slot, key, image.as_deref());
         }
         if change_bytes > 0 {
-            self.work.record_changes(slot, change_bytes, self.hub.runtime.now_ns());
+            self.features.record_changes(slot, change_bytes, self.hub.runtime.now_ns());
         }
-        Ok((image, Proposal { slot, term }))
+        Ok((image, Proposal { slot, tenure }))
     }
 
     /// Whether entries may still be proposed here.
@@ -520,7 +524,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// The error for a write that storage rejected. The advice for a full stream depends on the table.
     pub(crate) fn engine_error(&self, refused: storage::Refused) -> WriteError {
-        match (refused, self.work.newest()) {
+        match (refused, self.features.newest()) {
             (storage::Refused::StreamFull, Some(plan)) => WriteError::StreamFull {
                 table: plan.table.name.as_str().into(),
                 is_global: self.global().has_peers(),
@@ -553,12 +557,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let end = group.replica.end();
         let slot = end.slot.next();
         let mut clock = self.clock.get();
-        let (local_ns, now_ns) = (self.hub.runtime.wall_ns(), self.hub.runtime.now_ns());
+        let local_ns = self.hub.runtime.wall_ns();
+        let now_ns = self.hub.runtime.now_ns();
         self.hub.proposed_ns.set(now_ns);
         self.hub.waits.count_proposal();
         // Writes have waited for the clock in `lead`. Other entries only need to be in order.
         let wall_ns = if self.awaits_clock(group) { 0 } else { self.hub.clock.corrected(local_ns, now_ns) };
         let mut entry = make(slot, clock.tick(wall_ns));
+        assert_eq!(entry.slot, slot, "an entry is built for the slot that it is given");
         self.pack_if_large(group, &mut entry);
         // Storage must agree first: once consensus has assigned the slot, the entry cannot be withdrawn.
         self.admit_entry(source, group, &entry)?;

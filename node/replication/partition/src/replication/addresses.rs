@@ -20,7 +20,7 @@ pub(crate) struct MemberAddresses {
 
 struct KnownMember {
     member: MemberId,
-    place: ShardAddr,
+    address: ShardAddr,
     /// Its core's peer number; `None` for this core.
     core: Option<usize>,
     /// Until when it is considered damaged.
@@ -32,7 +32,7 @@ struct KnownMember {
 /// The environment that the consensus replica queries.
 pub(crate) struct ReplicaEnvironment<'a, R> {
     pub hub: &'a Hub<R>,
-    pub places: &'a MemberAddresses,
+    pub addresses: &'a MemberAddresses,
     pub table: TableId,
     pub id: PartitionId,
     pub generation: Generation,
@@ -40,13 +40,19 @@ pub(crate) struct ReplicaEnvironment<'a, R> {
 
 impl MemberAddresses {
     /// Records a member's address.
-    pub fn learn<R: Runtime>(&mut self, hub: &Hub<R>, member: MemberId, place: ShardAddr) {
-        if self.place(member).is_none() {
-            let (core, damaged_until) = (hub.peers.core(place), Time::default());
+    pub fn learn<R: Runtime>(&mut self, hub: &Hub<R>, member: MemberId, address: ShardAddr) {
+        if self.address(member).is_none() {
+            let core = hub.peers.core(address);
             if let Some((core, id)) = core.zip(self.listed) {
                 hub.registry.borrow_mut().share(core, id);
             }
-            self.known.push(KnownMember { member, place, core, damaged_until, chosen_sent: Slot(0) });
+            self.known.push(KnownMember {
+                member,
+                address,
+                core,
+                damaged_until: Time::default(),
+                chosen_sent: Slot(0),
+            });
         }
     }
 
@@ -89,8 +95,8 @@ impl MemberAddresses {
         }
     }
 
-    pub fn place(&self, member: MemberId) -> Option<ShardAddr> {
-        self.known(member).map(|known| known.place)
+    pub fn address(&self, member: MemberId) -> Option<ShardAddr> {
+        self.known(member).map(|known| known.address)
     }
 
     pub fn core(&self, member: MemberId) -> Option<usize> {
@@ -123,8 +129,8 @@ impl MemberAddresses {
 
     /// The members with their addresses.
     pub fn membership(&self, configuration: &Configuration) -> Membership {
-        let places = configuration.ids().iter().map(|&id| self.place(id).unwrap_or_default()).collect();
-        Membership { configuration: *configuration, places }
+        let addresses = configuration.ids().iter().map(|&id| self.address(id).unwrap_or_default()).collect();
+        Membership { configuration: *configuration, places: addresses }
     }
 
     /// An entry without operations, fully determined by its kind and slot.
@@ -149,30 +155,34 @@ impl<R: Runtime> Environment for ReplicaEnvironment<'_, R> {
 
     fn has_backlog(&self, member: MemberId, above_ns: u64) -> bool {
         let above = Duration::from_nanos(above_ns);
-        self.places.place(member).is_some_and(|to| self.hub.config.outbox.backlog(to, self.table) > above)
+        self.addresses
+            .address(member)
+            .is_some_and(|to| self.hub.config.outbox.backlog(to, self.table) > above)
             && !self.hub.runtime.mutant_enabled(mutants::LINK_BACKLOG_IGNORED)
     }
 
     fn is_delayed(&self, member: MemberId, slot: Slot, within_ns: u64) -> bool {
-        let (outbox, since_ns) = (&self.hub.config.outbox, self.hub.now().0.saturating_sub(within_ns));
-        self.places.place(member).is_some_and(|to| outbox.has_delayed(to, self.id, slot, since_ns))
+        let outbox = &self.hub.config.outbox;
+        let since_ns = self.hub.now().0.saturating_sub(within_ns);
+        self.addresses.address(member).is_some_and(|to| outbox.has_delayed(to, self.id, slot, since_ns))
             && !self.hub.runtime.mutant_enabled(mutants::QUEUED_ENTRIES_RESENT)
     }
 
     fn received(&self, member: MemberId) -> Grant {
-        self.places.core(member).map(|core| self.hub.peers.supports().received(core)).unwrap_or_default()
+        self.addresses.core(member).map(|core| self.hub.peers.supports().received(core)).unwrap_or_default()
     }
 
     fn given(&self, member: MemberId) -> Grant {
-        self.places.core(member).map(|core| self.hub.peers.supports().given(core)).unwrap_or_default()
+        self.addresses.core(member).map(|core| self.hub.peers.supports().given(core)).unwrap_or_default()
     }
 
     fn is_damaged(&self, member: MemberId) -> bool {
-        self.places.is_damaged(member, self.hub.now()) || self.hub.peers.is_impaired(self.places.core(member))
+        self.addresses.is_damaged(member, self.hub.now())
+            || self.hub.peers.is_impaired(self.addresses.core(member))
     }
 
     fn seal(&self, previous: Anchor, kind: &EntryKind) -> u128 {
-        let entry = self.places.sealed(previous.slot.next(), kind);
+        let entry = self.addresses.sealed(previous.slot.next(), kind);
         entry.checksum(self.id, self.generation, previous.checksum)
     }
 }

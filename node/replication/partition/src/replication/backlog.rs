@@ -135,13 +135,15 @@ impl<S> Backlog<S> {
     /// Adds the next chosen entry.
     pub fn push(&mut self, entry: Entry, checksum: u128) {
         assert_eq!(entry.slot, self.end.slot.next(), "a backlog has no gaps");
-        let (slot, size) = (entry.slot, payload_bytes(&entry) as u64 + RECENT_ENTRY_OVERHEAD_BYTES);
+        let slot = entry.slot;
+        let size = payload_bytes(&entry) as u64 + RECENT_ENTRY_OVERHEAD_BYTES;
         match self.chunks.back_mut() {
             Some(Chunk { last, bytes, stored: ChunkLocation::Memory(entries), .. })
                 if *bytes < self.sizes.chunk_bytes && entries.len() < CHUNK_ENTRIES_MAX =>
             {
                 entries.push((entry, checksum));
-                (*last, *bytes) = (slot, *bytes + size);
+                *last = slot;
+                *bytes += size;
             }
             _ => {
                 let stored = ChunkLocation::Memory(vec![(entry, checksum)]);
@@ -149,14 +151,16 @@ impl<S> Backlog<S> {
             }
         }
         self.end = Position { slot, checksum };
-        (self.bytes, self.memory_bytes) = (self.bytes + size, self.memory_bytes + size);
+        self.bytes += size;
+        self.memory_bytes += size;
     }
 
     /// The receiver has taken `bytes` more of the snapshot that ends at `base`.
     pub fn acknowledge_pieces(&mut self, base: Anchor, bytes: u64, now_ns: u64) {
         self.trim(base.slot);
         self.limit_bytes += bytes / 2;
-        (self.progress_ns, self.has_progressed) = (now_ns, true);
+        self.progress_ns = now_ns;
+        self.has_progressed = true;
     }
 
     /// The last piece has been sent.
@@ -170,7 +174,9 @@ impl<S> Backlog<S> {
             return;
         }
         let bytes = self.trim(matched);
-        (self.matched, self.progress_ns, self.has_progressed) = (matched, now_ns(), true);
+        self.matched = matched;
+        self.progress_ns = now_ns();
+        self.has_progressed = true;
         if self.phase != Phase::Sending {
             self.phase = Phase::Replaying;
             self.limit_bytes = self.limit_bytes.saturating_sub(bytes / 2).max(self.sizes.limit_bytes_min);
@@ -257,8 +263,8 @@ mod tests {
     fn the_backlogs_of_a_core_share_their_memory() {
         let member = Member { id: MemberId(1), kind: MemberKind::Storage };
         for transfers in [1, 10] {
-            let (count, base) =
-                (BacklogCount::default(), (Anchor::default(), Configuration::first(&[member])));
+            let count = BacklogCount::default();
+            let base = (Anchor::default(), Configuration::first(&[member]));
             let new = |_| Backlog::new(MemberId(2), base, 64 << 20, count.clone(), 0);
             let mut backlogs: Vec<Backlog<()>> = (0..transfers).map(new).collect();
             for backlog in &mut backlogs {

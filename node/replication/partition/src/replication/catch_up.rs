@@ -51,7 +51,8 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
 
     /// Keeps all entries from now on for a receiver whose snapshot has just been pinned.
     pub(crate) fn start_backlog(self, group: &Group, to: MemberId) {
-        let (mut backlogs, now_ns) = (self.backlogs.borrow_mut(), self.hub().runtime.now_ns());
+        let mut backlogs = self.backlogs.borrow_mut();
+        let now_ns = self.hub().runtime.now_ns();
         backlogs.retain(|backlog| backlog.to != to || !backlog.has_progressed);
         if let Some(backlog) = backlogs.iter_mut().find(|backlog| backlog.to == to) {
             // The request was a retry, and the first answer may still arrive. This backlog serves both snapshots.
@@ -60,7 +61,8 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
             let base = (group.replica.chosen(), *group.replica.configuration());
             let count = self.hub().transfers.backlogs.clone();
             backlogs.push(Backlog::new(to, base, self.hub().config.catch_up_bytes_max, count, now_ns));
-            let (this, runtime) = (self.partition.weak(), self.hub().runtime.clone());
+            let this = self.partition.weak();
+            let runtime = self.hub().runtime.clone();
             self.hub().runtime.spawn(expire_backlog(this, runtime, to, now_ns));
         }
     }
@@ -81,16 +83,22 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
 
     /// Moves chunks to disk, one at a time, while too much of a backlog is in memory.
     fn spill(self, backlog: &mut DiskBacklog<D, R>) {
-        let Some(entries) = backlog.next_spill().filter(|_| !backlog.is_spilling) else { return };
-        let (entries, id) = (entries.to_vec(), (backlog.to, backlog.created_ns));
+        if backlog.is_spilling {
+            return;
+        }
+        let Some(entries) = backlog.next_spill() else { return };
+        let entries = entries.to_vec();
+        let id = (backlog.to, backlog.created_ns);
         backlog.is_spilling = true;
-        let (this, engine) = (self.partition.weak(), self.engine().clone());
+        let this = self.partition.weak();
+        let engine = self.engine().clone();
         self.partition.spawn(async move {
             let spilled = engine.trees().spill(&entries).await;
             let Some(this) = this.upgrade() else { return };
             let mut backlogs = this.catch_up().backlogs.borrow_mut();
             let Some(at) = backlogs.iter().position(|one| (one.to, one.created_ns) == id) else { return };
-            let (Ok(spilled), Some((last, _)), false) = (spilled, entries.last(), this.lifecycle.is_over())
+            let (Ok(spilled), Some((last, _)), false) =
+                (spilled, entries.last(), this.lifecycle.is_stopped())
             else {
                 // Memtable flushes need the disk space more urgently.
                 backlogs.remove(at);
@@ -162,7 +170,7 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
         let is_active = |backlog: &&DiskBacklog<D, R>| {
             let timeout_ns = if backlog.phase == Phase::Installing { install_ns } else { STALLED_NS };
             let is_stalled = self.hub().runtime.now_ns() >= backlog.progress_ns + timeout_ns;
-            let is_slow = self.hub().peers.is_slow(self.partition.group.borrow().places.core(backlog.to));
+            let is_slow = self.hub().peers.is_slow(self.partition.group.borrow().addresses.core(backlog.to));
             !is_stalled && !is_slow && self.leads_reachable(backlog.to)
                 || self.mutant_enabled(mutants::STALLED_RECEIVER_THROTTLES)
         };
@@ -171,7 +179,7 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
 
     pub(super) fn leads_reachable(self, id: MemberId) -> bool {
         let group = self.partition.group.borrow();
-        let is_reachable = self.partition.environment(&group.places).given(id).live(self.hub().now());
+        let is_reachable = self.partition.environment(&group.addresses).given(id).live(self.hub().now());
         is_reachable && group.replica.replication(id).is_some()
     }
 
@@ -227,7 +235,8 @@ async fn expire_backlog<D: Disk, R: Runtime>(
     to: MemberId,
     created_ns: u64,
 ) {
-    let (mut previous_end, mut good_checks) = (Slot(u64::MAX), 0);
+    let mut previous_end = Slot(u64::MAX);
+    let mut good_checks = 0;
     loop {
         runtime.sleep(CHECK_INTERVAL).await;
         let Some(this) = partition.upgrade() else { return };
@@ -242,8 +251,8 @@ async fn expire_backlog<D: Disk, R: Runtime>(
             let is_close = is_in_memory && backlog.phase == Phase::Replaying;
             is_close || peer.known >= previous_end && backlog.deferred.is_none()
         });
-        (previous_end, good_checks) =
-            (backlog.end(), if keeps_up && !is_sending { good_checks + 1 } else { 0 });
+        previous_end = backlog.end();
+        good_checks = if keeps_up && !is_sending { good_checks + 1 } else { 0 };
         let is_installing = backlog.phase == Phase::Installing && this.catch_up().leads_reachable(to);
         let timeout_ns = if is_installing { INSTALL_TIMEOUT_NS } else { BACKLOG_TIMEOUT_NS };
         let has_timed_out = runtime.now_ns() >= backlog.progress_ns + timeout_ns;

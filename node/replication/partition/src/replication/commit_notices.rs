@@ -65,14 +65,15 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let group = &mut *group;
         let Some(wanted) = group.notice.take() else { return };
         let Some(message) = group.replica.announcement() else { return };
-        let (own, chosen) = (group.replica.member().id, group.replica.chosen().slot);
+        let own = group.replica.member().id;
+        let chosen = group.replica.chosen().slot;
         let configuration = *group.replica.configuration();
         let mut is_news_left = false;
         for &id in configuration.ids().iter().filter(|&&id| id != own) {
-            let chosen_sent = group.places.chosen_sent(id);
+            let chosen_sent = group.addresses.chosen_sent(id);
             if chosen_sent < wanted {
                 self.send_body(group, id, plain(message));
-                group.places.set_chosen_sent(id, chosen);
+                group.addresses.set_chosen_sent(id, chosen);
             } else {
                 is_news_left |= chosen_sent < chosen;
             }
@@ -105,7 +106,8 @@ mod tests {
 
     #[test]
     fn an_accept_commits_only_what_the_follower_can_verify() {
-        let (ballot, generation) = (Ballot { round: 1, replica: 1 }, Generation(1));
+        let ballot = Ballot { round: 1, replica: 1 };
+        let generation = Generation(1);
         let after = Anchor { slot: Slot(5), checksum: 0 };
         let accept = |chosen| Message::Accept { ballot, generation, after, chosen: Slot(chosen) };
         for (message, entries, expected) in [

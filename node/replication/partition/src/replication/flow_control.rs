@@ -83,7 +83,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     #[inline]
     pub fn lacks_bandwidth(&self, tolerated: Duration) -> bool {
         let group = self.group.borrow();
-        let (members, environment) = (group.replica.configuration(), self.environment(&group.places));
+        let members = group.replica.configuration();
+        let environment = self.environment(&group.addresses);
         let is_backlogged =
             |id| environment.has_backlog(id, tolerated.min(LINK_BACKLOG_MAX).as_nanos() as u64);
         // A member that is down or catching up cannot stand in for another.
@@ -113,8 +114,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     fn drain_time(&self, limit: Duration) -> Duration {
         let group = self.group.borrow();
         let members = group.replica.configuration();
-        let places = members.ids().iter().filter_map(|&id| group.places.place(id));
-        let backlogs = places.map(|place| self.hub.config.outbox.backlog(place, self.row().table));
+        let addresses = members.ids().iter().filter_map(|&id| group.addresses.address(id));
+        let backlogs = addresses.map(|address| self.hub.config.outbox.backlog(address, self.row().table));
         let shortest = backlogs.filter(|&backlog| backlog > limit).min();
         shortest.unwrap_or_default().saturating_sub(limit)
     }
@@ -127,12 +128,14 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
 
     /// Reports this follower's room to its leader, if it is short or has ceased to be.
     pub(super) fn report_room(self) {
-        let (room, mut group) = (self.room(), self.group.borrow_mut());
+        let room = self.room();
+        let mut group = self.group.borrow_mut();
         if room.is_none() && group.room.sent.is_none() || group.is_log_replica() {
             return;
         }
         let ReplicaRole::Follower(Some(peer)) = group.replica.standing() else { return };
-        if !group.places.place(peer).is_some_and(|place| self.hub().config.outbox.reads_room(place)) {
+        if !group.addresses.address(peer).is_some_and(|address| self.hub().config.outbox.reads_room(address))
+        {
             return;
         }
         let at = self.hub().now();
@@ -147,7 +150,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             self.send_body(&group, peer, Body::Room { bytes: room });
         }
         // With any room, the leader sends another entry, and that triggers the next report.
-        if room == Some(0) && !std::mem::replace(&mut group.room.is_watched, true) {
+        if room == Some(0) && !group.room.is_watched {
+            group.room.is_watched = true;
             self.report_when_free(at.after(REPEAT_NS));
         }
     }
@@ -157,7 +161,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let weak = self.partition.weak();
         let engine = self.engine().clone();
         self.partition.spawn(async move {
-            let live = || weak.upgrade().filter(|this| !this.lifecycle.is_over() && !this.is_split());
+            let live = || weak.upgrade().filter(|this| !this.lifecycle.is_stopped() && !this.is_split());
             engine
                 .until_room(|| live().is_none_or(|this| this.replication().poll_report_due(deadline)))
                 .await;
@@ -179,7 +183,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     }
 
     pub(super) fn record_room(self, id: MemberId, room_bytes: Option<u64>) {
-        let (group, now) = (self.group.borrow(), self.hub().now());
+        let group = self.group.borrow();
+        let now = self.hub().now();
         let Some(progress) = group.replica.replication(id) else { return };
         let mut followers = group.room.received.borrow_mut();
         let before = followers.iter().position(|one| one.id == id).map(|at| followers.swap_remove(at));
@@ -194,8 +199,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         };
         // A report precedes the acknowledgement of its entries, so the previous report's slot is the measure.
         let behind = before.filter(|before| is_full || progress.matched < before.chosen);
-        let (kept_up_at, chosen) =
-            (behind.map_or(now, |before| before.kept_up_at), group.replica.chosen().slot);
+        let kept_up_at = behind.map_or(now, |before| before.kept_up_at);
+        let chosen = group.replica.chosen().slot;
         followers.push(Follower {
             id,
             room_bytes,
@@ -235,12 +240,14 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     }
 
     fn needs_full_follower(self, group: &Group) -> bool {
-        let (now, environment) = (self.hub().now(), self.partition.environment(&group.places));
-        let (members, mut followers) = (group.replica.configuration(), group.room.received.borrow_mut());
+        let now = self.hub().now();
+        let environment = self.partition.environment(&group.addresses);
+        let members = group.replica.configuration();
+        let mut followers = group.room.received.borrow_mut();
         followers.retain(|one| members.contains(one.id) && now < one.expires_at);
         let disks = self.hub().peers.full_disks.borrow();
         let has_full_disk =
-            |id: MemberId| group.places.core(id).is_some_and(|core| disks.is_full(Some(core)));
+            |id: MemberId| group.addresses.core(id).is_some_and(|core| disks.is_full(Some(core)));
         // A member that is down, is catching up or has a full disk cannot stand in for another.
         let has_quorum_without = |is_excluded: &dyn Fn(&Follower) -> bool| {
             members.quorum(|id| {

@@ -83,7 +83,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     fn update_freshness(self, group: &Group, now: Time) {
         let freshness = &self.partition.freshness;
         freshness.update_due.set(now.after(UPDATE_INTERVAL_NS));
-        let environment = self.partition.environment(&group.places);
+        let environment = self.partition.environment(&group.addresses);
         let applied = self.partition.applied();
         if group.replica.is_sole() || group.replica.may_read(now, &environment) {
             freshness.chosen.set(group.replica.chosen().slot);

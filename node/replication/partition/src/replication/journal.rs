@@ -106,6 +106,7 @@ impl<P: Writes> Journal<P> {
             none => *none = Some(context.waker().clone()),
         }
         let mut done = std::mem::take(&mut *self.done.borrow_mut());
+        assert!(done.is_empty(), "the previous poll notified every partition");
         let mut latest_ns = None;
         while let Some((partition, token, result)) = self.next_done(context) {
             match result {

@@ -84,7 +84,9 @@ impl LogReadState {
     /// Registers a read for a member. Returns false if one is already in progress.
     pub(crate) fn start(&mut self, to: MemberId) -> bool {
         let is_new = !self.is_queued(to);
-        self.members.extend(is_new.then_some(to));
+        if is_new {
+            self.members.push(to);
+        }
         is_new
     }
 
@@ -121,8 +123,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Queues a message with the entries after a slot for a member, unless one is queued.
     pub(super) fn read_back(self, group: &mut Group, to: MemberId, after: Slot) {
         if group.reading.start(to) {
-            let (partition, hub) = (self.partition.weak(), self.hub().clone());
-            let peer = group.places.place(to).filter(|_| group.leads());
+            let partition = self.partition.weak();
+            let hub = self.hub().clone();
+            let peer = if group.leads() { group.addresses.address(to) } else { None };
             let load = QueuedLoad { partition, hub, to, after, peer };
             self.partition.spawn(async move {
                 load.run().await;
@@ -140,12 +143,12 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         Some(ReadBack { after: start, entries: entries.collect() })
     }
 
-    /// Passes the entries read after slot `asked` to consensus. Without any, the member needs a snapshot.
-    pub(super) fn deliver(self, to: MemberId, asked: Slot, read: Option<ReadBack>) {
+    /// Passes the entries read after slot `requested` to consensus. Without any, the member needs a snapshot.
+    pub(super) fn deliver(self, to: MemberId, requested: Slot, read: Option<ReadBack>) {
         let mut group = self.group.borrow_mut();
         let group = &mut *group;
         group.reading.members.retain(|member| *member != to);
-        if group.paused || self.partition.lifecycle.is_over() {
+        if group.paused || self.partition.lifecycle.is_stopped() {
             return;
         }
         let mut out = std::mem::take(&mut group.out);
@@ -157,7 +160,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                 group.reading.entries = entries;
                 self.loaded(group, to, after, &votes, &mut out);
             }
-            None => self.trimmed(group, to, asked, &mut out),
+            None => self.trimmed(group, to, requested, &mut out),
         }
         group.out = out;
         self.perform(group);
@@ -174,20 +177,20 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         out: &mut Output,
     ) {
         let now = self.partition.now(&group.replica);
-        let facts = self.partition.environment(&group.places);
-        group.replica.step(now, Input::Loaded { to, after: anchor(after), entries }, &facts, out);
+        let environment = self.partition.environment(&group.addresses);
+        group.replica.step(now, Input::Loaded { to, after: anchor(after), entries }, &environment, out);
     }
 
     /// Reports to consensus that a member needs a snapshot, or a log reset if it is a log replica.
     pub(crate) fn trimmed(self, group: &mut Group, to: MemberId, after: Slot, out: &mut Output) {
         let now = self.partition.now(&group.replica);
-        let facts = self.partition.environment(&group.places);
+        let environment = self.partition.environment(&group.addresses);
         let (base, configuration) = self
             .partition
             .catch_up()
             .transfer_base(to, after)
             .unwrap_or_else(|| self.partition.retention().log_start(group));
-        group.replica.step(now, Input::Trimmed { to, after, base, configuration }, &facts, out);
+        group.replica.step(now, Input::Trimmed { to, after, base, configuration }, &environment, out);
     }
 }
 
@@ -204,7 +207,7 @@ struct QueuedLoad<D: Disk, R: Runtime> {
 impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
     /// Do not hold the result while waiting. A task that waits when its core ends would keep the shard's files locked.
     fn partition(&self) -> Option<Rc<Partition<D, R>>> {
-        self.partition.upgrade().filter(|partition| !partition.lifecycle.is_over())
+        self.partition.upgrade().filter(|partition| !partition.lifecycle.is_stopped())
     }
 
     async fn run(self) -> Option<()> {
@@ -235,7 +238,8 @@ impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
     async fn send(&self) -> Option<(Slot, usize)> {
         let read = self.read().await;
         let entries = read.as_ref().map_or(&[][..], |read| &read.entries);
-        let (last, bytes) = (Slot(self.after.0 + entries.len() as u64), message_bytes(entries));
+        let last = Slot(self.after.0 + entries.len() as u64);
+        let bytes = message_bytes(entries);
         let this = self.partition()?;
         let is_current =
             this.group.borrow().replica.replication(self.to).is_some_and(|peer| peer.sent == self.after);
@@ -250,7 +254,8 @@ impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
         let _turn = self.hub.log_reads.reader.acquire().await;
         let this = self.partition()?;
         let always_bytes = this.replication().always_read_bytes(&this.group.borrow(), self.to);
-        let (engine, id) = (this.engine.clone(), this.row.id);
+        let engine = this.engine.clone();
+        let id = this.row.id;
         drop(this);
         engine.wal().read_back(id, self.after, always_bytes).await
     }
@@ -275,7 +280,7 @@ impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
     fn awaits_link(&self, last: Slot) -> Option<bool> {
         let this = self.partition()?;
         let within_ns = self.hub.config.settings.resend_ns + 2 * self.hub.peers.round_trip_ns();
-        Some(this.environment(&this.group.borrow().places).is_delayed(self.to, last, within_ns))
+        Some(this.environment(&this.group.borrow().addresses).is_delayed(self.to, last, within_ns))
     }
 
     /// The member's position, while this replica leads it and it is reachable.

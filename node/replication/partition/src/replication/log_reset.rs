@@ -57,7 +57,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             if !group.must_reset(base) {
                 return;
             }
-            group.places.learn_all(self.hub(), &membership);
+            group.addresses.learn_all(self.hub(), &membership);
             group.set_installed(end);
         }
         self.handle_input(Input::Installed { base, configuration: membership.configuration });
@@ -70,10 +70,11 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         base: Anchor,
         configuration: &Configuration,
     ) -> Result<Durable, Refused> {
-        let (installed, is_log_replica) = (group.installed.take(), group.is_log_replica());
+        let installed = group.installed.take();
+        let is_log_replica = group.is_log_replica();
         let end = installed.unwrap_or_else(|| {
             assert!(is_log_replica, "only a log without content begins anew without any");
-            let membership = group.places.membership(configuration);
+            let membership = group.addresses.membership(configuration);
             let state = group.meta.without_sessions().encode(&membership);
             SnapshotEnd { timestamp: Timestamp(0), state }
         });
@@ -84,9 +85,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             self.engine().already_durable()
         };
         if let Some((membership, meta)) = Metadata::decode(&end.state) {
-            group.places.learn_all(self.hub(), &membership);
+            group.addresses.learn_all(self.hub(), &membership);
             if !group.is_log_replica() {
-                self.partition.vectors().start(&meta.kept);
+                self.partition.vectors().start(&meta.features);
             }
             group.meta = meta;
             self.partition.transactions().update_reservation(group);

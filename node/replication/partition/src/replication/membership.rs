@@ -26,14 +26,14 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     /// write. The caller must then reserve a new id.
     pub async fn reserve_number(self) -> Result<MemberId, WriteError> {
         self.partition.check_open()?;
-        let term = self.partition.lifecycle.term();
-        let reserved = self.change_members(&[], |replica, now, facts, out| {
-            let number = replica.reserve(now, facts, out)?;
+        let tenure = self.partition.lifecycle.tenure();
+        let reserved = self.change_members(&[], |replica, now, environment, out| {
+            let number = replica.reserve(now, environment, out)?;
             Ok((number, replica.end().slot))
         });
         let refused = |refused| self.partition.propose_error(ProposalRejected::Group(refused));
         let (number, slot) = reserved.map_err(refused)?;
-        self.partition.lifecycle.chosen(Proposal { slot, term }).await?;
+        self.partition.lifecycle.chosen(Proposal { slot, tenure }).await?;
         if self.mutant_enabled(mutants::NUMBER_REUSED) {
             let members = *self.group.borrow().replica.configuration();
             return Ok(MemberId(1 + members.ids().iter().map(|id| id.0).max().unwrap_or_default()));
@@ -48,8 +48,8 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     /// See [`ProposeError`]. Also [`ProposeError::Full`] while its core is not known to support this log's entries.
     pub fn swap(self, remove: MemberId, add: ReplicaDescriptor) -> Result<(), ProposeError> {
         self.check_reads(&[add])?;
-        self.change_members(&[add], |replica, now, facts, out| {
-            replica.swap(now, remove, add.into(), facts, out)
+        self.change_members(&[add], |replica, now, environment, out| {
+            replica.swap(now, remove, add.into(), environment, out)
         })?;
         if self.mutant_enabled(mutants::SWAP_BEFORE_LEARNED) {
             let (ballot, upto) = {
@@ -80,8 +80,8 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     /// Begins to grow a group with one member to three. The conditions are those of [`Self::swap`].
     pub fn grow(self, add: [ReplicaDescriptor; 2]) -> Result<(), ProposeError> {
         self.check_reads(&add)?;
-        self.change_members(&add, |replica, now, facts, out| {
-            replica.grow(now, add.map(Into::into), facts, out)
+        self.change_members(&add, |replica, now, environment, out| {
+            replica.grow(now, add.map(Into::into), environment, out)
         })?;
         // The only member of a group keeps nothing for others.
         self.engine().keep(self.id(), self.hub().config.tail_bytes_max);
@@ -91,8 +91,9 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     /// A member without table feature support could become leader and omit derived rows. One without compact items could
     /// not serve what the group has stored.
     fn check_reads(self, add: &[ReplicaDescriptor]) -> Result<(), ProposeError> {
-        let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
-        let says_nothing = self.group.borrow().meta.kept.is_none() && !self.partition.work.is_any();
+        let own = self.hub().config.place;
+        let outbox = &self.hub().config.outbox;
+        let says_nothing = self.group.borrow().meta.features.is_none() && !self.partition.features.is_any();
         let reads = |descriptor: &ReplicaDescriptor| {
             // A core's capabilities are known only after first contact.
             self.hub().peers.core(descriptor.place);
@@ -101,10 +102,10 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
             let is_too_old = self.partition.global().proposed().is_some() && lacks_version_5();
             descriptor.place == own || outbox.reads_features(descriptor.place) && !is_too_old
         };
-        let reads_items = |&ReplicaDescriptor { place, .. }: &ReplicaDescriptor| {
-            let is_known = place == own || outbox.reads_compact_items(place);
+        let reads_items = |&ReplicaDescriptor { place: address, .. }: &ReplicaDescriptor| {
+            let is_known = address == own || outbox.reads_compact_items(address);
             if !is_known {
-                self.hub().peers.core(place);
+                self.hub().peers.core(address);
             }
             is_known
         };
@@ -144,15 +145,16 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     ) -> Result<T, ProposeError> {
         let mut group = self.group.borrow_mut();
         let group = &mut *group;
-        add.iter().for_each(|descriptor| group.places.learn(self.hub(), descriptor.member, descriptor.place));
+        add.iter()
+            .for_each(|descriptor| group.addresses.learn(self.hub(), descriptor.member, descriptor.place));
         // A sole member needs no clock, but others may be about to join.
         let now = self.hub().now();
-        let facts = self.partition.environment(&group.places);
-        let changed = change(&mut group.replica, now, &facts, &mut group.out)?;
+        let environment = self.partition.environment(&group.addresses);
+        let changed = change(&mut group.replica, now, &environment, &mut group.out)?;
         if !add.is_empty() {
             // Messages to a new member may be lost and the change is not requested again, so the leader must retry even
             // in an idle group.
-            group.replica.step(now, Input::Tick, &facts, &mut group.out);
+            group.replica.step(now, Input::Tick, &environment, &mut group.out);
         }
         self.partition.replication().perform(group);
         Ok(changed)

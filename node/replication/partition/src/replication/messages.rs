@@ -22,8 +22,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                 self.send_entries(group, to, message, after, votes);
             }
             Message::Promise { configuration, .. } | Message::Begin { configuration, .. } => {
-                let members = Some(group.places.membership(&configuration));
-                let (votes, end) = (votes.to_vec(), self.send_state(group, to, message));
+                let members = Some(group.addresses.membership(&configuration));
+                let votes = votes.to_vec();
+                let end = self.send_state(group, to, message);
                 let body = Body::Consensus { message: *message, votes, entries: Vec::new(), end, members };
                 self.send_body(group, to, body);
             }
@@ -37,7 +38,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         if self.repeat_entries(group, to, message, votes) {
             return;
         }
-        let (mut after, mut entries, mut bytes) = (first, Vec::with_capacity(votes.len()), 0);
+        let mut after = first;
+        let mut entries = Vec::with_capacity(votes.len());
+        let mut bytes = 0;
         let mut at = first;
         for vote in votes {
             // Entries that were dropped or trimmed meanwhile are not sent; the other member asks again if it needs
@@ -51,7 +54,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             if bytes >= MESSAGE_BYTES_MAX {
                 let entries = std::mem::take(&mut entries);
                 self.send_body(group, to, carrying(message, after, entries, at.checksum));
-                (after, bytes) = (at, 0);
+                after = at;
+                bytes = 0;
                 if matches!(message, Message::Entries { .. }) {
                     return;
                 }
@@ -64,16 +68,17 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
 
     /// Reuses the entries last sent to another follower if they match, as they usually do.
     fn repeat_entries(self, group: &Group, to: MemberId, message: &Message, votes: &[Vote]) -> bool {
-        let (Some(place), Some(last)) = (group.places.place(to), votes.last()) else { return false };
-        let (message, end) = (*message, last.checksum);
+        let (Some(address), Some(last)) = (group.addresses.address(to), votes.last()) else { return false };
+        let message = *message;
+        let end = last.checksum;
         let outline = Body::Consensus { message, votes: Vec::new(), entries: Vec::new(), end, members: None };
-        self.hub().peers.repeat(group.places.core(to), place, &self.message(group, to, outline))
+        self.hub().peers.repeat(group.addresses.core(to), address, &self.message(group, to, outline))
     }
 
     pub(crate) fn send_body(self, group: &Group, to: MemberId, body: Body) {
-        let Some(place) = group.places.place(to) else { return };
+        let Some(address) = group.addresses.address(to) else { return };
         let table = self.partition.row().table;
-        self.hub().peers.send(group.places.core(to), place, table, self.message(group, to, body));
+        self.hub().peers.send(group.addresses.core(to), address, table, self.message(group, to, body));
     }
 
     pub(crate) fn message(self, group: &Group, to: MemberId, body: Body) -> GroupMessage {
@@ -92,7 +97,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         // may have space for the data, but not for the deleted items in the log.
         let is_new =
             after == Slot(0) && (group.replica.leads_log_replica(to) || self.is_rebuilt_in_place(group, to));
-        let Some(begins) = self.engine().position(id, after).filter(|_| !is_new) else {
+        let begins = if is_new { None } else { self.engine().position(id, after) };
+        let Some(begins) = begins else {
             if is_new || group.replica.may_skip(to) || !self.may_read_back(group, to, after) {
                 self.trimmed(group, to, after, out);
             } else {
@@ -110,7 +116,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     fn is_rebuilt_in_place(self, group: &Group, to: MemberId) -> bool {
         let members = group.replica.configuration();
         let is_predecessor = |member: Member| {
-            member.kind == MemberKind::Storage && group.places.place(member.id) == group.places.place(to)
+            member.kind == MemberKind::Storage
+                && group.addresses.address(member.id) == group.addresses.address(to)
         };
         group.leads()
             && !members.contains(to)
@@ -120,7 +127,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
 
     /// The votes for the in-memory entries after a slot, as many as fit into a message, and their size.
     pub(super) fn votes_after(self, after: Slot, upto: Slot) -> (Vec<Vote>, usize) {
-        let (mut votes, mut bytes) = (Vec::new(), 0);
+        let mut votes = Vec::new();
+        let mut bytes = 0;
         for slot in after.0 + 1..=upto.0 {
             let Some((entry, checksum)) = self.engine().entry(self.id(), Slot(slot)) else {
                 break;
@@ -138,12 +146,16 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Resends the tail of a log that has ended, because this leader is about to stop responding. If one of the two
     /// members with the split entry dies, the children need the third.
     pub(crate) fn send_tail(self, group: &Group) {
-        let (row, own, chosen) =
-            (self.partition.row(), group.replica.member().id, group.replica.chosen().slot);
+        let row = self.partition.row();
+        let own = group.replica.member().id;
+        let chosen = group.replica.chosen().slot;
         for (to, held) in group.replica.durable_logs() {
-            let after = self.engine().position(row.id, held).filter(|_| to != own && held < chosen);
-            let Some(after) = after.map(anchor) else { continue };
-            let (ballot, generation) = (group.replica.promised(), row.generation);
+            if to == own || held >= chosen {
+                continue;
+            }
+            let Some(after) = self.engine().position(row.id, held).map(anchor) else { continue };
+            let ballot = group.replica.promised();
+            let generation = row.generation;
             let message = Message::Accept { ballot, generation, after, chosen };
             self.send_entries(group, to, &message, after, &self.votes_after(held, chosen).0);
         }
@@ -164,7 +176,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     fn ping_queued(self, to: MemberId) {
         let group = self.group.borrow();
         if group.reading.is_queued(to) && group.replica.replication(to).is_some() {
-            let (ballot, after) = (group.replica.promised(), group.replica.chosen());
+            let ballot = group.replica.promised();
+            let after = group.replica.chosen();
             let generation = self.partition.row().generation;
             let message = Message::Accept { ballot, generation, after, chosen: after.slot };
             self.send_body(&group, to, plain(message));
@@ -172,18 +185,18 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     }
 
     /// Handles a message if its payload is consistent with its header.
-    pub(crate) fn receive(self, place: ShardAddr, from: MemberId, to: MemberId, body: Body) {
+    pub(crate) fn receive(self, address: ShardAddr, from: MemberId, to: MemberId, body: Body) {
         {
             let mut group = self.group.borrow_mut();
             if to != group.replica.member().id || self.partition.lifecycle.is_halted() || group.is_paused() {
                 return;
             }
-            group.places.learn(self.hub(), from, place);
+            group.addresses.learn(self.hub(), from, address);
         }
         match body {
             Body::Consensus { message, votes, entries, end, members } => {
                 if let Some(members) = members {
-                    self.group.borrow_mut().places.learn_all(self.hub(), &members);
+                    self.group.borrow_mut().addresses.learn_all(self.hub(), &members);
                 }
                 if self.lacks_state(&message, end) {
                     return;
@@ -216,7 +229,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             Body::Piece(piece) => self.partition.receiver().accept_piece(from, piece),
             Body::Damaged => self.partition.repair().handle_damage_report(from),
             Body::MarkWanted { keep } => self.partition.scrub().send_digest(from, keep),
-            Body::Marked(marked) => self.partition.scrub().handle_digest(from, marked),
+            Body::Marked(digest) => self.partition.scrub().handle_digest(from, digest),
             Body::PageWanted { page, kind } => self.partition.scrub().send_page(from, page, kind),
             Body::Page(bytes) => self.partition.scrub().handle_page(bytes),
             Body::Differs => self.partition.scrub().handle_divergence(from),
@@ -238,10 +251,14 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         };
         self.partition.retention().report_backlog();
         let row = self.partition.row();
-        let (mut votes, mut before) = (std::mem::take(&mut self.group.borrow_mut().votes), after);
+        let mut votes = std::mem::take(&mut self.group.borrow_mut().votes);
+        let mut before = after;
         votes.clear();
         for entry in &entries {
-            let kind = kind_of(entry).filter(|_| entry.slot == before.slot.next())?;
+            let kind = kind_of(entry)?;
+            if entry.slot != before.slot.next() {
+                return None;
+            }
             let checksum = entry.checksum(row.id, row.generation, before.checksum);
             votes.push(Vote { ballot, checksum, kind });
             before = Anchor { slot: entry.slot, checksum };

@@ -66,7 +66,8 @@ impl Append {
     fn split_to(&mut self, count: usize, end: u128) -> Append {
         let first = Append { entries: self.entries.drain(..count).collect(), end, ..*self };
         if let Message::Accept { after, .. } = &mut self.message {
-            (after.slot.0, after.checksum) = (after.slot.0 + count as u64, end);
+            after.slot.0 += count as u64;
+            after.checksum = end;
         }
         first
     }
@@ -87,7 +88,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
         let mut rest = self.receive_entries(append)?;
         let Message::Accept { after, chosen, .. } = rest.message else { return Some(rest) };
-        let (row, applied) = (self.partition.row(), self.partition.applied());
+        let row = self.partition.row();
+        let applied = self.partition.applied();
         let is_anchored = after.slot <= applied
             || self.engine().position(row.id, after.slot).is_some_and(|here| here.checksum == after.checksum);
         let mut count = rest.entries.len() / 2;
@@ -138,7 +140,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             self.engine().wake_waiters();
         }
         if let Some(refused) = self.append_what_fits(append) {
-            let (this, hub, parked) = (self.partition.weak(), self.hub().clone(), ParkedMessages::default());
+            let this = self.partition.weak();
+            let hub = self.hub().clone();
+            let parked = ParkedMessages::default();
             hub.parked.stalls.update(|count| count + 1);
             self.park(&parked, refused);
             self.group.borrow_mut().parked = Rc::downgrade(&parked);
@@ -170,7 +174,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         *attempted_ns = self.hub().runtime.now_ns();
         let mut attempt = Attempt::Refused;
         loop {
-            if self.partition.lifecycle.is_over()
+            if self.partition.lifecycle.is_stopped()
                 || self.partition.is_split()
                 || self.group.borrow().is_paused()
             {

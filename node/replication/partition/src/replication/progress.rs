@@ -22,7 +22,7 @@ pub struct Progress {
 impl<D: Disk, R: Runtime> Partition<D, R> {
     pub fn progress(&self) -> Progress {
         let group = self.group.borrow();
-        let at = |member| group.places.place(member).unwrap_or_default();
+        let at = |member| group.addresses.address(member).unwrap_or_default();
         let durable = group.replica.durable_logs().into_iter().map(|(member, slot)| (at(member), slot));
         Progress { end: group.replica.end().slot, applied: self.applied(), durable: durable.collect() }
     }

@@ -56,7 +56,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let disks = self.hub.peers.full_disks.borrow();
         let mut is_exceeded = false;
         for &id in group.replica.configuration().ids() {
-            let report = disks.report(group.places.core(id));
+            let report = disks.report(group.addresses.core(id));
             if report.fullness >= limit || !self.is_storage_follower(group, id) {
                 continue;
             }
@@ -78,7 +78,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         let own = group.replica.member().id;
         let members = group.replica.configuration();
-        let fullness = |id: MemberId| disks.report(group.places.core(id)).fullness;
+        let fullness = |id: MemberId| disks.report(group.addresses.core(id)).fullness;
         if members.ids().iter().all(|&id| id == own || fullness(id) < limit) {
             return false;
         }
@@ -101,8 +101,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let is_fit = |id: MemberId| {
             let group = self.group.borrow();
             // A peer without version 9 sends no reports, so nothing is known of its disk.
-            group.places.place(id).is_some_and(|place| self.hub.config.outbox.reads_disk_space(place))
-                && !self.hub.peers.full_disks.borrow().was_recently_full(group.places.core(id))
+            group
+                .addresses
+                .address(id)
+                .is_some_and(|address| self.hub.config.outbox.reads_disk_space(address))
+                && !self.hub.peers.full_disks.borrow().was_recently_full(group.addresses.core(id))
                 && self.is_storage_follower(&group, id)
         };
         if !members.quorum(is_fit) {
@@ -122,17 +125,18 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let own = group.replica.member().id;
         let has_space = |id: MemberId| {
             id != member
-                && !disks.is_full(group.places.core(id))
+                && !disks.is_full(group.addresses.core(id))
                 && (id == own || self.is_storage_follower(group, id))
         };
-        disks.was_recently_full(group.places.core(member)) && group.replica.configuration().quorum(has_space)
+        disks.was_recently_full(group.addresses.core(member))
+            && group.replica.configuration().quorum(has_space)
     }
 
     /// Whether a member is another storage replica that follows this leader, and is not down, stalled or catching up.
     fn is_storage_follower(&self, group: &Group, id: MemberId) -> bool {
         group.replica.replication(id).is_some_and(|peer| !peer.is_stalled)
             && group.replica.configuration().kind(id) == Some(MemberKind::Storage)
-            && group.replica.lags(id, Slot(0), self.hub.now(), &self.environment(&group.places)).is_some()
+            && group.replica.lags(id, Slot(0), self.hub.now(), &self.environment(&group.addresses)).is_some()
     }
 }
 

@@ -29,7 +29,8 @@ pub(crate) struct LeaderReports {
 impl LeaderReports {
     fn record(&mut self, now: Time) {
         self.count = if now < self.until { self.count.saturating_add(1) } else { 1 };
-        (self.until, self.denied_until) = (now.after(REPORT_LIFETIME_NS), Time::default());
+        self.until = now.after(REPORT_LIFETIME_NS);
+        self.denied_until = Time::default();
     }
 
     pub fn is_led_elsewhere(&self, now: Time) -> bool {
@@ -37,7 +38,7 @@ impl LeaderReports {
     }
 
     /// When the last report expires, unless a reply has contradicted it since.
-    pub fn standing_until(&self) -> Option<Time> {
+    pub fn valid_until(&self) -> Option<Time> {
         (self.count > 0 && self.denied_until == Time::default()).then_some(self.until)
     }
 }
@@ -45,13 +46,14 @@ impl LeaderReports {
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Records the leader that a reply to a probe names; the lowest ballot for none.
     pub(super) fn record_probe_reply(self, leader: Ballot) {
-        let (mut group, now) = (self.group.borrow_mut(), self.hub().now());
+        let mut group = self.group.borrow_mut();
+        let now = self.hub().now();
         if leader.round == 0 {
             group.leader_reports.denied_until = now.after(REPORT_LIFETIME_NS);
             return;
         }
         group.leader_reports.record(now);
-        if let Some(core) = group.places.core(MemberId(leader.replica)) {
+        if let Some(core) = group.addresses.core(MemberId(leader.replica)) {
             self.hub().peers.record_leader_report(core);
         }
         if group.leader_reports.is_led_elsewhere(now) {
@@ -65,14 +67,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// that member. Clients up to release 0.3.0 need it, because they ignore the flag on a stale response.
     #[inline]
     pub fn fresher_member(&self) -> Option<Redirect> {
-        self.hub.peers.may_be_cut().then(|| self.find_fresher_member())?
+        if self.hub.peers.may_be_cut() { self.find_fresher_member() } else { None }
     }
 
     #[cold]
     fn find_fresher_member(&self) -> Option<Redirect> {
-        let (group, now) = (self.group.borrow(), self.hub.now());
-        let (members, environment) = (group.replica.configuration(), self.environment(&group.places));
-        let is_cut = |id: &MemberId| group.places.core(*id).is_some_and(|core| self.hub.peers.is_cut(core));
+        let group = self.group.borrow();
+        let now = self.hub.now();
+        let members = group.replica.configuration();
+        let environment = self.environment(&group.addresses);
+        let is_cut =
+            |id: &MemberId| group.addresses.core(*id).is_some_and(|core| self.hub.peers.is_cut(core));
         if !members.ids().iter().any(is_cut)
             || now < group.leader_reports.denied_until
             || !self.is_stale(now.0)

@@ -64,8 +64,14 @@ struct Report {
 impl RetainedLog {
     /// The state at startup, with the membership as of the last applied entry.
     pub fn new(members: Membership) -> RetainedLog {
-        let (upto, report_from) = (Slot(0), Time::default());
-        RetainedLog { upto, retain_after: None, members, report_from, reported_bytes: 0, report: None }
+        RetainedLog {
+            upto: Slot(0),
+            retain_after: None,
+            members,
+            report_from: Time::default(),
+            reported_bytes: 0,
+            report: None,
+        }
     }
 
     /// Handles a log reset with this membership.
@@ -117,7 +123,9 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     /// The trim slot announcement for the member on a core, if the group has a log replica.
     pub(crate) fn trim_announcement(self, core: usize) -> Option<GroupMessage> {
         let group = self.group.borrow();
-        group.replica.durable_on_full().filter(|_| group.announcements > 0)?;
+        if group.announcements == 0 || group.replica.durable_on_full().is_none() {
+            return None;
+        }
         let to = group.member_on(core)?;
         Some(self.partition.replication().message(&group, to, Body::Held { upto: group.retained.upto }))
     }
@@ -138,14 +146,15 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     /// Trims the entries that no other member needs. Log replicas only.
     pub(super) fn trim_log(self, group: &mut Group) {
         assert!(group.is_log_replica(), "a storage replica applies entries before it releases them");
-        let (chosen, Group { retained, meta, .. }) = (self.partition.applied(), group);
+        let chosen = self.partition.applied();
+        let Group { retained, meta, .. } = group;
         let upto =
             if self.mutant_enabled(mutants::LOG_TRIMMED_EARLY) { chosen } else { retained.upto.min(chosen) };
         self.engine().apply(self.id(), upto, |entry| {
             match EntryMetadata::of(entry) {
                 Ok(Some(EntryMetadata::Members(members))) => retained.members = members,
                 Ok(Some(EntryMetadata::Settings(next))) => meta.settings.renew(next),
-                Ok(Some(next)) => drop(meta.kept.pass(&next)),
+                Ok(Some(next)) => drop(meta.features.pass(&next)),
                 _ => {}
             }
             ControlFlow::Continue(())
@@ -172,7 +181,8 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
 
     /// Reports to the leader if this is a log replica with a large backlog.
     pub(super) fn report_backlog(self) {
-        let (mut group, now) = (self.group.borrow_mut(), self.hub().now());
+        let mut group = self.group.borrow_mut();
+        let now = self.hub().now();
         if !group.is_log_replica() {
             return;
         }
@@ -219,12 +229,15 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     /// # Errors
     /// [`WriteError::LacksReplica`] if the log replica is full.
     pub(crate) async fn wait_for_log_replica(self) -> Result<(), WriteError> {
-        let backlog = self.backlog().filter(|_| self.id() != PartitionId::CATALOGUE);
-        let Some(Report { bytes, bytes_max, .. }) = backlog else { return Ok(()) };
+        let Some(Report { bytes, bytes_max, .. }) = self.backlog() else { return Ok(()) };
+        if self.id() == PartitionId::CATALOGUE {
+            return Ok(());
+        }
         if bytes >= bytes_max {
             return Err(WriteError::LacksReplica { used: bytes, max: bytes_max });
         }
-        let (free, half) = ((bytes_max - bytes) as f64, bytes_max as f64 / 2.0);
+        let free = (bytes_max - bytes) as f64;
+        let half = bytes_max as f64 / 2.0;
         self.hub().runtime.sleep(WRITE_DELAY_MAX.mul_f64((1.0 - free / half).clamp(0.0, 1.0))).await;
         Ok(())
     }

@@ -8,9 +8,10 @@ use evenkeel_paxos::{MemberKind, ReplicaRole, Time};
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Registers this replica with its core.
     pub(crate) fn enter(self) {
-        let (id, mut group) = (self.id(), self.group.borrow_mut());
+        let id = self.id();
+        let mut group = self.group.borrow_mut();
         self.hub().registry.borrow_mut().enter(id, !group.is_log_replica());
-        group.places.enter(self.hub(), id);
+        group.addresses.enter(self.hub(), id);
         // Its deadline may have fired, and been missed, before it was registered.
         self.hub().timers.set_deadline(id, group.deadline, group.deadline);
         assert!(self.partition.status.get().is_none(), "a replica is registered once");
@@ -21,9 +22,10 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Deregisters it, even if references to it remain.
     pub(crate) fn leave(self) {
         let Some(status) = self.partition.status.take() else { return };
-        let (id, mut group) = (self.id(), self.group.borrow_mut());
+        let id = self.id();
+        let mut group = self.group.borrow_mut();
         self.partition.scrub().cancel_point(&mut group);
-        group.places.leave(self.hub(), id);
+        group.addresses.leave(self.hub(), id);
         self.hub().registry.borrow_mut().leave(id, !group.is_log_replica(), status);
     }
 
@@ -39,8 +41,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     }
 
     fn status_of(self, group: &Group) -> GroupStatus {
-        let (members, own) = (group.replica.configuration(), group.replica.member());
-        let leads = self.partition.term().is_some();
+        let members = group.replica.configuration();
+        let own = group.replica.member();
+        let leads = self.partition.tenure().is_some();
         let is_orphan = self.partition.is_removed() || !members.contains(own.id);
         let has_leader = match group.replica.standing() {
             ReplicaRole::Leader => true,
@@ -56,7 +59,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             is_orphan,
             maybe_orphan: !is_calm,
             // Local damage does not expire; it lasts until the data is replaced.
-            is_damaged: group.places.is_damaged(own.id, Time::default()),
+            is_damaged: group.addresses.is_damaged(own.id, Time::default()),
         }
     }
 }

@@ -9,39 +9,41 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
 
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
-    /// Starts a leader term from the current log.
+    /// Starts a tenure from the current log.
     pub(super) fn adopt(self, group: &mut Group) {
         let id = self.id();
         let forgets = self.mutant_enabled(mutants::PENDING_TOKENS_FORGOTTEN);
         let is_late = self.mutant_enabled(mutants::FEATURES_AS_APPLIED);
-        let (chosen, end) = (self.partition.applied(), self.engine().end(id).slot);
-        let (mut kept, mut known_at) = (group.meta.kept.clone(), chosen);
+        let chosen = self.partition.applied();
+        let end = self.engine().end(id).slot;
+        let mut features = group.meta.features.clone();
+        let mut known_at = chosen;
         for slot in chosen.0 + 1..=end.0 {
             let Some((entry, _)) = self.engine().entry(id, Slot(slot)) else { continue };
             match EntryMetadata::of(&entry) {
                 Ok(Some(EntryMetadata::Token(TokenMetadata { token, .. }))) if !forgets => {
                     group.pending_tokens.insert((token.session, token.sequence), entry.slot);
                 }
-                Ok(Some(note)) if !is_late => {
-                    kept.pass(&note);
-                    if matches!(note, EntryMetadata::Table(_)) {
+                Ok(Some(metadata)) if !is_late => {
+                    features.pass(&metadata);
+                    if matches!(metadata, EntryMetadata::Table(_)) {
                         known_at = entry.slot;
                     }
                 }
                 _ => {}
             }
         }
-        if kept.needs_workers() {
+        if features.needs_workers() {
             self.hub().work_queue.add(id);
         }
-        let mut standing = kept.standing;
+        let mut txn_state = features.txn_state;
         if self.mutant_enabled(mutants::LOCKS_FORGOTTEN) {
-            standing.prepared = 0;
-            standing.reserved_bytes = 0;
+            txn_state.prepared = 0;
+            txn_state.reserved_bytes = 0;
         }
-        self.partition.locks.begin_term(standing, (end, self.partition.last_timestamp()));
-        self.partition.regions.begin_term(kept.global, end);
-        self.partition.cursors.begin_term();
-        self.partition.work.begin_term(kept.table.map(|table| (known_at, table)), end);
+        self.partition.locks.begin_tenure(txn_state, (end, self.partition.last_timestamp()));
+        self.partition.regions.begin_tenure(features.global, end);
+        self.partition.cursors.begin_tenure();
+        self.partition.features.begin_tenure(features.table.map(|table| (known_at, table)), end);
     }
 }

@@ -44,7 +44,8 @@ impl ConsistencySchedule {
 
     /// Records an applied consistency point.
     fn reached(&mut self, next: Time) {
-        (self.due, self.is_changed) = (next, false);
+        self.due = next;
+        self.is_changed = false;
     }
 }
 
@@ -54,14 +55,14 @@ fn spread(id: PartitionId, span_ns: u64) -> u64 {
 }
 
 fn schedule_at(slot: Slot, timestamp: Timestamp) -> Entry {
-    Entry { slot, timestamp, ..EntryMetadata::Mark.entry() }
+    Entry { slot, timestamp, ..EntryMetadata::ConsistencyPoint.entry() }
 }
 
 impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     /// Schedules the next consistency point, if this member leads and has had writes since the last.
     pub(crate) fn schedule_point(self, group: &mut Group) {
-        let is_wanted = group.marks.is_changed && group.leads();
-        let ConsistencySchedule { due, planned, .. } = &mut group.marks;
+        let is_wanted = group.check_schedule.is_changed && group.leads();
+        let ConsistencySchedule { due, planned, .. } = &mut group.check_schedule;
         if *planned == is_wanted.then_some(*due) {
             return;
         }
@@ -75,20 +76,21 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
 
     /// Cancels the scheduled consistency point.
     pub(crate) fn cancel_point(self, group: &mut Group) {
-        self.hub().timers.set_check(self.id(), group.marks.planned.take(), None);
+        self.hub().timers.set_check(self.id(), group.check_schedule.planned.take(), None);
     }
 
     /// Writes the consistency point that is due.
     pub(crate) fn write_point(self) {
-        let (mut group, now) = (self.partition.group.borrow_mut(), self.hub().now());
-        group.marks.planned = None;
-        if !group.leads() || group.is_paused() || self.partition.lifecycle.is_over() {
+        let mut group = self.partition.group.borrow_mut();
+        let now = self.hub().now();
+        group.check_schedule.planned = None;
+        if !group.leads() || group.is_paused() || self.partition.lifecycle.is_stopped() {
             return;
         }
         let interval_ns = self.hub().config.check_interval_ns;
-        group.marks.due = now.after(interval_ns);
+        group.check_schedule.due = now.after(interval_ns);
         if self.partition.propose_next(&mut group, schedule_at).is_err() {
-            group.marks.due = now.after(interval_ns / RETRY_DIVISOR);
+            group.check_schedule.due = now.after(interval_ns / RETRY_DIVISOR);
             self.schedule_point(&mut group);
         }
     }
@@ -96,18 +98,18 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     /// Proposes a consistency point now, if this member leads and the log accepts it. Returns its slot.
     pub(super) fn propose_point(self) -> Option<Slot> {
         let mut group = self.partition.group.borrow_mut();
-        if !group.leads() || group.is_paused() || self.partition.lifecycle.is_over() {
+        if !group.leads() || group.is_paused() || self.partition.lifecycle.is_stopped() {
             return None;
         }
         self.partition.propose_next(&mut group, schedule_at).ok()
     }
 
     /// Handles an applied consistency point. Entries up to `chosen` are chosen.
-    pub(crate) fn on_point(self, group: &mut Group, mark: Slot, chosen: Slot) {
-        group.marks.reached(self.hub().now().after(self.hub().config.check_interval_ns));
+    pub(crate) fn on_point(self, group: &mut Group, point: Slot, chosen: Slot) {
+        group.check_schedule.reached(self.hub().now().after(self.hub().config.check_interval_ns));
         // The membership is known only as of the last chosen entry. A later swap or split is not part of the state at
         // this point.
-        let mut behind = (mark.0 + 1..=chosen.0).map(Slot);
+        let mut behind = (point.0 + 1..=chosen.0).map(Slot);
         let is_swap =
             |(entry, _): (Entry, u128)| entry.lasting && matches!(kind_of(&entry), Some(EntryKind::Swap(_)));
         if behind.any(|slot| self.engine().entry(self.id(), slot).is_some_and(is_swap)) {
@@ -117,7 +119,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         let state = group.state(!self.mutant_enabled(mutants::TOKENS_LOST_IN_CHECKPOINT));
         // The engine counts the points that it must skip.
         if self.engine().trees().mark(self.id(), &state).is_ok() && group.leads() {
-            self.compare_at(group, mark);
+            self.compare_at(group, point);
         }
     }
 }

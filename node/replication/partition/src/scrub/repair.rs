@@ -31,8 +31,8 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         let is_known = {
             let mut group = self.group.borrow_mut();
             let own = group.replica.member().id;
-            let is_known = group.places.is_damaged(own, self.hub().now());
-            group.places.mark_damaged(own, Time(u64::MAX));
+            let is_known = group.addresses.is_damaged(own, self.hub().now());
+            group.addresses.mark_damaged(own, Time(u64::MAX));
             self.partition.replication().publish_status(&mut group);
             is_known
         };
@@ -56,15 +56,19 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     fn preserve(self) -> Rc<Cell<bool>> {
         let verifier = self.hub().config.verifier.clone();
         let differs = self.engine().damage().damage(self.id()) == Some(Damage::Differs);
-        let Some(verifier) = verifier.filter(|_| differs) else { return Rc::new(Cell::new(true)) };
-        let (row, runtime, is_over) =
-            (self.partition.row.clone(), self.hub().runtime.clone(), Rc::new(Cell::new(false)));
-        let sender = is_over.clone();
+        let verifier = match verifier {
+            Some(verifier) if differs => verifier,
+            _ => return Rc::new(Cell::new(true)),
+        };
+        let row = self.partition.row.clone();
+        let runtime = self.hub().runtime.clone();
+        let is_done = Rc::new(Cell::new(false));
+        let sender = is_done.clone();
         self.hub().runtime.spawn(async move {
             runtime.within(VERIFIER_TIMEOUT, verifier.preserve(&row)).await;
             sender.set(true);
         });
-        is_over
+        is_done
     }
 
     fn announce_damage(self) {
@@ -77,7 +81,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     /// Handles a member's damage report, which is valid until the next one is due.
     pub(crate) fn handle_damage_report(self, from: MemberId) {
         let until = self.hub().now().after(self.hub().config.support.lease_ns);
-        self.group.borrow_mut().places.mark_damaged(from, until);
+        self.group.borrow_mut().addresses.mark_damaged(from, until);
         if !self.intact_members(&self.group.borrow()).is_empty() {
             self.partition.receiver().abort_from(from);
         }
@@ -87,10 +91,10 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     pub(crate) fn step_down(self) {
         let successor = {
             let group = self.group.borrow();
-            let facts = self.partition.environment(&group.places);
-            let successor = group.replica.successor(self.hub().now(), &facts);
+            let environment = self.partition.environment(&group.addresses);
+            let successor = group.replica.successor(self.hub().now(), &environment);
             successor
-                .filter(|&successor| !facts.is_damaged(successor))
+                .filter(|&successor| !environment.is_damaged(successor))
                 .or_else(|| self.lagging_successor(&group))
         };
         if successor.is_some() {
@@ -102,21 +106,28 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     /// candidate it fetches the missing entries from the log replica.
     fn lagging_successor(self, group: &Group) -> Option<MemberId> {
         let has_log = group.replica.configuration().members().any(|member| member.kind == MemberKind::Log);
-        (group.leads()
-            && has_log
-            && self.partition.is_damaged()
-            && !self.partition.mutant_enabled(crate::mutants::LAGGING_SUCCESSOR_IGNORED))
-        .then(|| self.intact_members(group).first().copied())?
+        if !group.leads()
+            || !has_log
+            || !self.partition.is_damaged()
+            || self.partition.mutant_enabled(crate::mutants::LAGGING_SUCCESSOR_IGNORED)
+        {
+            return None;
+        }
+        self.intact_members(group).first().copied()
     }
 
     /// The reachable peers not known to be damaged.
     pub(crate) fn intact_members(self, group: &Group) -> Vec<MemberId> {
-        let (facts, now) = (self.partition.environment(&group.places), self.hub().now());
+        let environment = self.partition.environment(&group.addresses);
+        let now = self.hub().now();
         let own = group.replica.member().id;
-        let is_whole = |&Member { id, kind }: &Member| {
-            id != own && kind == MemberKind::Storage && facts.received(id).live(now) && !facts.is_damaged(id)
+        let is_intact = |&Member { id, kind }: &Member| {
+            id != own
+                && kind == MemberKind::Storage
+                && environment.received(id).live(now)
+                && !environment.is_damaged(id)
         };
-        group.replica.configuration().members().filter(is_whole).map(|member| member.id).collect()
+        group.replica.configuration().members().filter(is_intact).map(|member| member.id).collect()
     }
 
     /// The snapshot source: the leader, or another member if the leader is damaged or a log replica responded in its
@@ -124,7 +135,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     pub(crate) fn source(self, group: &Group, leader: Option<MemberId>) -> Option<MemberId> {
         let now = self.hub().now();
         let may_give =
-            |&leader: &MemberId| !group.places.is_damaged(leader, now) && group.may_have_tree(leader);
+            |&leader: &MemberId| !group.addresses.is_damaged(leader, now) && group.may_have_tree(leader);
         leader.filter(may_give).or_else(|| {
             let members = self.intact_members(group);
             // A removed member never responds, so choose randomly and let the next attempt try another.
@@ -156,12 +167,13 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     /// Whether another member may be intact. A leader knows which are reachable; a follower may have just started.
     fn may_be_read_elsewhere(self) -> bool {
         let group = self.group.borrow();
-        let (own, now) = (group.replica.member().id, self.hub().now());
-        let is_whole = |&id: &MemberId| id != own && !group.places.is_damaged(id, now);
+        let own = group.replica.member().id;
+        let now = self.hub().now();
+        let is_intact = |&id: &MemberId| id != own && !group.addresses.is_damaged(id, now);
         if group.leads() {
             !self.intact_members(&group).is_empty()
         } else {
-            group.replica.configuration().ids().iter().any(is_whole)
+            group.replica.configuration().ids().iter().any(is_intact)
         }
     }
 }
@@ -181,7 +193,7 @@ async fn repair<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: 
     let Some(is_put_away) = partition.upgrade().map(|this| this.repair().preserve()) else { return };
     loop {
         let Some(this) = partition.upgrade() else { return };
-        if !this.is_damaged() || this.lifecycle.is_over() {
+        if !this.is_damaged() || this.lifecycle.is_stopped() {
             return;
         }
         this.repair().run_repair_round(is_put_away.get());

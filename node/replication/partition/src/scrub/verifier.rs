@@ -24,7 +24,7 @@ pub type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 /// Knows independently what a partition's replicas must contain.
 pub trait Verifier {
     /// The [content hash](evenkeel_storage::ConsistencyPoint::content_hash) at a consistency point, if known for certain.
-    fn hash_at<'a>(&'a self, row: &'a PartitionRow, mark: Slot) -> Answer<'a, Option<u128>>;
+    fn hash_at<'a>(&'a self, row: &'a PartitionRow, point: Slot) -> Answer<'a, Option<u128>>;
 
     /// Saves the local replica's data before it is replaced. Best effort, with a timeout.
     fn preserve<'a>(&'a self, row: &'a PartitionRow) -> Answer<'a, ()>;

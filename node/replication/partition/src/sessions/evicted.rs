@@ -110,7 +110,8 @@ impl EvictedTokens {
     pub fn read(from: &mut Reader<'_>) -> Option<EvictedTokens> {
         from.u8().filter(|&version| version == VERSION)?;
         let lost_ns = from.number()?;
-        let (writes, markers) = (TokenFilter::read(from)?, TokenFilter::read(from)?);
+        let writes = TokenFilter::read(from)?;
+        let markers = TokenFilter::read(from)?;
         let mut sessions = BTreeMap::new();
         for _ in 0..from.u32()? {
             sessions.insert(from.u128()?, (from.u64()?, from.u64()?));

@@ -69,13 +69,13 @@ impl Sessions {
             to.u64(writer.lowest);
         }
         count(to, self.older.len() + self.recent.len());
-        for kept in self.older.iter().chain(self.recent.iter()) {
-            to.u128(kept.session);
-            to.u64(kept.sequence);
-            to.u64(kept.slot.0);
-            to.u64(kept.written_ns);
-            to.u32(kept.old.0);
-            to.u32(kept.new.0);
+        for outcome in self.older.iter().chain(self.recent.iter()) {
+            to.u128(outcome.session);
+            to.u64(outcome.sequence);
+            to.u64(outcome.slot.0);
+            to.u64(outcome.written_ns);
+            to.u32(outcome.old.0);
+            to.u32(outcome.new.0);
         }
         count(to, self.images.len());
         for (slot, images) in &self.images {
@@ -103,14 +103,18 @@ impl Sessions {
             sessions.writers.entry(session).or_default().lowest = from.u64()?;
         }
         for _ in 0..from.u32()? {
-            let (session, sequence) = (from.u128()?, from.u64()?);
-            let (slot, written_ns) = (Slot(from.u64()?), from.u64()?);
-            let (old, new) = (ItemSummary(from.u32()?), ItemSummary(from.u32()?));
+            let session = from.u128()?;
+            let sequence = from.u64()?;
+            let slot = Slot(from.u64()?);
+            let written_ns = from.u64()?;
+            let old = ItemSummary(from.u32()?);
+            let new = ItemSummary(from.u32()?);
             sessions.keep(CompactOutcome { session, sequence, slot, written_ns, old, new });
         }
         for _ in 0..from.u32()? {
             let slot = Slot(from.u64()?);
-            let (old, new) = (from.optional()?.map(Rc::from), from.optional()?.map(Rc::from));
+            let old = from.optional()?.map(Rc::from);
+            let new = from.optional()?.map(Rc::from);
             sessions.insert_images(slot, Images { old, new });
         }
         Some(sessions)
@@ -134,9 +138,10 @@ impl Sessions {
         let time = LogTime { last, elapsed_ns: from.u64()? };
         let mut sessions = Sessions { time, ..Sessions::default() };
         for _ in 0..from.u32()? {
-            let note = TokenMetadata::read(from)?;
-            let (slot, written_ns) = (Slot(from.u64()?), from.u64()?);
-            sessions.insert_token(&note, slot, written_ns, from.optional()?.map(Rc::from).as_ref());
+            let metadata = TokenMetadata::read(from)?;
+            let slot = Slot(from.u64()?);
+            let written_ns = from.u64()?;
+            sessions.insert_token(&metadata, slot, written_ns, from.optional()?.map(Rc::from).as_ref());
         }
         Some(sessions)
     }
@@ -153,7 +158,8 @@ mod tests {
         let mut sessions = Sessions::default();
         (1..=2).for_each(|sequence| record(&mut sessions, sequence, sequence, sequence * SECOND));
         sessions.shrink(0);
-        let (mut to, mut again) = (Writer::default(), Sessions::default());
+        let mut to = Writer::default();
+        let mut again = Sessions::default();
         sessions.write_evicted(&mut to);
         again.read_evicted(&mut Reader::new(&to.bytes));
         for sessions in [sessions, again] {

@@ -68,8 +68,8 @@ pub(super) struct OutcomeQueue {
     numbers: HashTable<u32>,
 }
 
-fn hash(kept: &CompactOutcome) -> u64 {
-    FxBuildHasher.hash_one((kept.session, kept.sequence))
+fn hash(outcome: &CompactOutcome) -> u64 {
+    FxBuildHasher.hash_one((outcome.session, outcome.sequence))
 }
 
 impl OutcomeQueue {
@@ -92,13 +92,13 @@ impl OutcomeQueue {
         self.numbers.find(FxBuildHasher.hash_one(name), is_it).map(|&number| at(number))
     }
 
-    pub fn push(&mut self, kept: CompactOutcome) {
+    pub fn push(&mut self, outcome: CompactOutcome) {
         if self.queue.len() == self.queue.capacity() {
             // Doubling would exceed the memory budget per outcome.
             self.queue.reserve_exact(self.queue.len() / 16 + 8);
         }
         let number = self.first.wrapping_add(u32::try_from(self.queue.len()).expect("memory is bounded"));
-        self.queue.push_back(kept);
+        self.queue.push_back(outcome);
         let OutcomeQueue { queue, first, numbers } = self;
         let rehash = |number: &u32| hash(&queue[number.wrapping_sub(*first) as usize]);
         numbers.insert_unique(rehash(&number), number, rehash);
@@ -125,7 +125,7 @@ impl OutcomeQueue {
 mod tests {
     use super::*;
 
-    fn kept(sequence: u64) -> CompactOutcome {
+    fn outcome(sequence: u64) -> CompactOutcome {
         CompactOutcome {
             session: 7,
             sequence,
@@ -137,20 +137,20 @@ mod tests {
     }
 
     fn find(aged: &OutcomeQueue, sequence: u64) -> Option<u64> {
-        aged.find(RequestToken { session: 7, sequence, lowest: 0 }).map(|kept| kept.slot.0)
+        aged.find(RequestToken { session: 7, sequence, lowest: 0 }).map(|outcome| outcome.slot.0)
     }
 
     #[test]
     fn outcomes_are_found_until_they_are_taken_out_and_take_64_bytes_each() {
         let mut aged = OutcomeQueue { first: u32::MAX - 1000, ..OutcomeQueue::default() };
         for sequence in 0..60_000 {
-            aged.push(kept(sequence));
+            aged.push(outcome(sequence));
             let bytes = aged.queue.capacity() * size_of::<CompactOutcome>() + aged.numbers.allocation_size();
             assert!(aged.len() < 1000 || bytes <= aged.len() * OUTCOME_BYTES, "{bytes} for {}", aged.len());
         }
         assert_eq!((find(&aged, 0), find(&aged, 59_999), find(&aged, 60_000)), (Some(0), Some(59_999), None));
         for sequence in 0..59_990 {
-            assert_eq!(aged.pop(), Some(kept(sequence)));
+            assert_eq!(aged.pop(), Some(outcome(sequence)));
         }
         assert_eq!((find(&aged, 59_989), find(&aged, 59_990), aged.len()), (None, Some(59_990), 10));
         assert!(aged.queue.capacity() <= CAPACITY_MIN);

@@ -167,7 +167,8 @@ mod tests {
 
     #[test]
     fn tokens_are_found_until_their_run_expires() {
-        let (mut filter, count) = (TokenFilter::default(), 5 * RUN_TOKENS_MAX as u64 - 1);
+        let mut filter = TokenFilter::default();
+        let count = 5 * RUN_TOKENS_MAX as u64 - 1;
         (0..count).for_each(|id| filter.insert(id.into(), id));
         assert!(filter.bytes() <= bytes_for(count as usize));
         let mut to = Writer::default();

@@ -49,9 +49,11 @@ pub struct BrokenReplica {
 impl BrokenState {
     /// What recovery has found, with what could be read of its description.
     pub fn new(mut found: RecoveredPartition, described: Result<RecoveredMember, InvalidRow>) -> BrokenState {
-        let (is_protected, lineage) = (false, Vec::new());
         let missing = found.missing.take().unwrap_or_default();
-        (found.noted, found.pending, found.lasting, found.begun) = (Vec::new(), Vec::new(), Vec::new(), None);
+        found.noted = Vec::new();
+        found.pending = Vec::new();
+        found.lasting = Vec::new();
+        found.begun = None;
         let Ok(RecoveredMember { bootstrap_record, membership, meta, .. }) = described else {
             return BrokenState {
                 found,
@@ -59,8 +61,8 @@ impl BrokenState {
                 state: Rc::from([]),
                 missing,
                 is_only: false,
-                is_protected,
-                lineage,
+                is_protected: false,
+                lineage: Vec::new(),
             };
         };
         let is_only = membership.configuration.ids() == [bootstrap_record.member.id];
@@ -71,8 +73,8 @@ impl BrokenState {
             state,
             missing,
             is_only,
-            is_protected,
-            lineage,
+            is_protected: false,
+            lineage: Vec::new(),
         }
     }
 
@@ -150,7 +152,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
             return Err(RecoverError::Quarantined(id));
         }
         // Remove it to exclude a concurrent call.
-        let broken = self.core.broken.borrow_mut().remove(&id).ok_or(RecoverError::Whole(id))?;
+        let broken = self.core.broken.borrow_mut().remove(&id).ok_or(RecoverError::Intact(id))?;
         match self.core.accept_loss(&broken).await {
             Ok(partition) => self.core.admit(partition),
             Err(error) => {
@@ -170,8 +172,10 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     async fn accept_loss(&self, broken: &BrokenState) -> Result<Rc<Partition<D, R>>, RecoverError> {
         let id = broken.found.id;
-        let bootstrap_record = broken.bootstrap_record.as_ref().filter(|_| broken.is_only);
-        let meta = bootstrap_record.ok_or(RecoverError::HasOthers(id))?.encode();
+        if !broken.is_only {
+            return Err(RecoverError::HasOthers(id));
+        }
+        let meta = broken.bootstrap_record.as_ref().ok_or(RecoverError::HasOthers(id))?.encode();
         let begun = Some(broken.state.to_vec());
         let found = RecoveredPartition { meta: meta.clone(), begun, ..broken.found.clone() };
         let malformed = |fault| RecoverError::Row(CreateError::from((id, fault)));

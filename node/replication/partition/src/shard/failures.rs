@@ -24,7 +24,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     /// Members of locally led groups whose cores are degraded or have sent no heartbeat for `silence`. The catalogue
     /// comes first, then groups with writes. If there are very many, the next call returns others.
     pub fn failing(&self, silence: Duration) -> Vec<FailingMember> {
-        let (hub, silence_ns) = (&self.core.hub, silence.as_nanos() as u64);
+        let hub = &self.core.hub;
+        let silence_ns = silence.as_nanos() as u64;
         let cores = hub.peers.detector.borrow().failing(silence_ns, hub.now());
         let active = hub.announcing.borrow();
         let suspects = hub.registry.borrow_mut().suspects(cores.clone(), &active, SUSPECTS_MAX);
@@ -59,13 +60,13 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// Whether a shard has ever shared a group with this one.
-    pub fn is_peer(&self, place: ShardAddr) -> bool {
-        self.core.hub.peers.find(place).is_some()
+    pub fn is_peer(&self, address: ShardAddr) -> bool {
+        self.core.hub.peers.find(address).is_some()
     }
 
     /// Records the verdict of this shard or a peer on itself. A slow shard keeps its replicas, but does not lead.
-    pub fn set_slow(&self, place: ShardAddr, is_slow: bool) {
-        self.core.hub.peers.set_slow(place, is_slow);
+    pub fn set_slow(&self, address: ShardAddr, is_slow: bool) {
+        self.core.hub.peers.set_slow(address, is_slow);
     }
 
     /// The longest round trip to a peer in another region, or 0.
@@ -85,9 +86,9 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// Whether another shard has said that it is slow.
-    pub fn is_peer_slow(&self, place: ShardAddr) -> bool {
+    pub fn is_peer_slow(&self, address: ShardAddr) -> bool {
         let peers = &self.core.hub.peers;
-        peers.find(place).is_some_and(|core| peers.is_slow(Some(core)))
+        peers.find(address).is_some_and(|core| peers.is_slow(Some(core)))
     }
 
     /// Whether a node has peer cores and all of them send heartbeats.
@@ -96,8 +97,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// Whether a peer has been healthy long enough to have its replicas readmitted.
-    pub fn is_steady(&self, place: ShardAddr) -> bool {
-        self.core.hub.peers.is_steady(place)
+    pub fn is_steady(&self, address: ShardAddr) -> bool {
+        self.core.hub.peers.is_steady(address)
     }
 
     /// Local replicas that know they are orphans, having been replaced or never admitted, by partition id.
@@ -129,7 +130,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     /// Local replicas that have rejected a new member since the last call, by partition id. They consider themselves
     /// members, perhaps wrongly.
     pub fn doubted(&self) -> Vec<Rc<Partition<D, R>>> {
-        let (doubted, partitions) = (self.core.doubted.take(), self.core.partitions.borrow());
+        let doubted = self.core.doubted.take();
+        let partitions = self.core.partitions.borrow();
         doubted.iter().filter_map(|id| partitions.get(id).cloned()).collect()
     }
 
@@ -144,13 +146,14 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// The members on these cores, if this one leads.
     fn lost_on(&self, cores: &BTreeSet<usize>) -> Vec<FailingMember> {
-        let (row, group) = (self.row(), self.group.borrow());
+        let row = self.row();
+        let group = self.group.borrow();
         if !group.leads() {
             return Vec::new();
         }
-        let members = group.places.membership(group.replica.configuration());
+        let members = group.addresses.membership(group.replica.configuration());
         let is_lost = |descriptor: &ReplicaDescriptor| {
-            group.places.core(descriptor.member).is_some_and(|core| cores.contains(&core))
+            group.addresses.core(descriptor.member).is_some_and(|core| cores.contains(&core))
         };
         let mut lost: Vec<ReplicaDescriptor> = members.descriptors().filter(is_lost).collect();
         lost.sort_unstable_by_key(|descriptor| descriptor.member);
@@ -163,27 +166,29 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Whether any group needs heartbeats from a peer.
     pub fn needs_peer(&self, core: usize) -> bool {
-        let (registry, partitions) = (self.hub.registry.borrow(), self.partitions.borrow());
+        let registry = self.hub.registry.borrow();
+        let partitions = self.partitions.borrow();
         registry.shared(core).iter().filter_map(|id| partitions.get(id)).any(|partition| {
             let group = partition.group.borrow();
-            group.places.needs(core, group.replica.configuration())
+            group.addresses.needs(core, group.replica.configuration())
         })
     }
 
     /// Checks once per heartbeat period which cores lag in locally led groups. Transfers leadership away if this core
     /// is degraded or slow.
     pub fn check_peers(&self) {
-        let (mut lags, mut chosen) = (BTreeMap::new(), HashMap::new());
+        let mut lags = BTreeMap::new();
+        let mut chosen = HashMap::new();
         let now = self.hub.now();
         for id in self.hub.announcing() {
             let Some(partition) = self.partitions.borrow().get(&id).cloned() else { continue };
             let group = partition.group.borrow();
-            let facts = partition.environment(&group.places);
+            let environment = partition.environment(&group.addresses);
             let before = self.hub.peers.detector.borrow().chosen_before(id);
             for &member in group.replica.configuration().ids() {
-                let lag = before.and_then(|before| group.replica.lags(member, before, now, &facts));
+                let lag = before.and_then(|before| group.replica.lags(member, before, now, &environment));
                 if let Some(lag) = lag {
-                    let (lagging, all) = lags.entry(group.places.core(member)).or_insert((0, 0));
+                    let (lagging, all) = lags.entry(group.addresses.core(member)).or_insert((0, 0));
                     *lagging += u32::from(lag);
                     *all += 1;
                 }

@@ -23,7 +23,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let id = partition.row().id;
         self.leave(id);
         partition.replication().enter();
-        if partition.term().is_some() && partition.group.borrow().meta.kept.needs_workers() {
+        if partition.tenure().is_some() && partition.group.borrow().meta.features.needs_workers() {
             self.hub.work_queue.add(id);
         }
         self.partitions.borrow_mut().insert(id, partition);
@@ -38,7 +38,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// A copy of one registry set, safe to iterate while it changes.
     pub fn listed(&self, list: impl Fn(&GroupRegistry) -> &Ids) -> Vec<Rc<Partition<D, R>>> {
-        let (registry, partitions) = (self.hub.registry.borrow(), self.partitions.borrow());
+        let registry = self.hub.registry.borrow();
+        let partitions = self.partitions.borrow();
         list(&registry).iter().filter_map(|id| partitions.get(id).cloned()).collect()
     }
 }
@@ -103,7 +104,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// A partition, if it is led from here.
     pub fn get_led(&self, id: PartitionId) -> Option<Rc<Partition<D, R>>> {
-        self.core.partitions.borrow().get(&id).filter(|partition| partition.term().is_some()).cloned()
+        self.core.partitions.borrow().get(&id).filter(|partition| partition.tenure().is_some()).cloned()
     }
 
     /// Subscribes to changes in the locally led partitions.
@@ -185,7 +186,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     pub fn disk_use(&self) -> DiskUse {
-        let (pages, log) = (self.core.engine.pages().used(), self.core.engine.statistics());
+        let pages = self.core.engine.pages().used();
+        let log = self.core.engine.statistics();
         let taken = pages.used_blocks + pages.pending_blocks + pages.pinned_blocks;
         DiskUse {
             used_bytes: taken * BLOCK_BYTES as u64 + log.wal_bytes,

@@ -30,12 +30,16 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     /// # Errors
     /// See [`RecoverError`]. The replica keeps its data, and the call may be repeated.
     pub async fn resume_alone(&self, id: PartitionId, generation: Generation) -> Result<Slot, RecoverError> {
-        let (core, engine) = (&self.core, &self.core.engine);
+        let core = &self.core;
+        let engine = &self.core.engine;
         let logged = |error| CreateError::from(PartitionError::Log(error));
         engine.until_written().await.map_err(logged)?;
         let old = self.serving(id, generation).filter(|old| old.is_intact() && !old.is_split());
+        let old = old.ok_or(RecoverError::Incomplete(id))?;
         // After a restart, it may not know that any of its entries were chosen.
-        let old = old.filter(|_| engine.end(id).slot > Slot(0)).ok_or(RecoverError::Incomplete(id))?;
+        if engine.end(id).slot == Slot(0) {
+            return Err(RecoverError::Incomplete(id));
+        }
         let (member, sole) = core.sole_membership(&old).ok_or(RecoverError::Incomplete(id))?;
         let found = core.stop_and_apply(&old, member, &sole);
         let malformed = |fault| CreateError::from((id, fault));
@@ -72,10 +76,13 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Stops a replica, and applies its accepted entries. A split is left out, because its children would have no quorum.
     fn stop_and_apply(&self, old: &Partition<D, R>, member: Member, sole: &Membership) -> RecoveredPartition {
-        let (id, generation) = (old.row().id, old.row().generation);
-        let (begun, promised) = (Some(old.state().to_vec()), old.group.borrow().replica.promised());
+        let id = old.row().id;
+        let generation = old.row().generation;
+        let begun = Some(old.state().to_vec());
+        let promised = old.group.borrow().replica.promised();
         self.retire(id);
-        let (end, mut noted) = (self.engine.end(id).slot, Vec::new());
+        let end = self.engine.end(id).slot;
+        let mut noted = Vec::new();
         let is_split =
             self.engine.entry(id, end).is_some_and(|(entry, _)| EntryMetadata::split(&entry).is_some());
         let kept = Slot(end.0 - u64::from(is_split));
@@ -86,7 +93,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 ControlFlow::Continue(())
             });
         }
-        let (applied, row) = (self.engine.applied(id), encode_item(&old.row().to_attributes()));
+        let applied = self.engine.applied(id);
+        let row = encode_item(&old.row().to_attributes());
         RecoveredPartition {
             id,
             generation,

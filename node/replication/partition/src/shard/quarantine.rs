@@ -54,7 +54,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             }
         }
         let mut replica = BrokenState::new(found.clone(), described);
-        (replica.is_protected, replica.lineage) = (true, lineage);
+        replica.is_protected = true;
+        replica.lineage = lineage;
         self.broken.borrow_mut().insert(found.id, replica);
     }
 }

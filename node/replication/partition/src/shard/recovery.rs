@@ -55,13 +55,13 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 Some(
                     next @ (EntryMetadata::Table(_) | EntryMetadata::TxnState(_) | EntryMetadata::Global(_)),
                 ) => {
-                    meta.kept.pass(&next);
+                    meta.features.pass(&next);
                 }
-                Some(EntryMetadata::Token(note)) if !forgets => {
-                    meta.sessions.record(&note, entry.slot, entry.timestamp, first_image(entry));
+                Some(EntryMetadata::Token(metadata)) if !forgets => {
+                    meta.sessions.record(&metadata, entry.slot, entry.timestamp, first_image(entry));
                 }
                 // No memtable was frozen there.
-                Some(EntryMetadata::Mark) => self.engine.trees().skip_mark(),
+                Some(EntryMetadata::ConsistencyPoint) => self.engine.trees().skip_mark(),
                 Some(EntryMetadata::Token(_)) | None => {}
             }
         }
@@ -88,16 +88,16 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     ) -> Result<Rc<Partition<D, R>>, InvalidRow> {
         let fault = |what: &str| InvalidRow(format!("{what} cannot be read"));
         let RecoveredMember { bootstrap_record, row, membership, meta, split } = described;
-        let mut places = MemberAddresses::default();
-        places.learn_all(&self.hub, &bootstrap_record.initial_members);
-        places.learn_all(&self.hub, &membership);
+        let mut addresses = MemberAddresses::default();
+        addresses.learn_all(&self.hub, &bootstrap_record.initial_members);
+        addresses.learn_all(&self.hub, &membership);
         let own = bootstrap_record.member.id;
         let mut is_sole = membership.configuration.ids() == [own];
         let mut votes = Vec::with_capacity(found.pending.len());
         for (entry, checksum) in &found.pending {
             let kind = kind_of(entry).ok_or_else(|| fault("a membership change"))?;
             votes.push(Vote { ballot: entry.ballot, checksum: *checksum, kind });
-            places.learn_from(&self.hub, found.id, entry);
+            addresses.learn_from(&self.hub, found.id, entry);
             if let Some(next) = EntryMetadata::members(entry) {
                 // Growth may have been chosen, and another member may lead.
                 is_sole &= next.configuration.ids() == [own];
@@ -114,7 +114,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let votes_from = if restarted && !is_sole { self.hub.peers.votes_from } else { Time::default() };
         let replica = Replica::recover(bootstrap_record.member, found.generation, &durable, votes_from);
         let is_changed = found.last_slot > Slot(0);
-        let marks = ConsistencySchedule::begin(
+        let check_schedule = ConsistencySchedule::begin(
             found.id,
             self.hub.now(),
             self.hub.config.check_interval_ns,
@@ -122,9 +122,11 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         );
         let retained = RetainedLog::new(membership);
         let has_ended = split.is_some();
-        let mut group = Group::new(replica, places, meta, marks, retained);
+        let mut group = Group::new(replica, addresses, meta, check_schedule, retained);
         group.split = split;
-        let (engine, hub, journal) = (self.engine.clone(), self.hub.clone(), self.journal.clone());
+        let engine = self.engine.clone();
+        let hub = self.hub.clone();
+        let journal = self.journal.clone();
         let partition = Partition::open(row, engine, hub, journal, group, found.last_timestamp);
         if has_ended {
             partition.splitter().end(&mut partition.group.borrow_mut());
@@ -140,8 +142,8 @@ pub(crate) fn parse_row(stored: &[u8]) -> Result<PartitionRow, InvalidRow> {
 
 /// Reduces a replayed entry's operations to what the response to a retry of its write needs.
 pub fn shrink_noted(entry: &mut Entry) {
-    let Ok(Some(EntryMetadata::Token(note))) = EntryMetadata::of(entry) else { return };
-    let returned = note.new;
+    let Ok(Some(EntryMetadata::Token(metadata))) = EntryMetadata::of(entry) else { return };
+    let returned = metadata.new;
     entry.operations.truncate(usize::from(!matches!(returned, ReturnContent::Nothing)));
     entry.operations.shrink_to_fit();
     if let (ReturnContent::Size, Some(Operation::Put { image, .. })) =
@@ -164,17 +166,17 @@ mod tests {
         let cases =
             [(ReturnContent::Nothing, 0), (ReturnContent::Size, HEADER_BYTES), (ReturnContent::Item, 1000)];
         for (new, kept_bytes) in cases {
-            let note = || TokenMetadata { token, new, old: None };
+            let metadata = || TokenMetadata { token, new, old: None };
             let response = |entry: &Entry| {
                 let mut sessions = Sessions::default();
-                sessions.record(&note(), Slot(1), Timestamp(1), first_image(entry));
+                sessions.record(&metadata(), Slot(1), Timestamp(1), first_image(entry));
                 let TokenStatus::Done(recorded) = sessions.known(token, true) else {
                     panic!("it is recorded")
                 };
                 recorded.new
             };
             let put = Operation::Put { key: Rc::from([1]), image: Rc::from([2; 1000]) };
-            let mut entry = EntryMetadata::Token(note()).entry();
+            let mut entry = EntryMetadata::Token(metadata()).entry();
             entry.operations.extend([put.clone(), put]);
             let before = response(&entry);
             shrink_noted(&mut entry);

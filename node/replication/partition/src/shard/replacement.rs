@@ -32,9 +32,11 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// # Errors
     /// The local replica has a later generation, or is an earlier member that may still be a voter.
     pub fn is_here(&self, row: &PartitionRow, member: Member) -> Result<bool, CreateError> {
-        let (partition, asked) = (row.id, row.generation);
+        let partition = row.id;
+        let asked = row.generation;
         let Some(present) = self.partitions.borrow().get(&partition).cloned() else { return Ok(false) };
-        let (here, generation) = (present.member(), present.row().generation);
+        let here = present.member();
+        let generation = present.row().generation;
         if generation > asked {
             return Err(CreateError::Generation { partition, here: generation, asked });
         }
@@ -103,7 +105,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Creates a member with this description on another replica's data; durable on return.
     pub async fn take_over(&self, left: &Partition<D, R>, meta: Vec<u8>) -> Result<(), CreateError> {
-        let (id, generation) = (left.row().id, left.row().generation);
+        let id = left.row().id;
+        let generation = left.row().generation;
         let begun = Some(left.state().to_vec());
         let durable = self.engine.take_over(id, generation, &meta)?;
         self.retire(id);
@@ -137,9 +140,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Stops the local replica, whose records are gone or now belong to another member.
     pub(super) fn retire(&self, id: PartitionId) {
-        if let Some(passed_over) = self.leave(id) {
-            passed_over.close();
-            passed_over.retire();
+        if let Some(replica) = self.leave(id) {
+            replica.close();
+            replica.retire();
         }
     }
 
@@ -168,7 +171,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let accepted = (self.engine.applied(id).slot.0 + 1..=self.engine.end(id).slot.0).map(Slot);
         let mut swaps = accepted.filter_map(|slot| {
             let (entry, _) = self.engine.entry(id, slot)?;
-            entry.lasting.then(|| EntryMetadata::members(&entry)).flatten()
+            if entry.lasting { EntryMetadata::members(&entry) } else { None }
         });
         counts(&self.redirect().members) || swaps.any(|members| counts(&members))
     }
@@ -184,7 +187,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             let group = self.group.borrow();
             !group.is_log_replica() && !group.is_paused()
         };
-        let is_whole = !self.is_damaged() && !self.lifecycle.is_suspended() && !self.lifecycle.is_over();
-        is_settled && is_whole
+        let is_intact = !self.is_damaged() && !self.lifecycle.is_suspended() && !self.lifecycle.is_stopped();
+        is_settled && is_intact
     }
 }

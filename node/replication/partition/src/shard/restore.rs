@@ -93,7 +93,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     ) -> Result<(), CreateError> {
         let row =
             parse_row(stored_row).map_err(|fault| CreateError::from((PartitionId::default(), fault)))?;
-        let (id, generation) = (row.id, row.generation);
+        let id = row.id;
+        let generation = row.generation;
         let member = self.core.local_initial_member(&row).map_err(|fault| CreateError::from((id, fault)))?;
         if self.core.is_here(&row, member)? || self.core.has_descendant(&row) {
             return Ok(());
@@ -170,8 +171,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         if restores.contains_key(&id) {
             return Err(CreateError::Restoring { partition: id });
         }
-        let (is_aborted, loader, waiting) = Default::default();
-        restores.insert(id, Restore { member, is_aborted, loader, waiting });
+        restores.insert(id, Restore { member, is_aborted: false, loader: None, waiting: Vec::new() });
         Ok(RestoreGuard { core: self.clone(), id })
     }
 
@@ -197,8 +197,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     ) -> Result<(), CreateError> {
         let InitialState { id, bootstrap_record, base, time } = initial;
 
-        let (meta, state) =
-            (bootstrap_record.encode(), Metadata::default().encode(&bootstrap_record.initial_members));
+        let meta = bootstrap_record.encode();
+        let state = Metadata::default().encode(&bootstrap_record.initial_members);
         let promised = Ballot::default();
         let new =
             NewPartition { id, generation, meta: &meta, state: &state, base, timestamp: time, promised };

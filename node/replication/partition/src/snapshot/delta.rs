@@ -21,7 +21,9 @@ impl PieceDelta {
         let hash = item_hash(key, image);
         self.content_hash = self.content_hash.wrapping_add(hash);
         let is_unchanged = StoredHeader::read(image).is_ok_and(|header| header.slot <= since);
-        self.unchanged.extend(is_unchanged.then_some(hash as u32));
+        if is_unchanged {
+            self.unchanged.push(hash as u32);
+        }
         !is_unchanged
     }
 }
@@ -81,7 +83,8 @@ mod tests {
     fn a_fingerprint_collision_fails_verification() {
         let item = |image: u8| -> KeyAndImage { (Rc::from([1]), Rc::from([image])) };
         for local in [1, 2] {
-            let (unchanged, content_hash) = (vec![item_hash(&[1], &[local]) as u32], item_hash(&[1], &[1]));
+            let unchanged = vec![item_hash(&[1], &[local]) as u32];
+            let content_hash = item_hash(&[1], &[1]);
             let mut merge = PieceMerge::new(
                 VecDeque::new(),
                 Some(PieceDelta { since: Slot(1), unchanged, content_hash }),

@@ -136,7 +136,9 @@ mod tests {
 
     #[test]
     fn the_rate_holds_although_the_core_is_often_late() {
-        let (runtime, disk, pacer) = (TestRuntime::new(1), MemoryDisk::automatic(), TransferPacer::default());
+        let runtime = TestRuntime::new(1);
+        let disk = MemoryDisk::automatic();
+        let pacer = TransferPacer::default();
         runtime.block_on(&disk, async {
             for _ in 0..100 {
                 runtime.sleep(Duration::from_millis(5)).await;

@@ -114,7 +114,8 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     fn queue_transfer(self, from: MemberId, goal: Slot) {
         if let Some(fetch) = self.fetching.borrow_mut().as_mut() {
             if fetch.queued_for.is_some() {
-                (fetch.from, fetch.queued_for) = (from, Some(goal));
+                fetch.from = from;
+                fetch.queued_for = Some(goal);
             }
             return;
         }
@@ -126,7 +127,8 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
             return;
         }
         self.fetching.replace(Some(Fetch { from, queued_for: Some(goal), ..Fetch::default() }));
-        let (this, hub) = (self.partition.weak(), self.hub().clone());
+        let this = self.partition.weak();
+        let hub = self.hub().clone();
         self.partition.spawn(async move {
             let admit = hub.transfers.lagging.acquire().await;
             let share = hub.transfers.active.acquire().await;
@@ -137,16 +139,17 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     /// Requests the first piece, unless the replica has caught up while it was queued.
     fn start(self, may_reuse: bool) -> Option<Source<D, R>> {
         let (from, goal) = self.fetching.borrow().as_ref().map(|fetch| (fetch.from, fetch.queued_for))?;
-        if self.partition.lifecycle.is_over() || goal.is_some_and(|goal| goal <= self.partition.applied()) {
+        if self.partition.lifecycle.is_stopped() || goal.is_some_and(|goal| goal <= self.partition.applied())
+        {
             return None;
         }
-        let sender = self.partition.group.borrow().places.place(from);
+        let sender = self.partition.group.borrow().addresses.address(from);
         let is_incremental = may_reuse
             && sender.is_some_and(|sender| self.hub().config.outbox.reads_deltas(sender))
             && self.engine().applied(self.id()).slot > Slot(0)
             && self.engine().damage().damage(self.id()).is_none()
             && !self.partition.is_damaged();
-        let pinned = is_incremental.then(|| self.engine().reader().pin(self.id()).ok()).flatten();
+        let pinned = if is_incremental { self.engine().reader().pin(self.id()).ok() } else { None };
         self.fetching.replace(Some(Fetch {
             from,
             since: pinned.as_ref().map(Pinned::slot),
@@ -177,7 +180,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
             self.partition.repair().source(&group, leader)
         };
         if self.partition.space_wait().may_transfer() && from.is_some_and(|from| self.begin_transfer(from)) {
-            self.partition.lifecycle.rest();
+            self.partition.lifecycle.suspend_apply();
         }
     }
 
@@ -195,7 +198,8 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
             return false;
         }
         *fetching = Some(Fetch { from, ..Fetch::default() });
-        let (this, runtime) = (self.partition.weak(), self.hub().runtime.clone());
+        let this = self.partition.weak();
+        let runtime = self.hub().runtime.clone();
         self.partition.spawn(copy(this, runtime, (share, admit.flatten())));
         true
     }
@@ -229,11 +233,8 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     /// Announces the window, once the first piece is here. That also keeps the sender's snapshot pinned.
     fn announce_window(self) {
         if let Some(Fetch { from, base: Some(_), .. }) = *self.fetching.borrow() {
-            let (base, number) = (
-                Some(WINDOW_ANNOUNCEMENT),
-                self.hub().transfers.window_bytes(self.hub().config.transfers_max),
-            );
-            let body = Body::PieceRequest { base, number, after: None };
+            let number = self.hub().transfers.window_bytes(self.hub().config.transfers_max);
+            let body = Body::PieceRequest { base: Some(WINDOW_ANNOUNCEMENT), number, after: None };
             self.partition.replication().send_body(&self.partition.group.borrow(), from, body);
         }
     }
@@ -282,7 +283,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         } else {
             base.slot > group.replica.chosen().slot && base.slot > self.partition.applied()
         };
-        is_ahead && !group.leads() && !self.partition.lifecycle.is_over()
+        is_ahead && !group.leads() && !self.partition.lifecycle.is_stopped()
     }
 
     /// Installs the snapshot and pauses consensus.
@@ -311,7 +312,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
 
     /// Records whether the replica had enough space to catch up.
     pub(super) fn record_space(self, found_room: bool) {
-        self.partition.lifecycle.set_out_of_space(!found_room);
+        self.partition.observations.is_out_of_space.set(!found_room);
         self.hub().pacer.record_end(found_room, self.hub().runtime.now_ns());
     }
 
@@ -319,6 +320,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     /// writes that became durable meanwhile.
     fn resume(self, copied: TransferEnd) {
         let TransferEnd { base, end, membership, meta } = copied;
+        assert!(base.slot <= self.partition.applied(), "consensus resumes after the snapshot is installed");
         self.record_space(true);
         self.partition.space_wait().end();
         self.record_transfer(Ok(()));
@@ -330,17 +332,17 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         let (deferred, is_news) = {
             let mut group = self.partition.group.borrow_mut();
             let group = &mut *group;
-            group.places.learn_all(self.hub(), &membership);
+            group.addresses.learn_all(self.hub(), &membership);
             let own = group.replica.member().id;
-            if group.places.is_damaged(own, self.hub().now()) {
-                group.places.mark_damaged(own, Time::default());
+            if group.addresses.is_damaged(own, self.hub().now()) {
+                group.addresses.mark_damaged(own, Time::default());
                 self.hub().scrub.record_repair();
             }
             let is_news = base.slot > group.replica.chosen().slot;
             if is_news {
                 group.set_installed(end);
             } else {
-                self.partition.vectors().start(&meta.kept);
+                self.partition.vectors().start(&meta.features);
                 group.meta = meta;
                 self.partition.transactions().update_reservation(group);
                 self.partition.observe(end.timestamp);
@@ -449,7 +451,7 @@ impl<D: Disk, R: Runtime> Source<D, R> {
             let this = self
                 .partition
                 .upgrade()
-                .filter(|this| !this.lifecycle.is_over())
+                .filter(|this| !this.lifecycle.is_stopped())
                 .ok_or(SourceFault::Aborted)?;
             local.reads += 1;
             if local.reads.is_multiple_of(KEEP_ALIVE_READS) {
@@ -488,7 +490,7 @@ impl<D: Disk, R: Runtime> Source<D, R> {
             }
             let this = self.partition.upgrade()?;
             let is_confirmed =
-                this.receiver().fetching.borrow().as_ref()?.is_confirmed && !this.lifecycle.is_over();
+                this.receiver().fetching.borrow().as_ref()?.is_confirmed && !this.lifecycle.is_stopped();
             if attempt >= PIECE_ATTEMPTS && !is_confirmed {
                 break;
             }

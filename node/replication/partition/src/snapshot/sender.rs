@@ -99,7 +99,8 @@ impl<D: Disk, R: Runtime> Pin<D, R> {
         let mut bytes = 0;
         while let Some(sent) = self.in_flight.pop_front_if(|sent| sent.piece.number < number) {
             assert_eq!(sent.piece.number, self.requested, "pieces in flight are consecutive");
-            (self.requested, bytes) = (self.requested + 1, bytes + sent.covered_bytes);
+            self.requested += 1;
+            bytes += sent.covered_bytes;
         }
         bytes
     }
@@ -110,7 +111,8 @@ impl<D: Disk, R: Runtime> Pin<D, R> {
             .in_flight
             .front_mut()
             .filter(|sent| now_ns >= sent.sent_ns + sent.resend_after_ns + 2 * round_trip_ns)?;
-        (sent.sent_ns, sent.resend_after_ns) = (now_ns, 2 * sent.resend_after_ns);
+        sent.sent_ns = now_ns;
+        sent.resend_after_ns *= 2;
         Some(sent.piece.clone())
     }
 
@@ -120,10 +122,13 @@ impl<D: Disk, R: Runtime> Pin<D, R> {
         let number = self.requested + self.in_flight.len() as u64;
         let mut piece = SnapshotPiece { base: self.base, number, items, delta, last };
         let excess_bytes = piece.bytes().saturating_sub(PIECE_BYTES_MAX) as usize;
-        if let Some(end) = piece.last.as_mut().filter(|_| excess_bytes > 0) {
+        if let Some(end) = &mut piece.last
+            && excess_bytes > 0
+        {
             end.state = Metadata::shorten(&end.state, excess_bytes);
         }
-        (self.lower, self.unpaid_bytes) = (next.unwrap_or_default(), piece.bytes());
+        self.lower = next.unwrap_or_default();
+        self.unpaid_bytes = piece.bytes();
         self.in_flight.push_back(UnackedPiece {
             piece: piece.clone(),
             bytes: self.unpaid_bytes,
@@ -182,10 +187,13 @@ impl<D: Disk, R: Runtime> SnapshotSender<'_, D, R> {
 
     /// Starts reading the next piece if the window is open.
     fn read_ahead(self, pin: &mut Pin<D, R>) {
-        if !pin.may_read() || std::mem::replace(&mut pin.is_reading, true) {
+        if !pin.may_read() || pin.is_reading {
             return;
         }
-        let (this, hub, id) = (self.partition.weak(), self.hub().clone(), (pin.to, pin.created_ns));
+        pin.is_reading = true;
+        let this = self.partition.weak();
+        let hub = self.hub().clone();
+        let id = (pin.to, pin.created_ns);
         let bytes = std::mem::take(&mut pin.unpaid_bytes);
         self.partition.spawn(async move {
             hub.pacer.admit(&hub.runtime, bytes, (hub.config.snapshot_bytes_per_second)()).await;
@@ -224,14 +232,21 @@ impl<D: Disk, R: Runtime> SnapshotSender<'_, D, R> {
         lower: Vec<u8>,
         since: Option<Slot>,
     ) -> Option<PieceContent> {
-        let (piece_bytes, mut bytes) = (self.hub().config.piece_bytes, 0);
+        let piece_bytes = self.hub().config.piece_bytes;
+        let mut bytes = 0;
         let skipped_slots = if self.mutant_enabled(mutants::DELTA_STARTS_LATE) { 8 } else { 0 };
         let delta = since.map(PieceDelta::new);
         let mut content = PieceContent { items: Vec::new(), delta, covered_bytes: 0, next: Some(lower) };
         for _ in 0..DELTA_PAGES_MAX {
-            let Some(lower) = content.next.as_ref().filter(|_| bytes < piece_bytes) else { break };
+            if bytes >= piece_bytes {
+                break;
+            }
+            let Some(lower) = &content.next else { break };
             let page = pinned.items_from(lower, piece_bytes).await.ok()?;
-            content.next = page.items.last().filter(|_| page.more).map(|(key, _)| [key, &[0][..]].concat());
+            content.next = match page.items.last() {
+                Some((key, _)) if page.more => Some([key, &[0][..]].concat()),
+                _ => None,
+            };
             for item in page.items {
                 let size = item.0.len() + item.1.len();
                 content.covered_bytes += size as u64;
@@ -252,7 +267,8 @@ impl<D: Disk, R: Runtime> SnapshotSender<'_, D, R> {
             let is_starting = pin.is_reading && pin.requested == 0;
             is_starting || pin.pinned.is_some() && now_ns < pin.created_ns + PIN_FRESH_NS
         };
-        let (mut pins, group) = (self.pins.borrow_mut(), self.partition.group.borrow());
+        let mut pins = self.pins.borrow_mut();
+        let group = self.partition.group.borrow();
         // The tasks of a replaced pin must not mistake the new one for theirs.
         let created_ns = pins.iter().map(|pin| pin.created_ns + 1).fold(now_ns, u64::max);
         pins.retain(|pin| pin.to != to || pin.since == since && is_fresh(pin));
@@ -283,7 +299,8 @@ impl<D: Disk, R: Runtime> SnapshotSender<'_, D, R> {
             is_reading: false,
             unpaid_bytes: 0,
         });
-        let (this, runtime) = (self.partition.weak(), self.hub().runtime.clone());
+        let this = self.partition.weak();
+        let runtime = self.hub().runtime.clone();
         self.hub().runtime.spawn(expire_pin(this, runtime, (to, created_ns)));
         self.partition.catch_up().start_backlog(&group, to);
     }

@@ -119,7 +119,7 @@ impl<D: Disk, R: Runtime> SpaceWait<'_, D, R> {
     fn current(self) -> Option<Shortage> {
         let shortage = self.shortage.borrow().as_deref().copied()?;
         let is_stuck = shortage.end == self.engine().end(self.id()) || self.has_corrupt_tree();
-        (is_stuck && !shortage.is_resolved && !self.partition.lifecycle.is_over()).then_some(shortage)
+        (is_stuck && !shortage.is_resolved && !self.partition.lifecycle.is_stopped()).then_some(shortage)
     }
 
     fn has_corrupt_tree(self) -> bool {
@@ -128,10 +128,12 @@ impl<D: Disk, R: Runtime> SpaceWait<'_, D, R> {
 
     /// Records a shortage, and starts reporting it.
     fn record(self, failure: Option<Failure>) {
-        let (runtime, end) = (&self.hub().runtime, self.engine().end(self.id()));
+        let runtime = &self.hub().runtime;
+        let end = self.engine().end(self.id());
         let shortage = Shortage { end, since_ns: runtime.now_ns(), failure, is_resolved: false };
         if self.shortage.replace(Some(Box::new(shortage))).is_none() {
-            let (this, runtime) = (self.partition.weak(), runtime.clone());
+            let this = self.partition.weak();
+            let runtime = runtime.clone();
             let retry = self.hub().health.retry(Job::DiskSpace, self.id());
             self.partition.spawn(async move {
                 while is_waiting(&this) {
@@ -260,7 +262,7 @@ fn is_waiting<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>) -> bool {
     }
     let shortage = this.space_wait().shortage.take();
     let has_failed = shortage.is_some_and(|shortage| shortage.failure.is_some() && !shortage.is_resolved);
-    if has_failed && !this.lifecycle.is_over() && this.applied() > Slot(0) {
+    if has_failed && !this.lifecycle.is_stopped() && this.applied() > Slot(0) {
         // It follows the log again, so no successful transfer will show that there is space.
         this.receiver().record_space(true);
     }

@@ -67,10 +67,10 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         initial_members: &[ReplicaDescriptor],
         member: Member,
     ) -> Result<(), CreateError> {
-        let Some(parent) = row.parent.filter(|_| self.core.partition(row.id, row.generation).is_none())
-        else {
+        let Some(parent) = row.parent else { return Ok(()) };
+        if self.core.partition(row.id, row.generation).is_some() {
             return Ok(());
-        };
+        }
         let is_initial_member = initial_members.iter().any(|initial| initial.member == member.id);
         if is_initial_member && self.core.broken.borrow().contains_key(&parent) {
             return Err(CreateError::Forgotten { partition: row.id, member: member.id });
@@ -79,13 +79,14 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let Some(present) = present else { return Ok(()) };
         let names_it =
             |children: [(PartitionId, Generation); 2]| children.contains(&(row.id, row.generation));
-        let since = present.lifecycle.miss_split(self.core.hub.now());
+        let since = present.observations.record_missed_split(self.core.hub.now());
         // A damaged replica is not worth the wait, and blocks WAL trimming.
         let is_intact = !present.is_damaged() || present.mutant_enabled(mutants::DAMAGED_PARENT_AWAITED);
         let may_come = is_intact && self.core.hub.now() < since.after(MISSED_AFTER_NS);
         // A sole replica is never discarded.
         if may_come || initial_members.len() == 1 || present.children_in_log().is_some_and(names_it) {
-            let (here, asked) = (present.member(), member.id);
+            let here = present.member();
+            let asked = member.id;
             return Err(CreateError::Present { partition: parent, here, asked });
         }
         self.drop_partition(parent, present.row().generation, None).await
@@ -101,7 +102,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// The local partition with this generation. Looking up a child may start it.
     pub fn partition(&self, id: PartitionId, generation: Generation) -> Option<Rc<Partition<D, R>>> {
         match self.present(id, generation) {
-            Some(present) if present.is_split() => self.part(&present),
+            Some(present) if present.is_split() => self.start_children(&present),
             None => self.handle_child_reference(id, generation),
             present => return present,
         }
@@ -118,21 +119,22 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             parent.splitter().handle_child_reference();
         }
         if parent.is_split() {
-            self.part(&parent);
+            self.start_children(&parent);
         }
     }
 
     /// The generation of a local replica, intact or not.
     pub fn generation(&self, id: PartitionId) -> Option<Generation> {
-        let whole = self.partitions.borrow().get(&id).map(|partition| partition.row().generation);
-        whole.or_else(|| self.broken.borrow().get(&id).map(|broken| broken.copy().generation))
+        let intact = self.partitions.borrow().get(&id).map(|partition| partition.row().generation);
+        intact.or_else(|| self.broken.borrow().get(&id).map(|broken| broken.copy().generation))
     }
 
     /// Whether a descendant of this partition is here. A create command is then late and must not resurrect it empty.
     pub fn has_descendant(&self, row: &PartitionRow) -> bool {
         let comes_of_it = |here: &PartitionRow| here.table == row.table && row.owns(&here.lower);
         // Ids grow from parent to child.
-        let (later, partitions) = (self.hub.lineage.borrow().children_from(row.id), self.partitions.borrow());
+        let later = self.hub.lineage.borrow().children_from(row.id);
+        let partitions = self.partitions.borrow();
         later.iter().filter_map(|id| partitions.get(id)).any(|here| comes_of_it(here.row()))
     }
 
@@ -145,14 +147,15 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     pub fn admit(&self, partition: Rc<Partition<D, R>>) {
         self.enter(partition.clone());
         if partition.is_split() {
-            self.part(&partition);
+            self.start_children(&partition);
         }
     }
 
     /// Replaces a partition whose log has ended with its children. Retries soon if that is rejected.
-    pub fn part(&self, parent: &Partition<D, R>) {
+    pub fn start_children(&self, parent: &Partition<D, R>) {
+        assert!(parent.is_split(), "children start only after the split entry is applied");
         match self.open_children(parent) {
-            Ok(()) => parent.lifecycle.part(),
+            Ok(()) => parent.lifecycle.finish_split(),
             Err(_) => {
                 let again = self.hub.now().after(RETRY_DELAY_NS);
                 self.hub.timers.set_deadline(parent.row().id, None, Some(again));
@@ -163,17 +166,18 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     fn open_children(&self, parent: &Partition<D, R>) -> Result<(), PartitionError> {
         let id = parent.row().id;
         let split = parent.group.borrow().split.clone();
-        let Some(split) = split.filter(|_| self.engine.generation(id).is_some()) else {
+        let Some(split) = split else { return Ok(()) };
+        if self.engine.generation(id).is_none() {
             // It has just been dropped.
             return Ok(());
-        };
+        }
         if let Some(reason) = self.engine.log_failure() {
             return Err(reason.into());
         }
         let [Some(left), Some(right)] = split.children.each_ref().map(|child| self.bootstrap_record(child))
         else {
             // It was never admitted, so it is not a member of the children either.
-            parent.lifecycle.remove();
+            parent.lifecycle.mark_removed();
             return Ok(());
         };
         let metas = [left.encode(), right.encode()];
@@ -210,13 +214,12 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         last_timestamp: Timestamp,
     ) -> Rc<Partition<D, R>> {
         let PartitionRow { id, generation, .. } = child.row;
-        let (applied, group) = (self.engine.applied(id), parent.group.borrow());
-        let (forgets, is_late) = (
-            parent.mutant_enabled(mutants::OUTCOMES_LOST_IN_SPLIT),
-            parent.mutant_enabled(mutants::CLOCK_LOST_IN_SPLIT),
-        );
-        let mut kept = group.meta.kept.for_child();
-        if let Some(global) = &mut kept.global
+        let applied = self.engine.applied(id);
+        let group = parent.group.borrow();
+        let forgets = parent.mutant_enabled(mutants::OUTCOMES_LOST_IN_SPLIT);
+        let is_late = parent.mutant_enabled(mutants::CLOCK_LOST_IN_SPLIT);
+        let mut features = group.meta.features.for_child();
+        if let Some(global) = &mut features.global
             && parent.mutant_enabled(mutants::FLOOR_LOST_IN_SPLIT)
         {
             Rc::make_mut(global).config.horizon = Timestamp(0);
@@ -230,7 +233,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 // both children get all of them.
                 sessions: if forgets { Sessions::default() } else { group.meta.sessions.clone() },
                 settings: group.meta.settings,
-                kept,
+                features,
             },
             split: None,
         };
@@ -256,7 +259,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
 /// Splits the trees that partitions still share. Returns whether any split failed.
 pub(crate) async fn cut<D: Disk, R: Runtime>(core: &Weak<Inner<D, R>>, engine: &Engine<D, R>) -> bool {
-    let (mut tried, mut failed) = (Vec::new(), false);
+    let mut tried = Vec::new();
+    let mut failed = false;
     loop {
         // The children may have split again while other trees were being split.
         let next = engine.trees().unsplit().into_iter().find(|unsplit| !tried.contains(&unsplit.parent));

@@ -64,21 +64,21 @@ mod tests {
 
     #[test]
     fn a_child_is_found_by_its_parent_until_removed() {
-        let [whole, left, right, other] = [7, 11, 12, 13].map(PartitionId);
+        let [root, left, right, other] = [7, 11, 12, 13].map(PartitionId);
         let mut lineage = Lineage::default();
-        lineage.expect(whole, [left, right]);
-        assert_eq!([left, right, whole].map(|id| lineage.parent(id)), [Some(whole), Some(whole), None]);
-        lineage.forget(None, whole);
+        lineage.expect(root, [left, right]);
+        assert_eq!([left, right, root].map(|id| lineage.parent(id)), [Some(root), Some(root), None]);
+        lineage.forget(None, root);
         assert_eq!(lineage.parent(left), None);
-        for (parent, id) in [(whole, right), (whole, left), (left, other)] {
+        for (parent, id) in [(root, right), (root, left), (left, other)] {
             lineage.add(parent, id);
         }
-        assert_eq!(lineage.children(whole), [left, right]);
+        assert_eq!(lineage.children(root), [left, right]);
         assert_eq!(
-            (lineage.children_from(whole), lineage.children_from(right)),
+            (lineage.children_from(root), lineage.children_from(right)),
             (vec![left, right, other], vec![])
         );
-        lineage.forget(Some(whole), left);
-        assert_eq!((lineage.children(whole), lineage.children(left)), (vec![right], vec![other]));
+        lineage.forget(Some(root), left);
+        assert_eq!((lineage.children(root), lineage.children(left)), (vec![right], vec![other]));
     }
 }

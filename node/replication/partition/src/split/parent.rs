@@ -36,25 +36,34 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
             // Prepared rows lie in the parent's margin, which only the left child gets. The right child would not know
             // that its items are locked.
             self.partition.transactions().until_free_of_transactions().await?;
-            let parting = self.partition.changelog().prepare_split().await?;
+            let feed_head = self.partition.changelog().prepare_split().await?;
             // The split is an entry of the same log as the writes. Those before it are in the state that the children
             // inherit, and consensus rejects any after it, so no write can fall between parent and children.
-            let proposal = self.propose_split(split, &parting)?;
-            drop(parting);
+            let proposal = self.propose_split(split, &feed_head)?;
+            drop(feed_head);
             self.partition.lifecycle.chosen(proposal).await?;
         }
         self.partition
             .lifecycle
-            .until(|| self.partition.lifecycle.has_children() || self.partition.is_closed())
+            .until(|| self.partition.lifecycle.is_split_finished() || self.partition.is_closed())
             .await;
-        if self.partition.lifecycle.has_children() { Ok(()) } else { Err(WriteError::NotOwned(self.id())) }
+        if self.partition.lifecycle.is_split_finished() {
+            Ok(())
+        } else {
+            Err(WriteError::NotOwned(self.id()))
+        }
     }
 
     /// Whether all members are known to support split entries.
     pub fn reads_splits(self) -> bool {
-        let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
-        let reads = |&place: &ShardAddr| {
-            if place == own { self.engine().log_version() >= SPLITS_FROM } else { outbox.reads_splits(place) }
+        let own = self.hub().config.place;
+        let outbox = &self.hub().config.outbox;
+        let reads = |&address: &ShardAddr| {
+            if address == own {
+                self.engine().log_version() >= SPLITS_FROM
+            } else {
+                outbox.reads_splits(address)
+            }
         };
         self.partition.redirect().members.places.iter().all(reads)
     }
@@ -84,13 +93,13 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
             return Err(NotReady::SplitMustWait.into());
         }
         let group = self.group.borrow();
-        let keeps_rows = !group.meta.kept.is_none() || self.partition.work.is_any();
+        let keeps_rows = !group.meta.features.is_none() || self.partition.features.is_any();
         if keeps_rows && !self.partition.row.may_part_at(&split.key) {
             return Err(WriteError::NotOwned(self.id()));
         }
         let last = group
             .replica
-            .may_seal(self.partition.now(&group.replica), &self.partition.environment(&group.places));
+            .may_seal(self.partition.now(&group.replica), &self.partition.environment(&group.addresses));
         drop(group);
         match last.map_err(|refused| self.partition.propose_error(ProposalRejected::Group(refused))) {
             Err(WriteError::NotReady(_)) => Err(NotReady::SplitMustWait.into()),
@@ -102,34 +111,35 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
     fn propose_split(
         self,
         split: &PlannedSplit,
-        parting: &SplitFeedHead<'_>,
+        feed_head: &SplitFeedHead<'_>,
     ) -> Result<Proposal, WriteError> {
         self.may_split(split)?;
-        let term = self.partition.leader_term()?;
+        let tenure = self.partition.leader_tenure()?;
         if self.partition.children_in_log().is_some() {
-            return Ok(Proposal { slot: self.engine().end(self.id()).slot, term });
+            return Ok(Proposal { slot: self.engine().end(self.id()).slot, tenure });
         }
         // Checked again, because the caller has awaited something since it saw none.
         if !self.partition.transactions().is_free_of_transactions() {
             return Err(WriteError::Conflict);
         }
-        let proposed = self.propose_last(&mut self.group.borrow_mut(), split, parting);
+        let proposed = self.propose_last(&mut self.group.borrow_mut(), split, feed_head);
         let slot = proposed.map_err(|refused| self.partition.propose_error(refused))?;
-        Ok(Proposal { slot, term })
+        Ok(Proposal { slot, tenure })
     }
 
     fn propose_last(
         self,
         group: &mut Group,
         split: &PlannedSplit,
-        parting: &SplitFeedHead<'_>,
+        feed_head: &SplitFeedHead<'_>,
     ) -> Result<Slot, ProposalRejected> {
         let now = self.partition.now(&group.replica);
-        let last = group.replica.may_seal(now, &self.partition.environment(&group.places));
-        let members = group.places.membership(&last.map_err(ProposalRejected::Group)?);
-        let (own, before) = (group.replica.member().id, group.replica.end().checksum);
+        let last = group.replica.may_seal(now, &self.partition.environment(&group.addresses));
+        let members = group.addresses.membership(&last.map_err(ProposalRejected::Group)?);
+        let own = group.replica.member().id;
+        let before = group.replica.end().checksum;
         self.partition.propose_next(group, |slot, timestamp| {
-            let rows = self.partition.changelog().split_rows(parting, split, slot, timestamp);
+            let rows = self.partition.changelog().split_rows(feed_head, split, slot, timestamp);
             let entry = Entry { slot, timestamp, operations: rows.into(), ..Entry::default() };
             self.last_entry(entry, before, own, &members, split)
         })
@@ -150,9 +160,9 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         let entry = |generation| {
             let children =
                 self.partition.row.halves(split, generation, &descriptors).map(ChildPartition::from);
-            let note = EntryMetadata::Split(Box::new(Split { members: members.clone(), children }));
+            let metadata = EntryMetadata::Split(Box::new(Split { members: members.clone(), children }));
             let Entry { slot, timestamp, operations, .. } = with.clone();
-            Entry { slot, timestamp, operations, ..note.entry() }
+            Entry { slot, timestamp, operations, ..metadata.entry() }
         };
         // Successive leaders may propose the same split after different entries. Deriving the children's generation
         // from the log tells those proposals apart, so that a message for a child confirms only the chosen one.
@@ -169,12 +179,12 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
             // This replica is about to stop, and will retransmit nothing afterwards.
             self.partition.replication().send_tail(group);
         }
-        let members = group.places.membership(group.replica.configuration());
+        let members = group.addresses.membership(group.replica.configuration());
         assert!(group.split.is_some(), "a parent stops only after its split entry is applied");
         group.pause();
-        self.partition.lifecycle.split();
+        self.partition.lifecycle.begin_split();
         self.partition.leadership_changed(false);
-        self.partition.lifecycle.halt_with(Redirect { leader: None, members }.into());
+        self.partition.lifecycle.halt(Redirect { leader: None, members }.into());
         self.partition.replication().set_deadline(group);
     }
 

@@ -27,17 +27,18 @@ pub(crate) struct AbsentKeys {
 }
 
 impl AbsentKeys {
-    /// The version of a key if it is absent now. `last_delete` is used and cached unless this leader term has a version
-    /// already. Versions of other terms do not count: a snapshot may have replaced the content since.
-    pub fn version(&mut self, id: PartitionId, term: Ballot, key: &[u8], last_delete: Slot) -> Slot {
+    /// The version of a key if it is absent now. `last_delete` is used and cached unless this ballot has a version
+    /// already. Versions of other ballots do not count: a snapshot may have replaced the content since.
+    pub fn version(&mut self, id: PartitionId, ballot: Ballot, key: &[u8], last_delete: Slot) -> Slot {
         if self.recent.len() >= GENERATION_KEYS_MAX {
             std::mem::swap(&mut self.recent, &mut self.older);
             self.recent.clear();
         }
         let key = cache_key(id, key);
         let cached = self.recent.get(&key).or_else(|| self.older.get(&key));
-        let version = cached.filter(|(ballot, _)| *ballot == term).map_or(last_delete, |(_, slot)| *slot);
-        self.recent.insert(key, (term, version));
+        let version =
+            cached.filter(|(cached_in, _)| *cached_in == ballot).map_or(last_delete, |(_, slot)| *slot);
+        self.recent.insert(key, (ballot, version));
         version
     }
 
@@ -71,30 +72,30 @@ mod tests {
     use super::*;
 
     const ID: PartitionId = PartitionId(1);
-    const TERM: Ballot = Ballot { round: 1, replica: 1 };
+    const BALLOT: Ballot = Ballot { round: 1, replica: 1 };
 
     #[test]
-    fn a_version_counts_for_one_partition_and_one_term() {
+    fn a_version_counts_for_one_partition_and_one_ballot() {
         let mut keys = AbsentKeys::default();
-        assert_eq!(keys.version(ID, TERM, b"a", Slot(1)), Slot(1));
-        assert_eq!(keys.version(PartitionId(2), TERM, b"a", Slot(2)), Slot(2));
-        assert_eq!(keys.version(ID, TERM, b"a", Slot(3)), Slot(1));
-        assert_eq!(keys.version(ID, Ballot { round: 2, ..TERM }, b"a", Slot(4)), Slot(4));
+        assert_eq!(keys.version(ID, BALLOT, b"a", Slot(1)), Slot(1));
+        assert_eq!(keys.version(PartitionId(2), BALLOT, b"a", Slot(2)), Slot(2));
+        assert_eq!(keys.version(ID, BALLOT, b"a", Slot(3)), Slot(1));
+        assert_eq!(keys.version(ID, Ballot { round: 2, ..BALLOT }, b"a", Slot(4)), Slot(4));
     }
 
     #[test]
     fn memory_is_bounded_and_keys_in_use_stay() {
         let mut keys = AbsentKeys::default();
-        keys.version(ID, TERM, b"cold", Slot(0));
+        keys.version(ID, BALLOT, b"cold", Slot(0));
         for number in 0..3 * GENERATION_KEYS_MAX as u64 {
-            keys.version(ID, TERM, &number.to_le_bytes(), Slot(number));
+            keys.version(ID, BALLOT, &number.to_le_bytes(), Slot(number));
             if number % 10_000 == 0 {
-                assert_eq!(keys.version(ID, TERM, b"hot", Slot(number)), Slot(0));
+                assert_eq!(keys.version(ID, BALLOT, b"hot", Slot(number)), Slot(0));
             }
             assert!(keys.recent.len() + keys.older.len() <= 2 * GENERATION_KEYS_MAX);
         }
         keys.remove(ID, b"hot");
-        assert_eq!(keys.version(ID, TERM, b"hot", Slot(7)), Slot(7));
-        assert_eq!(keys.version(ID, TERM, b"cold", Slot(7)), Slot(7));
+        assert_eq!(keys.version(ID, BALLOT, b"hot", Slot(7)), Slot(7));
+        assert_eq!(keys.version(ID, BALLOT, b"cold", Slot(7)), Slot(7));
     }
 }

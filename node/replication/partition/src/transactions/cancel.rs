@@ -31,7 +31,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         self.partition.count_request();
         self.check_first_key(first)?;
         self.partition.lead().await?;
-        let term = self.partition.lifecycle.term();
+        let tenure = self.partition.lifecycle.tenure();
         self.load_locks().await.map_err(WriteError::from_read)?;
         // A prepare holds this latch from its look-up of the marker to its proposal.
         let latch = self.partition.latches.hold(&Rc::from(first)).await;
@@ -40,11 +40,11 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             self.partition.propose_marker(
                 call_token(request.0, call).marker(Marker::Rejected),
                 None,
-                term,
+                tenure,
             )?;
         }
         drop(latch);
-        self.all_chosen(term).await?;
+        self.all_chosen(tenure).await?;
         Ok(known.unwrap_or(PrepareOutcome::Refused(Vec::new())))
     }
 

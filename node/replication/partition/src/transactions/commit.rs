@@ -41,7 +41,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         decided: Timestamp,
     ) -> Result<(), WriteError> {
         self.partition.lead().await?;
-        let term = self.partition.lifecycle.term();
+        let tenure = self.partition.lifecycle.tenure();
         if commits {
             // The prepare was throttled already, and the keys stay locked until this is done.
             self.partition.retention().wait_for_log_replica().await?;
@@ -62,16 +62,16 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             let is_left = |(_, key): &(u16, Image)| self.locks.is_held_by(transaction, key);
             let items: Vec<(u16, Image)> = items.into_iter().filter(is_left).collect();
             if commits {
-                self.write_prepared(transaction, items, decided, term).await?;
+                self.write_prepared(transaction, items, decided, tenure).await?;
             } else {
-                self.drop_prepared(transaction, items, term)?;
+                self.drop_prepared(transaction, items, tenure)?;
             }
         }
         if !is_known && self.mutant_enabled(mutants::NOTHING_PREPARED_UNSURE) {
             return Ok(());
         }
         // After this response the caller may delete the ledger row with the decision.
-        self.all_chosen(term).await
+        self.all_chosen(tenure).await
     }
 
     /// Writes items in as few entries as hold them. Each is locked until its own one is proposed.
@@ -82,38 +82,42 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         transaction: u128,
         items: Vec<(u16, Image)>,
         decided: Timestamp,
-        term: u64,
+        tenure: u64,
     ) -> Result<(), WriteError> {
         let is_plausible = decided.0 <= self.hub().wall_ns().saturating_add(DECIDED_AHEAD_NS_MAX);
         let decided = if is_plausible { decided } else { self.partition.last_timestamp() };
         self.locks.record_commit(decided);
         self.partition.observe(decided);
-        let (mut batch, mut spent) = (Batch::default(), Cost::default());
+        let mut batch = Batch::default();
+        let mut spent = Cost::default();
         for (ordinal, key) in items {
             let row: Image = Rc::from(row_key(&self.partition.system, transaction, ordinal));
             let prepared = self.partition.newest(&row).await.map_err(WriteError::from_read)?.image;
-            // If the row is missing, it was lost with the leader term.
+            // If the row is missing, it was lost with the tenure.
             let Some(prepared) = prepared else { return Err(self.partition.redirect().into()) };
             let before = self.partition.newest(&key).await.map_err(WriteError::from_read)?.image;
             let PreparedItem { fate, is_first, request, .. } = PreparedItem::parse(&prepared)?;
             // The format may have changed since the prepare, and the batch is bounded by what will be stored.
             let item = match fate {
-                CommitAction::Replaced(item) => {
+                CommitAction::Replace(item) => {
                     Some(self.hub().convert_in_turn(self.partition.item_format(), item).await.into_owned())
                 }
-                CommitAction::Stays | CommitAction::Goes => None,
+                CommitAction::Keep | CommitAction::Delete => None,
             };
             self.hub().yield_in_loop(&mut spent, Cost::of_all(before.as_deref())).await;
             let bytes = self.partition.entry_bytes(WriteSize::of(&key, before.as_deref(), item.as_deref()));
             if !batch.keys.is_empty() && batch.bytes + bytes > BATCH_BYTES_MAX {
-                self.commit_batch(transaction, std::mem::take(&mut batch), decided, term).await?;
+                self.commit_batch(transaction, std::mem::take(&mut batch), decided, tenure).await?;
             }
             if is_first {
                 batch.extra.put = self.token_rows(&key, request);
             }
-            let versioning =
-                self.partition.global().versioning(&key, before.as_ref(), fate == CommitAction::Goes).await?;
-            if fate != CommitAction::Stays {
+            let versioning = self
+                .partition
+                .global()
+                .versioning(&key, before.as_ref(), fate == CommitAction::Delete)
+                .await?;
+            if fate != CommitAction::Keep {
                 batch.writes.push(Write {
                     key: key.clone(),
                     before,
@@ -131,7 +135,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if batch.keys.is_empty() {
             return Ok(());
         }
-        self.commit_batch(transaction, batch, decided, term).await
+        self.commit_batch(transaction, batch, decided, tenure).await
     }
 
     /// Resolves a batch in a step of its own, because the rows of its items are derived.
@@ -140,15 +144,20 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         transaction: u128,
         batch: Batch,
         decided: Timestamp,
-        term: u64,
+        tenure: u64,
     ) -> Result<(), WriteError> {
         self.hub()
             .take_turn(Cost::of_all(batch.writes.iter().filter_map(|write| write.item.as_deref())))
             .await;
-        self.resolve_batch(transaction, batch, decided, term)
+        self.resolve_batch(transaction, batch, decided, tenure)
     }
 
-    fn drop_prepared(self, transaction: u128, items: Vec<(u16, Image)>, term: u64) -> Result<(), WriteError> {
+    fn drop_prepared(
+        self,
+        transaction: u128,
+        items: Vec<(u16, Image)>,
+        tenure: u64,
+    ) -> Result<(), WriteError> {
         if items.is_empty() {
             return Ok(());
         }
@@ -156,7 +165,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let extra = ExtraRows { delete: rows.collect(), ..ExtraRows::default() };
         let keys = items.into_iter().map(|(_, key)| key).collect();
         let batch = Batch { keys, extra, ..Batch::default() };
-        self.resolve_batch(transaction, batch, Timestamp(0), term)
+        self.resolve_batch(transaction, batch, Timestamp(0), tenure)
     }
 
     /// Proposes the entry that resolves some prepared items, and unlocks them.
@@ -165,22 +174,22 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         transaction: u128,
         batch: Batch,
         decided: Timestamp,
-        term: u64,
+        tenure: u64,
     ) -> Result<(), WriteError> {
-        self.partition.check_term(term)?;
+        self.partition.check_tenure(tenure)?;
         let Batch { keys, writes, mut extra, .. } = batch;
         assert!(writes.len() <= keys.len(), "a commit writes only items that it has locked");
-        let before = self.locks.standing();
-        let standing = TransactionState {
+        let before = self.locks.txn_state();
+        let txn_state = TransactionState {
             prepared: before.prepared - keys.len() as u32,
             has_tokens: before.has_tokens || !extra.put.is_empty(),
             reserved_bytes: self.locks.reserved_after(transaction, keys.len()),
             decided,
         };
-        extra.standing = Some(standing);
+        extra.txn_state = Some(txn_state);
         extra.source = Source::Decided;
-        let proposal = self.partition.propose_many(&writes, extra, term)?;
-        self.locks.set_has_tokens(standing.has_tokens);
+        let proposal = self.partition.propose_many(&writes, extra, tenure)?;
+        self.locks.set_has_tokens(txn_state.has_tokens);
         let is_early = self.mutant_enabled(mutants::LOCK_RELEASED_EARLY);
         // Reads see only applied entries. Until this one is, a transactional read must still find the items locked, or
         // it could combine their old values with new ones from another partition.

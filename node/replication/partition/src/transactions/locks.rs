@@ -43,7 +43,7 @@ pub(crate) struct Locks {
     has_tokens: Cell<bool>,
     /// The disk space that the commits of the locked items will take.
     reserved_bytes: Cell<u64>,
-    /// The slot of the last delete, or of the start of the term.
+    /// The slot of the last delete, or of the start of the tenure.
     last_delete: Cell<Slot>,
     /// Prepares are rejected until this time, because a split or the table's deletion is pending.
     closed_until_ns: Cell<u64>,
@@ -127,31 +127,31 @@ impl Locks {
         self.last_delete.set(slot);
     }
 
-    /// The slot of the last delete, or of the start of the term.
+    /// The slot of the last delete, or of the start of the tenure.
     pub fn last_delete(&self) -> Slot {
         self.last_delete.get()
     }
 
-    /// Starts a term with the replicated transaction state. `end` and the timestamp are those of the last log entry,
+    /// Starts a tenure with the replicated transaction state. `end` and the timestamp are those of the last log entry,
     /// which may have deleted an item or ended a transaction.
-    pub fn begin_term(&self, standing: TransactionState, (end, timestamp): (Slot, Timestamp)) {
-        self.count.set(standing.prepared);
-        self.are_unread.set(standing.prepared > 0);
-        self.has_tokens.set(standing.has_tokens);
-        self.reserved_bytes.set(standing.reserved_bytes);
+    pub fn begin_tenure(&self, txn_state: TransactionState, (end, timestamp): (Slot, Timestamp)) {
+        self.count.set(txn_state.prepared);
+        self.are_unread.set(txn_state.prepared > 0);
+        self.has_tokens.set(txn_state.has_tokens);
+        self.reserved_bytes.set(txn_state.reserved_bytes);
         self.adopted.set(end);
         self.last_delete.set(end);
         self.closed_until_ns.set(0);
         self.held.replace(LockTable {
             others_until: timestamp,
             last_commit: timestamp,
-            inherited_bytes: standing.reserved_bytes,
+            inherited_bytes: txn_state.reserved_bytes,
             ..LockTable::default()
         });
     }
 
     /// The transaction state as last proposed. An entry that changes it must carry the new state.
-    pub fn standing(&self) -> TransactionState {
+    pub fn txn_state(&self) -> TransactionState {
         TransactionState {
             prepared: self.count.get(),
             has_tokens: self.has_tokens.get(),
@@ -240,7 +240,10 @@ impl Locks {
         let last = held.transactions.get(&transaction).and_then(|open| open.items.last());
         let next = last.map_or(0, |(ordinal, _)| usize::from(*ordinal) + 1);
         let is_full = held.keys.len() + items > LOCKED_ITEMS_MAX || next + items > usize::from(u16::MAX);
-        u16::try_from(next).ok().filter(|_| !is_full).ok_or(NotReady::TooManyLocks)
+        if is_full {
+            return Err(NotReady::TooManyLocks);
+        }
+        u16::try_from(next).map_err(|_| NotReady::TooManyLocks)
     }
 
     /// Locks keys for a transaction with this request token. Their rows are numbered from `first`.
@@ -297,7 +300,7 @@ impl Locks {
 }
 
 impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
-    /// Loads the locks unless they are known. The first call in a term waits until all adopted entries are applied.
+    /// Loads the locks unless they are known. The first call in a tenure waits until all adopted entries are applied.
     pub(crate) async fn load_locks(self) -> Result<(), ReadError> {
         if !self.locks.are_unread.get() {
             return Ok(());
@@ -307,12 +310,13 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if !self.locks.are_unread.get() {
             return Ok(());
         }
-        let term = self.partition.leader_term()?;
-        let adopted = Proposal { slot: self.locks.adopted.get(), term };
+        let tenure = self.partition.leader_tenure()?;
+        let adopted = Proposal { slot: self.locks.adopted.get(), tenure };
         self.partition.lifecycle.chosen(adopted).await.map_err(|_| self.partition.redirect())?;
         let waiting = self.read_prepared().await?;
-        self.partition.check_term(term)?;
-        let (now_ns, mut held) = (self.hub().runtime.now_ns(), self.locks.held.borrow_mut());
+        self.partition.check_tenure(tenure)?;
+        let now_ns = self.hub().runtime.now_ns();
+        let mut held = self.locks.held.borrow_mut();
         waiting.into_iter().for_each(|item| held.add(item, now_ns));
         // Only the leader that prepared them knew the sizes of their old items.
         for open in held.transactions.values_mut() {
@@ -329,28 +333,35 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let mut waiting = Vec::new();
         let (mut lower, upper) = self.partition.system.rows(SystemRow::Prepared);
         loop {
-            let (items_max, bytes_max) = (LOCKED_ITEMS_MAX, usize::MAX);
-            let rows = RangeQuery { lower, upper: Some(upper.clone()), reverse: false, items_max, bytes_max };
+            let rows = RangeQuery {
+                lower,
+                upper: Some(upper.clone()),
+                reverse: false,
+                items_max: LOCKED_ITEMS_MAX,
+                bytes_max: usize::MAX,
+            };
             let page = self.partition.read_rows(rows).await?;
             for (key, image) in &page.items {
                 let item = PreparedItem::parse(image)?;
                 let Some((transaction, ordinal)) = parse_key(&self.partition.system, key) else { continue };
-                let (token, key) = (item.request.0, Rc::from(item.key));
+                let token = item.request.0;
+                let key = Rc::from(item.key);
                 waiting.push(LockedItem { transaction, token, ordinal, key });
             }
-            match page.items.last().filter(|_| page.more) {
-                Some((last, _)) => lower = [&last[..], &[0]].concat(),
-                None => return Ok(waiting),
+            match page.items.last() {
+                Some((last, _)) if page.more => lower = [&last[..], &[0]].concat(),
+                _ => return Ok(waiting),
             }
         }
     }
 
     /// The transactions that have something prepared here, and for how many nanoseconds this leader has known of each.
     pub fn open_transactions(self) -> Vec<(u128, u64)> {
-        if self.partition.term().is_none() {
+        if self.partition.tenure().is_none() {
             return Vec::new();
         }
-        let (now_ns, held) = (self.hub().runtime.now_ns(), self.locks.held.borrow());
+        let now_ns = self.hub().runtime.now_ns();
+        let held = self.locks.held.borrow();
         let known_for = |open: &OpenTransaction| now_ns.saturating_sub(open.since_ns);
         held.transactions.iter().map(|(&number, open)| (number, known_for(open))).collect()
     }
@@ -361,7 +372,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// See [`ReadError`]: the prepared rows cannot be read.
     pub async fn until_abandoned(self, after: Duration) -> Result<(), ReadError> {
         loop {
-            let leads = || self.partition.term().is_some() && !self.partition.is_closed();
+            let leads = || self.partition.tenure().is_some() && !self.partition.is_closed();
             self.partition.lifecycle.until(|| !leads() || self.locks.are_any()).await;
             if !leads() {
                 return Ok(());
@@ -387,7 +398,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let free = self
             .partition
             .lifecycle
-            .until(|| self.is_free_of_transactions() || self.partition.term().is_none());
+            .until(|| self.is_free_of_transactions() || self.partition.tenure().is_none());
         self.hub().runtime.within(DRAIN_TIME, free).await.ok_or(WriteError::Conflict)
     }
 

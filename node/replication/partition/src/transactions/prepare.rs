@@ -66,11 +66,11 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     ///
     /// # Errors
     /// See [`WriteError`]; after [`WriteError::Unknown`] and [`WriteError::Log`] it may be done or not.
-    pub async fn prepare(self, asked: &Preparation<'_>) -> Result<PrepareOutcome, WriteError> {
+    pub async fn prepare(self, preparation: &Preparation<'_>) -> Result<PrepareOutcome, WriteError> {
         self.partition.count_request();
-        let Some(keys) = self.keys_of(asked)? else { return Ok(PrepareOutcome::Apart) };
+        let Some(keys) = self.keys_of(preparation)? else { return Ok(PrepareOutcome::NeedsTwoPhases) };
         self.partition.lead().await?;
-        let term = self.partition.lifecycle.term();
+        let tenure = self.partition.lifecycle.tenure();
         self.partition.backpressure().apply().await?;
         // Locks are in memory. A new leader must rebuild them from the prepared rows, or it would promise an item to
         // two transactions.
@@ -78,7 +78,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if !self.is_supported() {
             return Err(NotReady::FormatsNotAdopted.into());
         }
-        match self.prepare_latched(asked, &keys, term).await? {
+        match self.prepare_latched(preparation, &keys, tenure).await? {
             LatchedOutcome::Proposed(proposal, answer) => {
                 // The coordinator may commit as soon as it has this vote, so the vote must survive a failover.
                 self.partition.committed(proposal).await?;
@@ -87,29 +87,29 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             LatchedOutcome::Found(answer) => {
                 // The response rests on entries that may not be chosen yet, such as the first copy of a repeated
                 // prepare.
-                self.all_chosen(term).await?;
+                self.all_chosen(tenure).await?;
                 Ok(answer)
             }
         }
     }
 
     /// The keys of all actions, in order; `None` if some belong to another partition.
-    fn keys_of(self, asked: &Preparation<'_>) -> Result<Option<Vec<Image>>, WriteError> {
-        let mut sorted: Vec<&[u8]> = asked.actions.iter().map(|action| action.key).collect();
+    fn keys_of(self, preparation: &Preparation<'_>) -> Result<Option<Vec<Image>>, WriteError> {
+        let mut sorted: Vec<&[u8]> = preparation.actions.iter().map(|action| action.key).collect();
         sorted.sort_unstable();
         sorted.dedup();
-        if sorted.len() != asked.actions.len() || !(1..=TRANSACTION_ITEMS_MAX).contains(&sorted.len()) {
+        if sorted.len() != preparation.actions.len() || !(1..=TRANSACTION_ITEMS_MAX).contains(&sorted.len()) {
             let text = format!(
                 "a transaction must have 1 to {TRANSACTION_ITEMS_MAX} actions, each on a different item"
             );
             return Err(ItemError::Malformed(text).into());
         }
-        self.check_first_key(asked.actions[0].key)?;
+        self.check_first_key(preparation.actions[0].key)?;
         if !sorted.iter().all(|key| self.partition.row.owns(key)) {
             return Ok(None);
         }
         sorted.iter().try_for_each(|key| self.partition.check_key(key).and_then(|()| check_item_key(key)))?;
-        Ok(Some(asked.actions.iter().map(|action| Rc::from(action.key)).collect()))
+        Ok(Some(preparation.actions.iter().map(|action| Rc::from(action.key)).collect()))
     }
 
     /// Checks the key by which a request was routed here.
@@ -124,51 +124,54 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// Whether all members support transaction metadata. Once the log has any, members without support are not
     /// admitted.
     fn is_supported(self) -> bool {
-        self.partition.work.is_any()
-            || !self.partition.group.borrow().meta.kept.is_none()
+        self.partition.features.is_any()
+            || !self.partition.group.borrow().meta.features.is_none()
             || self.partition.changelog().reads_features()
     }
 
     async fn prepare_latched(
         self,
-        asked: &Preparation<'_>,
+        preparation: &Preparation<'_>,
         keys: &[Image],
-        term: u64,
+        tenure: u64,
     ) -> Result<LatchedOutcome, WriteError> {
         // Latches protect the items from the read to the proposal. From there the locks take over.
         let _latches = self.hub().waits.during(Wait::Queue, self.partition.latches.hold_all(keys)).await;
-        if keys.iter().all(|key| self.locks.is_held_by(asked.transaction, key)) {
+        if keys.iter().all(|key| self.locks.is_held_by(preparation.transaction, key)) {
             // The message was repeated.
             return Ok(LatchedOutcome::Found(PrepareOutcome::Ready(Vec::new())));
         }
-        let first = asked.has_first.then(|| &keys[0][..]);
-        if let Some(known) = self.known_request(asked.request, Some(asked.transaction), first).await? {
+        let first = preparation.has_first.then(|| &keys[0][..]);
+        if let Some(known) =
+            self.known_request(preparation.request, Some(preparation.transaction), first).await?
+        {
             return Ok(LatchedOutcome::Found(known));
         }
         let stored =
             at_most(READ_CONCURRENCY, keys.iter().map(|key| self.partition.stored_newest(key))).await;
         let stored = stored.into_iter().collect::<Result<Vec<_>, _>>().map_err(WriteError::from_read)?;
-        if asked.is_alone && exceeds_one_entry(&asked.actions, &stored) {
-            return Ok(LatchedOutcome::Found(PrepareOutcome::Apart));
+        if preparation.is_alone && exceeds_one_entry(&preparation.actions, &stored) {
+            return Ok(LatchedOutcome::Found(PrepareOutcome::NeedsTwoPhases));
         }
-        let table_version = || self.partition.work.newest().map(|plan| plan.table.version);
+        let table_version = || self.partition.features.newest().map(|plan| plan.table.version);
         let checked_by = table_version();
-        let (mut evaluated, mut spent) = (Vec::with_capacity(keys.len()), Cost::default());
-        for ((key, action), stored) in keys.iter().zip(&asked.actions).zip(stored) {
+        let mut evaluated = Vec::with_capacity(keys.len());
+        let mut spent = Cost::default();
+        for ((key, action), stored) in keys.iter().zip(&preparation.actions).zip(stored) {
             let cost = Cost::of_all(stored.image.as_deref())
                 .max(action.change.map(Change::cost).unwrap_or_default());
             self.hub().take_turn_in_loop(&mut spent, cost).await;
             let newest =
                 LatestImage { image: stored.image.map(|row| self.partition.for_write(row)), ..stored };
-            evaluated.push(self.evaluate(key, action, newest, asked.is_alone).await?);
+            evaluated.push(self.evaluate(key, action, newest, preparation.is_alone).await?);
         }
         let has_fault = evaluated.iter().any(|one| one.fault != FaultKind::None);
-        let rows = if asked.is_alone || has_fault {
+        let rows = if preparation.is_alone || has_fault {
             Vec::new()
         } else {
-            self.prepared_rows(asked, keys, &evaluated).await
+            self.prepared_rows(preparation, keys, &evaluated).await
         };
-        if asked.is_alone && !has_fault {
+        if preparation.is_alone && !has_fault {
             self.hub().take_turn(Cost::of_all(evaluated.iter().filter_map(|one| one.item.as_deref()))).await;
         }
         // Nothing is awaited from here to the proposal.
@@ -178,22 +181,22 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         self.partition.global().check_serving()?;
         evaluated.iter().try_for_each(|one| self.partition.global().check_versioning(one.versioning))?;
         // The actions of a cancelled call are evaluated too, so that a further retry gets the reasons again.
-        let is_cancelled =
-            asked.has_first && asked.call.is_some_and(|call| self.is_call_cancelled(asked.request.0, call));
+        let is_cancelled = preparation.has_first
+            && preparation.call.is_some_and(|call| self.is_call_cancelled(preparation.request.0, call));
         if is_cancelled || has_fault {
             return Ok(LatchedOutcome::Found(PrepareOutcome::Refused(results(
-                &asked.actions,
+                &preparation.actions,
                 &evaluated,
                 false,
             ))));
         }
         self.engine().admits_new_write(self.id())?;
-        let has_indexes = self.partition.work.newest().is_some_and(|plan| plan.has_indexes());
-        let results = results(&asked.actions, &evaluated, has_indexes);
-        if asked.is_alone {
-            self.commit_one_phase(asked, keys, evaluated, results, term)
+        let has_indexes = self.partition.features.newest().is_some_and(|plan| plan.has_indexes());
+        let results = results(&preparation.actions, &evaluated, has_indexes);
+        if preparation.is_alone {
+            self.commit_one_phase(preparation, keys, evaluated, results, tenure)
         } else {
-            self.store_prepared(asked, keys, &evaluated, rows, results, term)
+            self.store_prepared(preparation, keys, &evaluated, rows, results, tenure)
         }
     }
 
@@ -213,7 +216,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let known = self.partition.newest(&name).await.map_err(WriteError::from_read)?.image;
         Ok(known.map(|known| {
             if known[HEADER_BYTES..] == hash.to_le_bytes() {
-                PrepareOutcome::Before
+                PrepareOutcome::AlreadyCommitted
             } else {
                 PrepareOutcome::OtherRequest
             }
@@ -246,10 +249,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let mut is_full = false;
         let mut commit = CommitSpace::default();
         if action.change.is_some() {
-            is_full = self.partition.work.is_any() && self.partition.changelog().is_full_for(key).await?;
+            is_full = self.partition.features.is_any() && self.partition.changelog().is_full_for(key).await?;
             // A one-phase commit is checked as a whole when it is proposed.
             if let Ok(item) = &encoded
-                && (!is_alone || self.partition.work.is_any())
+                && (!is_alone || self.partition.features.is_any())
             {
                 match self.check_commit(key, before, item.as_deref()) {
                     Ok(space) => commit = space,
@@ -287,24 +290,24 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     }
 
     /// The timestamp to retry above, if the prepare may be a late duplicate or its clock is far ahead.
-    fn retry_time(self, asked: &Preparation<'_>) -> Option<Timestamp> {
+    fn retry_time(self, preparation: &Preparation<'_>) -> Option<Timestamp> {
         let own = Timestamp(self.hub().wall_ns()).max(self.partition.last_timestamp());
-        let is_ahead = asked.time.0 > own.0.saturating_add(AHEAD_NS_MAX);
-        let is_late = self.locks.may_have_ended(asked.transaction, asked.time);
+        let is_ahead = preparation.time.0 > own.0.saturating_add(AHEAD_NS_MAX);
+        let is_late = self.locks.may_have_ended(preparation.transaction, preparation.time);
         (is_ahead || is_late && !self.mutant_enabled(mutants::OLD_PREPARE_TAKEN)).then_some(own)
     }
 
     /// Commits a single-partition transaction.
     fn commit_one_phase(
         self,
-        asked: &Preparation<'_>,
+        preparation: &Preparation<'_>,
         keys: &[Image],
         evaluated: Vec<EvaluatedAction>,
         results: Vec<ActionResult>,
-        term: u64,
+        tenure: u64,
     ) -> Result<LatchedOutcome, WriteError> {
-        let standing = self.locks.standing();
-        let changed = keys.iter().zip(&asked.actions).zip(evaluated);
+        let txn_state = self.locks.txn_state();
+        let changed = keys.iter().zip(&preparation.actions).zip(evaluated);
         let changed = changed.filter(|((_, action), _)| action.change.is_some());
         let writes: Vec<Write> = changed
             .map(|((key, _), EvaluatedAction { before, item, versioning, .. })| Write {
@@ -317,12 +320,12 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             .collect();
         // Every such entry sets the token flag, because the TTL sweep may clear it at any time.
         let extra = ExtraRows {
-            put: self.token_rows(&keys[0], asked.request),
-            standing: Some(TransactionState { has_tokens: true, ..standing }),
+            put: self.token_rows(&keys[0], preparation.request),
+            txn_state: Some(TransactionState { has_tokens: true, ..txn_state }),
             ..ExtraRows::default()
         };
-        let Some(proposal) = fitting(self.partition.propose_many(&writes, extra, term), keys.len())? else {
-            return Ok(LatchedOutcome::Found(PrepareOutcome::Apart));
+        let Some(proposal) = fitting(self.partition.propose_many(&writes, extra, tenure), keys.len())? else {
+            return Ok(LatchedOutcome::Found(PrepareOutcome::NeedsTwoPhases));
         };
         self.locks.set_has_tokens(true);
         Ok(LatchedOutcome::Proposed(proposal, PrepareOutcome::Done(results)))
@@ -331,26 +334,27 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// The images of the actions' prepared rows. If their entry would pack them all at once, they are packed here, in steps.
     async fn prepared_rows(
         self,
-        asked: &Preparation<'_>,
+        preparation: &Preparation<'_>,
         keys: &[Image],
         evaluated: &[EvaluatedAction],
     ) -> Vec<Vec<u8>> {
         let bytes: usize = evaluated.iter().filter_map(|one| one.item.as_ref()).map(Vec::len).sum();
         let packs =
             bytes > STORED_ITEM_BYTES_MAX && self.partition.reads_packed_rows(&self.partition.group.borrow());
-        let (mut rows, mut spent) = (Vec::with_capacity(keys.len()), Cost::default());
+        let mut rows = Vec::with_capacity(keys.len());
+        let mut spent = Cost::default();
         for (at, (key, one)) in keys.iter().zip(evaluated).enumerate() {
-            let fate = match (&asked.actions[at].change, &one.item) {
-                (None, _) => CommitAction::Stays,
-                (Some(_), Some(item)) => CommitAction::Replaced(item),
-                (Some(_), None) => CommitAction::Goes,
+            let fate = match (&preparation.actions[at].change, &one.item) {
+                (None, _) => CommitAction::Keep,
+                (Some(_), Some(item)) => CommitAction::Replace(item),
+                (Some(_), None) => CommitAction::Delete,
             };
             if packs {
                 self.hub().take_turn_in_loop(&mut spent, Cost::of_all(one.item.as_deref())).await;
             }
-            let is_first = asked.has_first && at == 0;
-            let row = PreparedItem { fate, is_first, request: asked.request, key }.encode();
-            rows.push(packs.then(|| pack(&row)).flatten().unwrap_or(row));
+            let is_first = preparation.has_first && at == 0;
+            let row = PreparedItem { fate, is_first, request: preparation.request, key }.encode();
+            rows.push(if packs { pack(&row).unwrap_or(row) } else { row });
         }
         rows
     }
@@ -358,21 +362,21 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// Stores the actions' prepared rows and locks the items.
     fn store_prepared(
         self,
-        asked: &Preparation<'_>,
+        preparation: &Preparation<'_>,
         keys: &[Image],
         evaluated: &[EvaluatedAction],
         rows: Vec<Vec<u8>>,
         results: Vec<ActionResult>,
-        term: u64,
+        tenure: u64,
     ) -> Result<LatchedOutcome, WriteError> {
         assert!(evaluated.iter().all(|one| one.fault == FaultKind::None), "only valid actions are prepared");
         // A duplicate that arrives after its transaction has finished would lock the items again, and could be
         // committed a second time.
-        if let Some(other) = self.retry_time(asked) {
+        if let Some(other) = self.retry_time(preparation) {
             return Ok(LatchedOutcome::Found(PrepareOutcome::OtherTime(other)));
         }
         let now_ns = self.hub().runtime.now_ns();
-        let first = self.locks.next_row(asked.transaction, keys.len(), now_ns)?;
+        let first = self.locks.next_row(preparation.transaction, keys.len(), now_ns)?;
         // A member may have changed since the rows were packed.
         if rows.iter().any(|row| is_packed(row))
             && !self.partition.reads_packed_rows(&self.partition.group.borrow())
@@ -380,28 +384,28 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             return Err(NotReady::FormatsNotAdopted.into());
         }
         let reserved_bytes = self.admit_commit(keys, evaluated.iter().map(|one| &one.commit), &rows)?;
-        let mut standing = self.locks.standing();
-        standing.prepared += keys.len() as u32;
-        standing.reserved_bytes += reserved_bytes;
-        let key_of = |ordinal| row_key(&self.partition.system, asked.transaction, ordinal);
+        let mut txn_state = self.locks.txn_state();
+        txn_state.prepared += keys.len() as u32;
+        txn_state.reserved_bytes += reserved_bytes;
+        let key_of = |ordinal| row_key(&self.partition.system, preparation.transaction, ordinal);
         let put = rows.into_iter().zip(first..).map(|(row, ordinal)| (key_of(ordinal), row)).collect();
-        let extra = ExtraRows { put, standing: Some(standing), ..ExtraRows::default() };
+        let extra = ExtraRows { put, txn_state: Some(txn_state), ..ExtraRows::default() };
         // Its entry, and each that follows, is later than the transaction's own time.
-        self.partition.observe(asked.time);
-        let Some(proposal) = fitting(self.partition.propose_many(&[], extra, term), keys.len())? else {
-            return Ok(LatchedOutcome::Found(PrepareOutcome::Apart));
+        self.partition.observe(preparation.time);
+        let Some(proposal) = fitting(self.partition.propose_many(&[], extra, tenure), keys.len())? else {
+            return Ok(LatchedOutcome::Found(PrepareOutcome::NeedsTwoPhases));
         };
-        let is_known = asked.has_first || !self.mutant_enabled(mutants::NAME_IN_FIRST_GROUP_ONLY);
-        let token = if is_known { asked.request.0 } else { asked.transaction };
-        self.locks.lock(asked.transaction, token, first, keys, now_ns);
-        self.locks.reserve(asked.transaction, reserved_bytes);
+        let is_known = preparation.has_first || !self.mutant_enabled(mutants::NAME_IN_FIRST_GROUP_ONLY);
+        let token = if is_known { preparation.request.0 } else { preparation.transaction };
+        self.locks.lock(preparation.transaction, token, first, keys, now_ns);
+        self.locks.reserve(preparation.transaction, reserved_bytes);
         self.update_reservation(&self.partition.group.borrow());
         let size = |(key, one): (&Image, &EvaluatedAction)| {
             WriteSize::of(key, one.before.as_deref(), one.item.as_deref())
         };
         // A new index would enlarge the commit's entry, which must not fail once it is decided.
         if !keys.iter().zip(evaluated).map(size).all(WriteSize::fits_any_table) {
-            self.locks.pin_features(asked.transaction);
+            self.locks.pin_features(preparation.transaction);
         }
         Ok(LatchedOutcome::Proposed(proposal, PrepareOutcome::Ready(results)))
     }
@@ -437,9 +441,9 @@ fn results(actions: &[Action<'_>], evaluated: &[EvaluatedAction], shows_replaced
         let kind = if only.is_none_or(|only| only == at) { one.fault.clone() } else { FaultKind::None };
         let is_replaced = shows_replaced && action.change.is_some();
         let shows_old = action.return_old_on_failure && (is_replaced || kind == FaultKind::ConditionFailed);
-        let old = one.before.as_ref().filter(|_| shows_old);
+        let old = if shows_old { one.before.as_ref() } else { None };
         shown_bytes += old.map_or(0, |old| old.len());
-        let old = old.filter(|_| shown_bytes <= RESPONSE_BYTES_MAX).cloned();
+        let old = if shown_bytes <= RESPONSE_BYTES_MAX { old.cloned() } else { None };
         ActionResult { kind, old, bytes: one.bytes }
     };
     actions.iter().zip(evaluated).enumerate().map(finding).collect()

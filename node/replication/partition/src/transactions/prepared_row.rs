@@ -37,20 +37,20 @@ pub struct PreparedItem<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitAction<'a> {
     /// It stays as it is: the transaction only has a condition on it.
-    Stays,
+    Keep,
     /// It is replaced by this item, in either format.
-    Replaced(&'a [u8]),
+    Replace(&'a [u8]),
     /// It is removed.
-    Goes,
+    Delete,
 }
 
 impl<'a> PreparedItem<'a> {
     /// The image of its row, to be stamped like an item.
     pub fn encode(&self) -> Vec<u8> {
         let (fate, item) = match self.fate {
-            CommitAction::Replaced(item) => (REPLACE, item),
-            CommitAction::Stays => (KEEP, &[][..]),
-            CommitAction::Goes => (DELETE, &[][..]),
+            CommitAction::Replace(item) => (REPLACE, item),
+            CommitAction::Keep => (KEEP, &[][..]),
+            CommitAction::Delete => (DELETE, &[][..]),
         };
         let mut body = Vec::with_capacity(FIELDS_BYTES + self.key.len() + item.len());
         body.push(fate | if self.is_first { IS_FIRST } else { 0 });
@@ -74,9 +74,9 @@ impl<'a> PreparedItem<'a> {
         let (fields, rest) = image.get(HEADER_BYTES..)?.split_first_chunk::<FIELDS_BYTES>()?;
         let (key, item) = rest.split_at_checked(u16::from_le_bytes([fields[1], fields[2]]).into())?;
         let fate = match fields[0] & !IS_FIRST {
-            KEEP => CommitAction::Stays,
-            REPLACE => CommitAction::Replaced(item),
-            DELETE => CommitAction::Goes,
+            KEEP => CommitAction::Keep,
+            REPLACE => CommitAction::Replace(item),
+            DELETE => CommitAction::Delete,
             _ => return None,
         };
         let token = u128::from_le_bytes(fields[3..19].try_into().expect("sixteen bytes"));
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn the_bytes_of_a_prepared_item_are_frozen() {
         let item = PreparedItem {
-            fate: CommitAction::Replaced(b"new"),
+            fate: CommitAction::Replace(b"new"),
             is_first: true,
             request: (0x0201, 3),
             key: b"key",
@@ -116,7 +116,7 @@ mod tests {
         assert!(is_system_row(&image));
         let frozen = "0503000102000000000000000000000000000003000000000000006b65796e6577";
         assert_eq!(Hex(&image[HEADER_BYTES..]).to_string(), frozen);
-        for fate in [item.fate, CommitAction::Stays, CommitAction::Goes, CommitAction::Replaced(b"")] {
+        for fate in [item.fate, CommitAction::Keep, CommitAction::Delete, CommitAction::Replace(b"")] {
             for is_first in [true, false] {
                 let item = PreparedItem { fate, is_first, ..item };
                 assert_eq!(PreparedItem::parse(&item.encode()), Ok(item));

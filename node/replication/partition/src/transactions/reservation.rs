@@ -59,12 +59,12 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             Some(item) => Operation::Put { key: key.clone(), image: Rc::from(item) },
             None => Operation::Delete { key: key.clone() },
         }]);
-        if let Some(plan) = self.partition.work.newest() {
+        if let Some(plan) = self.partition.features.newest() {
             let derived = self.partition.changelog().derive_rows(&plan, key, before, item, Cause::Request)?;
             derived.add_to(&self.partition.system, Slot(0), Timestamp(0), &mut operations);
         }
         // Without derived rows, a commit is no larger than its prepare, whose size is checked when it is proposed.
-        let extra_bytes = if self.partition.work.is_any() { EXTRA_BYTES_MAX } else { 0 };
+        let extra_bytes = if self.partition.features.is_any() { EXTRA_BYTES_MAX } else { 0 };
         let mut entry =
             Entry { operations, note: MetadataBytes::from_elem(0, extra_bytes), ..Entry::default() };
         self.partition.pack_if_large(&self.partition.group.borrow(), &mut entry);
@@ -118,10 +118,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if group.is_log_replica() {
             return;
         }
-        let applied = &group.meta.kept;
+        let applied = &group.meta.features;
         // A leader's locks include the prepares that are not applied yet. A commit keeps its space until it is applied.
         let proposed_bytes = if group.leads() { self.locks.reserved_bytes() } else { 0 };
-        self.engine().set_reserved(self.id(), proposed_bytes.max(applied.standing.reserved_bytes));
+        self.engine().set_reserved(self.id(), proposed_bytes.max(applied.txn_state.reserved_bytes));
         if applied.table.as_ref().is_some_and(|table| table.row.features.role == Role::Ledger) {
             self.engine().set_system(self.id());
         }
@@ -138,7 +138,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
 
     fn replicates_reservations(self) -> bool {
         let config = &self.hub().config;
-        let reads = |&place: &ShardAddr| place == config.place || config.outbox.reads_disk_space(place);
+        let reads = |&address: &ShardAddr| address == config.place || config.outbox.reads_disk_space(address);
         self.engine().log_version() >= DISK_SPACE_FROM
             && self.partition.redirect().members.places.iter().all(reads)
     }

@@ -37,7 +37,8 @@ struct ProgressRow<'a> {
 
 impl<'a> ProgressRow<'a> {
     fn encode(self) -> Vec<u8> {
-        let (partition, round) = (self.partition.0.to_le_bytes(), self.round.to_le_bytes());
+        let partition = self.partition.0.to_le_bytes();
+        let round = self.round.to_le_bytes();
         let is_complete = [u8::from(self.next.is_none())];
         system_row_image(&[&partition[..], &round, &is_complete, self.next.unwrap_or_default()].concat())
     }
@@ -60,12 +61,12 @@ impl<'a> ProgressRow<'a> {
 }
 
 impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
-    /// Takes over the backfill for this leader term, in which `head` was read. Returns the key at which the scan
+    /// Takes over the backfill for this tenure, in which `head` was read. Returns the key at which the scan
     /// continues, or `None` if no scan is needed.
     ///
     /// # Errors
     /// See [`WriteError`]; the call may be retried.
-    pub async fn resume_ttl_backfill(self, term: u64, head: &Head) -> Result<Option<Vec<u8>>, WriteError> {
+    pub async fn resume_ttl_backfill(self, tenure: u64, head: &Head) -> Result<Option<Vec<u8>>, WriteError> {
         if self.ttl_attribute().is_none() || self.mutant_enabled(mutants::FRACTIONAL_TTL_IGNORED) {
             return Ok(None);
         }
@@ -81,7 +82,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
             Some(row) if row.is_current(self.id(), self.partition.ballot().round) => row.next,
             _ => Some(&self.partition.row.lower[..]),
         };
-        self.save_ttl_backfill(term, next).await?;
+        self.save_ttl_backfill(tenure, next).await?;
         Ok(next.map(<[u8]>::to_vec))
     }
 
@@ -92,7 +93,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
     /// See [`WriteError`]; the call may be retried.
     pub async fn backfill_ttl(
         self,
-        term: u64,
+        tenure: u64,
         from: &[u8],
         rows_max: usize,
     ) -> Result<BackfillProgress, WriteError> {
@@ -101,23 +102,23 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
             is_item(key) && Item::read(image).is_ok_and(|item| has_fraction(&item, &attribute))
         };
         let walk = Backfill { index: TableId(0), from: from.to_vec() };
-        self.partition.changelog().backfill_where(term, &walk, rows_max, &is_fractional).await
+        self.partition.changelog().backfill_where(tenure, &walk, rows_max, &is_fractional).await
     }
 
     /// Records the key at which the scan continues, or with `None` that it is complete. Chosen when it returns.
     ///
     /// # Errors
     /// See [`WriteError`]; the call may be retried.
-    pub async fn save_ttl_backfill(self, term: u64, next: Option<&[u8]>) -> Result<(), WriteError> {
+    pub async fn save_ttl_backfill(self, tenure: u64, next: Option<&[u8]>) -> Result<(), WriteError> {
         let row = ProgressRow { partition: self.id(), round: self.partition.ballot().round, next };
         let put = vec![(self.partition.system.key(SystemRow::Head, KEY_SUFFIX), row.encode())];
-        let proposal = self.partition.propose_many(&[], ExtraRows { put, ..ExtraRows::default() }, term)?;
+        let proposal = self.partition.propose_many(&[], ExtraRows { put, ..ExtraRows::default() }, tenure)?;
         self.partition.lifecycle.chosen(proposal).await
     }
 
     /// The TTL attribute of a user's table. The ledger has only whole seconds.
     fn ttl_attribute(self) -> Option<String> {
-        let plan = self.work.newest().filter(|plan| plan.table.features.role == Role::Table)?;
+        let plan = self.features.newest().filter(|plan| plan.table.features.role == Role::Table)?;
         plan.table.features.expiry.as_ref().map(|expiry| expiry.attribute.clone())
     }
 }

@@ -29,14 +29,14 @@ pub enum ItemOverflow {
 
 impl HitItems<'_> {
     pub(super) fn select(&self, index: &VectorIndex, row: &[u8]) -> Result<Box<[u8]>, ItemError> {
-        let whole = Item::read(row)?;
+        let full_item = Item::read(row)?;
         if !self.with_vector {
-            return Ok(Box::from(&*self.selection.apply(&index.item_of_row(&whole, false))));
+            return Ok(Box::from(&*self.selection.apply(&index.item_of_row(&full_item, false))));
         }
         // A path to one component selects nothing of a packed vector. The client then selects.
         let selected = self.selection.apply(row);
-        let has_vector =
-            Item::read(&selected).is_ok_and(|item| item.get(&index.attribute) == whole.get(&index.attribute));
+        let has_vector = Item::read(&selected)
+            .is_ok_and(|item| item.get(&index.attribute) == full_item.get(&index.attribute));
         Ok(Box::from(if has_vector { &*selected } else { row }))
     }
 

@@ -63,9 +63,10 @@ pub struct Nearest {
 impl<D: Disk, R: Runtime> Vectors<'_, D, R> {
     /// Searches a range from its start, up to the end of the partition or the work limit.
     pub async fn search(self, query: VectorQuery<'_>) -> Result<Nearest, ReadError> {
-        let (partition, hub) = (self.partition, self.hub());
+        let partition = self.partition;
+        let hub = self.hub();
         partition.count_request();
-        let term = if query.is_consistent { Some(partition.readable().await?) } else { None };
+        let tenure = if query.is_consistent { Some(partition.readable().await?) } else { None };
         partition.has_content()?;
         let codes = self.codes.get().ok_or(ReadError::NotCaughtUp)?;
         let applied = partition.applied();
@@ -91,11 +92,12 @@ impl<D: Disk, R: Runtime> Vectors<'_, D, R> {
         };
         let mut end = scan.run(&query, uses_codes).await?;
         if scan.search.is_short() {
-            (scan.search, scan.trusts_codes) = (Search::new(codes.metric, query.vector, query.top_k), false);
+            scan.search = Search::new(codes.metric, query.vector, query.top_k);
+            scan.trusts_codes = false;
             end = scan.run(&query, uses_codes).await?;
         }
-        match term {
-            Some(term) => partition.still_readable(term).await?,
+        match tenure {
+            Some(tenure) => partition.still_readable(tenure).await?,
             None => partition.has_content()?,
         }
         hub.vectors.scan_time.record(scan.work.scan_ns);
@@ -160,7 +162,8 @@ impl<D: Disk, R: Runtime> Scan<'_, D, R> {
         let deadline_ns = runtime.now_ns() + query.time_limit.as_nanos() as u64;
         let mut next = Some(Rc::from(query.lower));
         while let Some(from) = next.take_if(|from| is_below(from, self.upper)) {
-            next = match self.codes.segment(&from).filter(|_| uses_codes) {
+            let segment = if uses_codes { self.codes.segment(&from) } else { None };
+            next = match segment {
                 // Looking a key up takes longer than scanning many codes, because keys are rarely in the CPU's cache.
                 Some((lower, segment)) => {
                     self.scan_codes(&segment, if lower == from { &[] } else { &from }).await?
@@ -180,8 +183,9 @@ impl<D: Disk, R: Runtime> Scan<'_, D, R> {
     }
 
     async fn scan_rows(&mut self, lower: &[u8]) -> Result<Option<Rc<[u8]>>, ReadError> {
-        let (upper, items_max, bytes_max) = (self.upper, PAGE_ROWS, PAGE_BYTES);
-        let request = RangeRequest { lower, upper, items_max, bytes_max, ..RangeRequest::all() };
+        let upper = self.upper;
+        let request =
+            RangeRequest { lower, upper, items_max: PAGE_ROWS, bytes_max: PAGE_BYTES, ..RangeRequest::all() };
         let page = self.partition.page(request, INDEX_TABLE).await?;
         for (key, row) in &page.items {
             self.work.cost.add_row(key, row.len(), self.partition.hub.runtime.random());
@@ -191,7 +195,8 @@ impl<D: Disk, R: Runtime> Scan<'_, D, R> {
     }
 
     async fn scan_codes(&mut self, segment: &Segment, from: &[u8]) -> Result<Option<Rc<[u8]>>, ReadError> {
-        let (hub, block) = (&self.partition.hub, &segment.block);
+        let hub = &self.partition.hub;
+        let block = &segment.block;
         let mut began_ns = hub.runtime.now_ns();
         let rows_max =
             (READ_BYTES_MAX * segment.put_count / segment.put_bytes.max(1)).clamp(1, READ_ROWS_MAX);

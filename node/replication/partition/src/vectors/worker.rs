@@ -45,7 +45,9 @@ struct Worker<'a, D: Disk, R: Runtime> {
 
 /// Runs until the replica stops, then frees its codes.
 pub(super) async fn run<D: Disk, R: Runtime>(partition: Rc<Partition<D, R>>, codes: Rc<Codes>) {
-    let (runtime, lifecycle, id) = (&partition.hub.runtime, &partition.lifecycle, partition.row.id);
+    let runtime = &partition.hub.runtime;
+    let lifecycle = &partition.lifecycle;
+    let id = partition.row.id;
     let filters = codes.index.filters.iter().map(|filter| filter.name.as_str()).collect();
     let worker = Worker {
         partition: &partition,
@@ -57,7 +59,7 @@ pub(super) async fn run<D: Disk, R: Runtime>(partition: Rc<Partition<D, R>>, cod
     let [reads, memory] = [Job::Backfill, Job::VectorMemory].map(|job| partition.hub.health.retry(job, id));
     let has_ended = || {
         lifecycle.is_closed()
-            || if lifecycle.is_split() { lifecycle.has_children() } else { lifecycle.is_halted() }
+            || if lifecycle.is_split() { lifecycle.is_split_finished() } else { lifecycle.is_halted() }
     };
     let has_work =
         || has_ended() || partition.applied() > codes.applied.get() || !partition.watches.has_keys();
@@ -88,7 +90,8 @@ impl<D: Disk, R: Runtime> Worker<'_, D, R> {
     /// Handles the writes so far, then adds, trims or drops one segment.
     async fn step(&self) -> Result<Progress, ReadError> {
         self.follow().await?;
-        let (row, (used, budget)) = (&self.partition.row, self.memory());
+        let row = &self.partition.row;
+        let (used, budget) = self.memory();
         let now_ns = self.partition.hub.runtime.now_ns();
         if used > budget {
             self.paused_until_ns.set(now_ns + BUILD_PAUSE_NS);
@@ -188,7 +191,8 @@ impl<D: Disk, R: Runtime> Worker<'_, D, R> {
     }
 
     fn write(&self, segment: &mut Segment, key: &[u8], row: Option<&[u8]>) -> Result<(), ReadError> {
-        let (block, mut vector) = (Rc::make_mut(&mut segment.block), Vec::new());
+        let block = Rc::make_mut(&mut segment.block);
+        let mut vector = Vec::new();
         match row.map(Item::read).transpose()?.filter(|row| self.codes.index.read_vector(row, &mut vector)) {
             Some(row) => {
                 let filters = (!self.filters.is_empty()).then(|| row.project(Some(&self.filters)));
@@ -212,7 +216,10 @@ impl<D: Disk, R: Runtime> Worker<'_, D, R> {
     async fn rebuild(&self, key: &[u8]) -> Result<(), ReadError> {
         let Some((lower, old)) = self.codes.segment(key) else { return Ok(()) };
         let is_small = old.block.row_count() < SEGMENT_ROWS / 4;
-        let merged = old.upper.as_ref().filter(|_| is_small).and_then(|upper| self.codes.segment(upper));
+        let merged = match &old.upper {
+            Some(upper) if is_small => self.codes.segment(upper),
+            _ => None,
+        };
         let rows = old.block.row_count() + merged.as_ref().map_or(0, |(_, next)| next.block.row_count());
         // The slack keeps a few new rows from getting a segment of their own.
         let rows_max = (rows / (rows / SEGMENT_ROWS).max(1)).max(SEGMENT_ROWS) + PAGE_ROWS;
@@ -227,10 +234,12 @@ impl<D: Disk, R: Runtime> Worker<'_, D, R> {
             .next_back()
             .map(|(_, of)| of.block.centre().clone());
         let mut centre = before.unwrap_or_else(|| old.block.centre().clone());
-        let (mut next, mut built) = (Some(lower.clone().max(row.lower[..].into())), Vec::new());
+        let mut next = Some(lower.clone().max(row.lower[..].into()));
+        let mut built = Vec::new();
         while let Some(start) = next.filter(|start| is_below(start, upper)) {
             let segment = self.build(&start, upper, rows_max, Some(&centre)).await?;
-            (next, centre) = (segment.upper.clone(), segment.block.centre().clone());
+            next = segment.upper.clone();
+            centre = segment.block.centre().clone();
             built.push((start, segment));
         }
         let mut segments = self.codes.segments.borrow_mut();
@@ -250,7 +259,8 @@ impl<D: Disk, R: Runtime> Worker<'_, D, R> {
         if let (Some((lower, empty)), Some((_, before))) = (backwards.next_back(), backwards.next_back())
             && empty.block.row_count() == 0
         {
-            (before.upper, before.built_at) = (empty.upper.take(), before.built_at.min(empty.built_at));
+            before.upper = empty.upper.take();
+            before.built_at = before.built_at.min(empty.built_at);
             let lower = Rc::clone(lower);
             segments.remove(&lower);
         }
@@ -264,7 +274,8 @@ impl<D: Disk, R: Runtime> Worker<'_, D, R> {
         rows_max: usize,
         nearby: Option<&Centre>,
     ) -> Result<Segment, ReadError> {
-        let (Codes { index, metric, .. }, hub) = (self.codes, &self.partition.hub);
+        let Codes { index, metric, .. } = self.codes;
+        let hub = &self.partition.hub;
         let mut page = self.read(lower, upper).await?;
         let mut sample = vec![Vec::new(); page.items.len()];
         for ((_, row), vector) in page.items.iter().zip(&mut sample) {

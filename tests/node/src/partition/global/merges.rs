@@ -116,7 +116,7 @@ fn a_page_of_merged_rows_reports_the_size_of_its_changes() {
         let before = partition.applied();
         merge(partition, 1, 1, Some(&item(&"x".repeat(50_000)))).await.unwrap();
         partition.put(&key(2), &item("a")).await.unwrap();
-        let page = partition.global().outgoing(term(partition), before, 1, usize::MAX).await.unwrap();
+        let page = partition.global().outgoing(tenure(partition), before, 1, usize::MAX).await.unwrap();
         assert!(page.rows.is_empty() && page.change_bytes > Some(50_000));
     });
 }

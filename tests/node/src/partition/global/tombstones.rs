@@ -94,8 +94,9 @@ fn both_children_keep_the_floor_and_purge_their_tombstones() {
             let child = half(&mut world, at);
             run(&mut world, child, async move |child| {
                 assert_eq!(scan(child).await.len(), 3);
-                for mut walk in child.changelog().head(term(child)).await.unwrap().unwrap().walks {
-                    while let Some(next) = child.changelog().walk(term(child), &walk, 2).await.unwrap().next {
+                for mut walk in child.changelog().head(tenure(child)).await.unwrap().unwrap().walks {
+                    while let Some(next) = child.changelog().walk(tenure(child), &walk, 2).await.unwrap().next
+                    {
                         walk.from = next;
                     }
                 }
@@ -117,7 +118,7 @@ fn items_expire_after_the_floor_and_tokens_regardless() {
             while let Some(from) = next {
                 let swept = partition
                     .ttl()
-                    .sweep(term(partition), &from, (now + HOUR_NS) / 1_000_000, 2)
+                    .sweep(tenure(partition), &from, (now + HOUR_NS) / 1_000_000, 2)
                     .await
                     .unwrap();
                 (expired, next) = (expired + swept.expired, swept.next);

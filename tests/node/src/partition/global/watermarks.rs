@@ -4,11 +4,11 @@ use super::*;
 use evenkeel_partition::{WriteOptions, mutants};
 
 async fn end_resync(partition: &TestPartition) {
-    partition.global().save_progress(term(partition), LINK, |peer| peer.resync = None).await.unwrap();
+    partition.global().save_progress(tenure(partition), LINK, |peer| peer.resync = None).await.unwrap();
 }
 
 async fn watermark(partition: &TestPartition, acknowledged: Slot) -> Option<Timestamp> {
-    partition.global().watermark(term(partition), LINK, acknowledged).await.unwrap()
+    partition.global().watermark(tenure(partition), LINK, acknowledged).await.unwrap()
 }
 
 #[test]
@@ -20,7 +20,7 @@ fn pending_writes_commits_and_a_slow_successor_are_all_after_the_watermark() {
         end_resync(partition).await;
         partition.try_write(&key(2), Change::Delete, &WriteOptions::default()).unwrap().propose().unwrap();
         let reported = watermark(partition, partition.applied()).await.unwrap();
-        partition.global().close_time(term(partition)).await.unwrap();
+        partition.global().close_time(tenure(partition)).await.unwrap();
         reported
     });
     world.crash(leader);
@@ -44,7 +44,7 @@ fn the_left_child_answers_for_changes_from_before_a_split() {
     split(&mut world, 4);
     let (left, right) = (half(&mut world, 0), half(&mut world, 1));
     run(&mut world, left, async move |left| {
-        left.global().close_time(term(left)).await.unwrap();
+        left.global().close_time(tenure(left)).await.unwrap();
         right.delete(&key(8)).await.unwrap();
         for (child, sort) in [(left, 7), (&*right, 8)] {
             let sent = outgoing(child).await;
@@ -60,16 +60,17 @@ fn a_new_epoch_or_round_drops_the_backlog_and_starts_a_resync() {
         let (global, mut old, mut resyncs) = (partition.global(), LINK, true);
         for (version, link) in [(2, Link { round: 1, ..LINK }), (3, Link { round: 1, epoch: 2, ..LINK })] {
             global
-                .save_progress(term(partition), old, |peer| (peer.resync, peer.notes) = (None, vec![7]))
+                .save_progress(tenure(partition), old, |peer| (peer.resync, peer.notes) = (None, vec![7]))
                 .await
                 .unwrap();
             partition.delete(&key(1)).await.unwrap();
             let mut config = ReplicationConfig { version, epoch: link.epoch, ..config() };
             config.peers[0].round = link.round;
             global.configure(&config).await.unwrap();
-            assert!(is_busy(&global.save_progress(term(partition), old, |peer| peer.resync = None).await));
+            assert!(is_busy(&global.save_progress(tenure(partition), old, |peer| peer.resync = None).await));
             assert_eq!(global.state().unwrap().progress[0].notes, [7]);
-            resyncs &= global.watermark(term(partition), link, partition.applied()).await.unwrap().is_none();
+            resyncs &=
+                global.watermark(tenure(partition), link, partition.applied()).await.unwrap().is_none();
             resyncs &= global.trim_limit() > Some(global.outgoing_end());
             old = link;
         }

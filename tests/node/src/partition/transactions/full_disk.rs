@@ -78,7 +78,7 @@ fn submit(
     intents: impl Into<Vec<Intent>>,
 ) -> Result<PrepareOutcome, WriteError> {
     let leader = world.leader();
-    // A prepare must be later than the last entry of the previous term.
+    // A prepare must be later than the last entry of the previous tenure.
     world.pass(SECOND / 10);
     let message = Message::new(world, number, is_alone, intents);
     prepare(world, leader, &message)

@@ -79,7 +79,7 @@ fn a_call_that_is_prepared_or_committed_cannot_be_cancelled() {
     assert!(matches!(prepare(&mut world, leader, &first), Ok(PrepareOutcome::Ready(_))));
     assert!(matches!(cancel(&mut world, &first), PrepareOutcome::InProgress));
     finish(&mut world, leader, 1, true);
-    assert!(matches!(cancel(&mut world, &first), PrepareOutcome::Before));
+    assert!(matches!(cancel(&mut world, &first), PrepareOutcome::AlreadyCommitted));
 }
 
 #[test]

@@ -155,7 +155,7 @@ impl World {
         others.iter().for_each(|&core| self.cut(core, leader, true));
         assert!(self.run(Duration::from_millis(100), propose).is_none());
         self.crash(leader);
-        let next = |world: &World| others.into_iter().find(|&core| world.partition(core).term().is_some());
+        let next = |world: &World| others.into_iter().find(|&core| world.partition(core).tenure().is_some());
         assert!(self.until(Duration::from_secs(10), |world| next(world).is_some()));
         next(self).unwrap()
     }
@@ -225,7 +225,7 @@ impl World {
                     continue;
                 }
                 let Some(partition) = self.shard(core).serving(ID, GENERATION) else { continue };
-                if partition.standing() != ReplicaRole::Leader {
+                if partition.role() != ReplicaRole::Leader {
                     continue;
                 }
                 let read = async move { partition.get(&[11]).await.is_ok() };
@@ -251,7 +251,7 @@ impl World {
         let redirect = partition.redirect();
         format!(
             "core {core}: {:?}, applied {} of {}, leader {:?}, members {:?}",
-            partition.standing(),
+            partition.role(),
             partition.applied(),
             partition.report().end,
             redirect.leader,

@@ -38,11 +38,11 @@ impl Waiters {
     pub(crate) fn applied(&self, slot: Slot) {
         self.changed();
         self.writes.borrow_mut().retain(|(waits_for, waker)| {
-            let over = *waits_for <= slot;
-            if over {
+            let is_applied = *waits_for <= slot;
+            if is_applied {
                 waker.wake_by_ref();
             }
-            !over
+            !is_applied
         });
     }
 
