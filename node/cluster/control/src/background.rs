@@ -3,7 +3,7 @@
 //! Requests for identical work, such as creating replicas whose nodes were down, are coalesced into one task. Otherwise
 //! deleting a hundred tables while a node is down would start a hundred catalogue scans.
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::control::Control;
 use crate::error::StepError;
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_MAX, RETRY_PAUSE_PER_GROUP};
@@ -23,7 +23,7 @@ impl Control {
     /// success.
     pub(crate) fn in_background<Work, Run>(
         self: &Rc<Self>,
-        term: Term,
+        tenure: Tenure,
         what: String,
         work: Work,
     ) -> Completion
@@ -33,7 +33,7 @@ impl Control {
     {
         let (control, (sender, finished)) = (Rc::clone(self), oneshot::channel());
         self.runtime.spawn(async move {
-            if control.until_done(term, &what, work).await {
+            if control.until_done(tenure, &what, work).await {
                 // There is usually no receiver.
                 let _ = sender.send(());
             }
@@ -44,7 +44,7 @@ impl Control {
     /// The same for coalesced work, which runs once more after the last request.
     pub(crate) fn background_task<Work, Run>(
         self: &Rc<Self>,
-        term: Term,
+        tenure: Tenure,
         background_task: fn(&Rc<Control>) -> &BackgroundTask,
         what: &'static str,
         work: Work,
@@ -52,16 +52,16 @@ impl Control {
         Work: Fn(Rc<Control>) -> Run + 'static,
         Run: Future<Output = Result<(), StepError>>,
     {
-        if !background_task(self).request(term) {
+        if !background_task(self).request(tenure) {
             return;
         }
         let control = Rc::clone(self);
         self.runtime.spawn(async move {
             loop {
                 let requests = background_task(&control).requests.get();
-                let is_done = control.until_done(term, what, &work).await;
+                let is_done = control.until_done(tenure, what, &work).await;
                 if !is_done || background_task(&control).requests.get() == requests {
-                    return background_task(&control).end(term);
+                    return background_task(&control).end(tenure);
                 }
             }
         });
@@ -81,7 +81,7 @@ impl Control {
     }
 
     /// Retries the work until it succeeds. Returns whether it did.
-    pub(crate) async fn until_done<Work, Run>(self: &Rc<Self>, term: Term, what: &str, work: Work) -> bool
+    pub(crate) async fn until_done<Work, Run>(self: &Rc<Self>, tenure: Tenure, what: &str, work: Work) -> bool
     where
         Work: Fn(Rc<Control>) -> Run,
         Run: Future<Output = Result<(), StepError>>,
@@ -89,7 +89,7 @@ impl Control {
         let _end = self.begin_work();
         let (retry, mut is_logged) = (self.retry(), false);
         while let Err(error) = work(Rc::clone(self)).await {
-            if self.is_closing() || self.catalogue.check(term).is_err() {
+            if self.is_closing() || self.catalogue.check(tenure).is_err() {
                 return false;
             }
             retry.failed(format_args!("{what}: {error}"));

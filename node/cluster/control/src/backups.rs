@@ -5,7 +5,7 @@
 
 pub(crate) mod restore_points;
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::control::controller;
 use crate::drop_guard::DropGuard;
 use crate::error::{ControlError, StepError};
@@ -80,16 +80,16 @@ impl BackupController<'_> {
         self.catalogue.commit_with_next_write();
         match change {
             RecoveryChange::Off if known.is_none() => {}
-            RecoveryChange::Off => self.catalogue.delete(lock.term, recovery_key(table.id)).await?,
+            RecoveryChange::Off => self.catalogue.delete(lock.tenure, recovery_key(table.id)).await?,
             RecoveryChange::On(days) => {
                 let days = days.or(known.map(|known| known.days)).unwrap_or(RECOVERY_DAYS_MAX);
                 let since_ms = known.and_then(|known| known.since_ms);
                 let row = RecoveryRow { table: table.id, days, since_ms };
                 if known != Some(row) {
-                    self.catalogue.put_recovery(lock.term, row).await?;
+                    self.catalogue.put_recovery(lock.tenure, row).await?;
                 }
                 if since_ms.is_none() {
-                    self.begin_recovery_in_background(lock.term, &table);
+                    self.begin_recovery_in_background(lock.tenure, &table);
                 }
             }
         }
@@ -158,36 +158,44 @@ impl BackupController<'_> {
 
     /// Resumes the work of previous leaders and removes the state of deleted tables. The caller holds the catalogue
     /// lock.
-    pub(crate) async fn resume_recoveries(self, term: Term, tables: &[TableRow]) -> Result<(), ControlError> {
+    pub(crate) async fn resume_recoveries(
+        self,
+        tenure: Tenure,
+        tables: &[TableRow],
+    ) -> Result<(), ControlError> {
         let mut gone = Vec::new();
         for row in self.catalogue.recoveries().await? {
             match tables.iter().find(|table| table.id == row.table) {
                 None => gone.push(recovery_key(row.table)),
-                Some(table) if row.since_ms.is_none() => self.begin_recovery_in_background(term, table),
+                Some(table) if row.since_ms.is_none() => self.begin_recovery_in_background(tenure, table),
                 Some(_) => {}
             }
         }
-        all(gone.into_iter().map(|key| self.catalogue.delete(term, key))).await.into_iter().collect()
+        all(gone.into_iter().map(|key| self.catalogue.delete(tenure, key))).await.into_iter().collect()
     }
 
     /// Archives all partitions of a table, which starts its restorable window. One task per table.
-    fn begin_recovery_in_background(self, term: Term, table: &TableRow) {
+    fn begin_recovery_in_background(self, tenure: Tenure, table: &TableRow) {
         let id = table.id;
-        if !self.recoveries.starting.borrow_mut().insert((term, id)) {
+        if !self.recoveries.starting.borrow_mut().insert((tenure, id)) {
             return;
         }
         let control = Rc::clone(self.control);
         let end = DropGuard(move || {
-            control.backups().recoveries.starting.borrow_mut().remove(&(term, id));
+            control.backups().recoveries.starting.borrow_mut().remove(&(tenure, id));
         });
         let name = Rc::<str>::from(table.name.as_str());
-        self.control.in_background(term, format!("point-in-time recovery of table {name}"), move |control| {
-            let (name, _until_done) = (Rc::clone(&name), &end);
-            async move { control.backups().begin_recovery(term, id, &name).await }
-        });
+        self.control.in_background(
+            tenure,
+            format!("point-in-time recovery of table {name}"),
+            move |control| {
+                let (name, _until_done) = (Rc::clone(&name), &end);
+                async move { control.backups().begin_recovery(tenure, id, &name).await }
+            },
+        );
     }
 
-    async fn begin_recovery(self, term: Term, id: TableId, name: &str) -> Result<(), StepError> {
+    async fn begin_recovery(self, tenure: Tenure, id: TableId, name: &str) -> Result<(), StepError> {
         let begins = |row: &RecoveryRow| row.since_ms.is_none();
         let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
         let Some(table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(()) };
@@ -199,7 +207,7 @@ impl BackupController<'_> {
         let _lock = self.catalogue.lock_table(name).await?;
         if let Some(row) = self.catalogue.recovery(id).await?.filter(begins) {
             let since_ms = Some(since.0.div_ceil(1_000_000));
-            self.catalogue.put_recovery(term, RecoveryRow { since_ms, ..row }).await?;
+            self.catalogue.put_recovery(tenure, RecoveryRow { since_ms, ..row }).await?;
         }
         Ok(())
     }

@@ -1,18 +1,18 @@
 //! Typed access to the catalogue. Reads and writes partition 0 through the normal item path.
 //!
-//! Every write is fenced by the leader term in which its input rows were read, and is rejected if another member has
+//! Every write is fenced by the tenure in which its input rows were read, and is rejected if another member has
 //! led since.
 
 mod attempts;
 pub(crate) mod audit;
 mod ids;
 pub(crate) mod locks;
-mod term;
+mod tenure;
 pub(crate) mod tokens;
 pub(crate) mod view;
 mod view_sync;
 
-pub use term::Term;
+pub use tenure::Tenure;
 
 use crate::error::ControlError;
 use crate::host::{CatalogueReplica, DynRuntime, LocalShard};
@@ -49,14 +49,14 @@ pub struct Catalogue {
     view: Mutex<view::CatalogueView>,
     partition_count: Cell<usize>,
     rows_decoded: Cell<u64>,
-    /// Signalled when a leader term has ended.
-    pub(crate) term_ended: Notify,
+    /// Signalled when a tenure has ended.
+    pub(crate) tenure_ended: Notify,
 }
 
 /// Ids reserved from the catalogue but not yet assigned.
 #[derive(Default)]
 struct Ids {
-    term: Option<Term>,
+    tenure: Option<Tenure>,
     next: u64,
     left: u64,
 }
@@ -67,8 +67,8 @@ type RowChange = (Vec<u8>, Option<Vec<u8>>);
 /// A request's event, until it is stored.
 type PendingEvent = Rc<RefCell<Option<Event>>>;
 
-/// A trail's last proposed head. Within its term, the next entry can chain to it before it is chosen.
-type ProposedHead = Option<(Term, Head)>;
+/// A trail's last proposed head. Within its tenure, the next entry can chain to it before it is chosen.
+type ProposedHead = Option<(Tenure, Head)>;
 
 /// The audit events that are being written; see [`audit`].
 #[derive(Default)]
@@ -85,7 +85,7 @@ impl Catalogue {
         shard: Rc<dyn LocalShard>,
         runtime: DynRuntime,
     ) -> Catalogue {
-        let (lock_set, ids, trails, view, partition_count, rows_decoded, term_ended) = Default::default();
+        let (lock_set, ids, trails, view, partition_count, rows_decoded, tenure_ended) = Default::default();
         Catalogue {
             partition,
             runtime,
@@ -97,7 +97,7 @@ impl Catalogue {
             view,
             partition_count,
             rows_decoded,
-            term_ended,
+            tenure_ended,
         }
     }
 
@@ -105,23 +105,23 @@ impl Catalogue {
         &*self.partition
     }
 
-    /// The current leader term.
+    /// The current tenure.
     ///
     /// # Errors
     /// This member does not lead.
-    pub fn term(&self) -> Result<Term, ControlError> {
-        match self.partition.term() {
-            Some(term) => Ok(Term(term)),
+    pub fn tenure(&self) -> Result<Tenure, ControlError> {
+        match self.partition.tenure() {
+            Some(tenure) => Ok(Tenure(tenure)),
             None => Err(ReadError::NotLeader(Box::new(self.partition.redirect())).into()),
         }
     }
 
-    /// Checks that a term is still current.
+    /// Checks that a tenure is still current.
     ///
     /// # Errors
     /// Another member leads, or has led since.
-    pub fn check(&self, term: Term) -> Result<(), ControlError> {
-        if self.term()? != term {
+    pub fn check(&self, tenure: Tenure) -> Result<(), ControlError> {
+        if self.tenure()? != tenure {
             return Err(ReadError::NotLeader(Box::new(self.partition.redirect())).into());
         }
         Ok(())
@@ -130,13 +130,13 @@ impl Catalogue {
     /// Locks the entire catalogue.
     pub(crate) async fn lock(&self) -> Result<CatalogueGuard<'_>, ControlError> {
         let held = self.lock_set.global().await;
-        Ok(CatalogueGuard { term: self.term()?, _held: held })
+        Ok(CatalogueGuard { tenure: self.tenure()?, _held: held })
     }
 
     /// Locks the named table for creation, update or deletion. Its indexes share the lock.
     pub(crate) async fn lock_table(&self, name: &str) -> Result<CatalogueGuard<'_>, ControlError> {
         let held = self.lock_set.table(name).await;
-        Ok(CatalogueGuard { term: self.term()?, _held: held })
+        Ok(CatalogueGuard { tenure: self.tenure()?, _held: held })
     }
 
     /// Sleeps, but returns true as soon as this replica stops leading.
@@ -144,10 +144,10 @@ impl Catalogue {
         self.runtime.within(duration, self.partition.until_leading(false)).await.is_some()
     }
 
-    /// Sleeps before a retry, at most until the term ends. Thousands of tasks may do so, because catalogue writes do
+    /// Sleeps before a retry, at most until the tenure ends. Thousands of tasks may do so, because catalogue writes do
     /// not wake them as in [`Self::sleep_while_leading`].
     pub async fn back_off(&self, duration: Duration) {
-        self.runtime.within(duration, self.term_ended.notified()).await;
+        self.runtime.within(duration, self.tenure_ended.notified()).await;
     }
 
     pub async fn table(&self, name: &str) -> Result<Option<TableRow>, ControlError> {
@@ -164,8 +164,8 @@ impl Catalogue {
     }
 
     /// Writes the replication row of a table.
-    pub async fn put_global_table(&self, term: Term, row: &GlobalTableRow) -> Result<(), ControlError> {
-        self.put(term, &global_table_key(row.name()), &row.to_attributes()).await.map(drop)
+    pub async fn put_global_table(&self, tenure: Tenure, row: &GlobalTableRow) -> Result<(), ControlError> {
+        self.put(tenure, &global_table_key(row.name()), &row.to_attributes()).await.map(drop)
     }
 
     /// The highest id allocated so far.
@@ -184,52 +184,52 @@ impl Catalogue {
     }
 
     /// Writes a table row and returns it as a stored item.
-    pub async fn put_table(&self, term: Term, row: &TableRow) -> Result<Vec<u8>, ControlError> {
-        self.put(term, &table_key(&row.name), &row.to_attributes()).await
+    pub async fn put_table(&self, tenure: Tenure, row: &TableRow) -> Result<Vec<u8>, ControlError> {
+        self.put(tenure, &table_key(&row.name), &row.to_attributes()).await
     }
 
     /// Writes the rows of related tables atomically.
-    pub async fn put_tables(&self, term: Term, rows: &[TableRow]) -> Result<(), ControlError> {
+    pub async fn put_tables(&self, tenure: Tenure, rows: &[TableRow]) -> Result<(), ControlError> {
         if let [row] = rows {
-            return self.put_table(term, row).await.map(drop);
+            return self.put_table(tenure, row).await.map(drop);
         }
         let put = |row: &TableRow| (table_key(&row.name), Some(encode_item(&row.to_attributes())));
         let changes: Vec<_> = rows.iter().map(put).collect();
-        self.write_all(term, &changes).await
+        self.write_all(tenure, &changes).await
     }
 
     /// Writes the rows of related tables and their security rows atomically.
     pub(crate) async fn put_tables_with(
         &self,
-        term: Term,
+        tenure: Tenure,
         rows: &[TableRow],
         settings: &[SecurityRow],
     ) -> Result<(), ControlError> {
         let rows = rows.iter().map(|row| (table_key(&row.name), row.to_attributes()));
         let rows = rows.chain(settings.iter().map(|row| (security_key(&row.name), row.to_attributes())));
         let changes: Vec<_> = rows.map(|(key, row)| (key, Some(encode_item(&row)))).collect();
-        self.write_all(term, &changes).await
+        self.write_all(tenure, &changes).await
     }
 
-    pub async fn put_partition(&self, term: Term, row: &PartitionRow) -> Result<(), ControlError> {
-        self.put(term, &partition_key(row.id), &row.to_attributes()).await.map(drop)
+    pub async fn put_partition(&self, tenure: Tenure, row: &PartitionRow) -> Result<(), ControlError> {
+        self.put(tenure, &partition_key(row.id), &row.to_attributes()).await.map(drop)
     }
 
     /// Atomically replaces a parent partition's row with those of its two children.
     pub async fn part(
         &self,
-        term: Term,
+        tenure: Tenure,
         parent: PartitionId,
         children: &[PartitionRow; 2],
     ) -> Result<(), ControlError> {
         assert!(children.iter().all(|child| child.parent == Some(parent)), "only its children replace a row");
         let put = |child: &PartitionRow| (partition_key(child.id), Some(encode_item(&child.to_attributes())));
         let changes = [put(&children[0]), put(&children[1]), (partition_key(parent), None)];
-        self.write_all(term, &changes).await
+        self.write_all(tenure, &changes).await
     }
 
-    pub async fn put_sequence(&self, term: Term, row: SequenceRow) -> Result<(), ControlError> {
-        self.put(term, &sequence_key(), &row.to_attributes()).await.map(drop)
+    pub async fn put_sequence(&self, tenure: Tenure, row: SequenceRow) -> Result<(), ControlError> {
+        self.put(tenure, &sequence_key(), &row.to_attributes()).await.map(drop)
     }
 
     /// The settings version acknowledged by the partitions of each table.
@@ -243,8 +243,8 @@ impl Catalogue {
     }
 
     /// Writes the settings version that all partitions of a table have acknowledged.
-    pub async fn put_settings_ack(&self, term: Term, row: SettingsAckRow) -> Result<(), ControlError> {
-        self.put(term, &told_key(row.table), &row.to_attributes()).await.map(drop)
+    pub async fn put_settings_ack(&self, tenure: Tenure, row: SettingsAckRow) -> Result<(), ControlError> {
+        self.put(tenure, &told_key(row.table), &row.to_attributes()).await.map(drop)
     }
 
     /// A table's point-in-time recovery row, if enabled.
@@ -256,8 +256,8 @@ impl Catalogue {
         self.rows(recoveries_prefix(), RecoveryRow::from_attributes).await
     }
 
-    pub async fn put_recovery(&self, term: Term, row: RecoveryRow) -> Result<(), ControlError> {
-        self.put(term, &recovery_key(row.table), &row.to_attributes()).await.map(drop)
+    pub async fn put_recovery(&self, tenure: Tenure, row: RecoveryRow) -> Result<(), ControlError> {
+        self.put(tenure, &recovery_key(row.table), &row.to_attributes()).await.map(drop)
     }
 
     /// The restore sources of partitions whose groups are still incomplete.
@@ -269,7 +269,7 @@ impl Catalogue {
     /// initial member, whose row is detached from the table.
     pub async fn put_with_origin(
         &self,
-        term: Term,
+        tenure: Tenure,
         row: &PartitionRow,
         origin: OriginRow,
         lost: Option<(&TableRow, PartitionRow)>,
@@ -284,13 +284,13 @@ impl Catalogue {
             changes.extend([put(&lost), (origin_key(lost.id), None)]);
             changes.push((table_key(&table.name), Some(encode_item(&table.to_attributes()))));
         }
-        self.write_all(term, &changes).await
+        self.write_all(tenure, &changes).await
     }
 
     /// Atomically writes the row of a restored partition and deletes its origin row.
-    pub async fn put_restored(&self, term: Term, row: &PartitionRow) -> Result<(), ControlError> {
+    pub async fn put_restored(&self, tenure: Tenure, row: &PartitionRow) -> Result<(), ControlError> {
         let put = (partition_key(row.id), Some(encode_item(&row.to_attributes())));
-        self.write_all(term, &[put, (origin_key(row.id), None)]).await
+        self.write_all(tenure, &[put, (origin_key(row.id), None)]).await
     }
 
     pub async fn partition_row(&self, id: PartitionId) -> Result<Option<PartitionRow>, ControlError> {
@@ -306,14 +306,14 @@ impl Catalogue {
         self.rows(nodes_prefix(), NodeRow::from_attributes).await
     }
 
-    pub async fn put_node(&self, term: Term, row: &NodeRow) -> Result<(), ControlError> {
-        self.put(term, &node_key(row.id), &row.to_attributes()).await.map(drop)
+    pub async fn put_node(&self, tenure: Tenure, row: &NodeRow) -> Result<(), ControlError> {
+        self.put(tenure, &node_key(row.id), &row.to_attributes()).await.map(drop)
     }
 
     /// Atomically writes the rows of several nodes.
-    pub async fn put_nodes(&self, term: Term, rows: &[NodeRow]) -> Result<(), ControlError> {
+    pub async fn put_nodes(&self, tenure: Tenure, rows: &[NodeRow]) -> Result<(), ControlError> {
         let put = |row: &NodeRow| (node_key(row.id), Some(encode_item(&row.to_attributes())));
-        self.write_all(term, &Vec::from_iter(rows.iter().map(put))).await
+        self.write_all(tenure, &Vec::from_iter(rows.iter().map(put))).await
     }
 
     /// The names of nodes, by id.
@@ -322,25 +322,25 @@ impl Catalogue {
     }
 
     /// Writes the name of a node.
-    pub async fn put_enrollment(&self, term: Term, row: &EnrollmentRow) -> Result<(), ControlError> {
-        self.put(term, &row.key(), &row.to_attributes()).await.map(drop)
+    pub async fn put_enrollment(&self, tenure: Tenure, row: &EnrollmentRow) -> Result<(), ControlError> {
+        self.put(tenure, &row.key(), &row.to_attributes()).await.map(drop)
     }
 
     pub async fn user(&self, name: &str) -> Result<Option<UserRow>, ControlError> {
         self.row(&user_key(name), UserRow::from_attributes).await
     }
 
-    pub async fn put_user(&self, term: Term, row: &UserRow) -> Result<(), ControlError> {
-        self.put(term, &user_key(&row.name), &row.to_attributes()).await.map(drop)
+    pub async fn put_user(&self, tenure: Tenure, row: &UserRow) -> Result<(), ControlError> {
+        self.put(tenure, &user_key(&row.name), &row.to_attributes()).await.map(drop)
     }
 
     /// Atomically deletes a user and its security settings, and ends its sessions.
-    pub async fn delete_user(&self, term: Term, name: &str, now_ms: u64) -> Result<(), ControlError> {
+    pub async fn delete_user(&self, tenure: Tenure, name: &str, now_ms: u64) -> Result<(), ControlError> {
         /// Twice the longest session allows for wrong clocks.
         const MARKER_MS: u64 = 2 * SESSION_MINUTES_MAX as u64 * 60_000;
         const SWEPT_MAX: usize = 16;
         if !self.partition.has_version_5() {
-            return self.delete(term, user_key(name)).await;
+            return self.delete(tenure, user_key(name)).await;
         }
         let marker = format!("{DELETED_USER_PREFIX}{name}");
         let markers = self.security_rows(DELETED_USER_PREFIX).await?;
@@ -355,7 +355,7 @@ impl Catalogue {
             (user_key(name), None),
         ];
         changes.extend(expired.take(SWEPT_MAX).chain(&settings).map(|row| (security_key(&row.name), None)));
-        self.write_all(term, &changes).await
+        self.write_all(tenure, &changes).await
     }
 
     pub async fn security(&self, name: &str) -> Result<Option<SecurityRow>, ControlError> {
@@ -367,13 +367,13 @@ impl Catalogue {
         self.rows(security_prefix_of(start), SecurityRow::from_attributes).await
     }
 
-    pub async fn put_security(&self, term: Term, row: &SecurityRow) -> Result<(), ControlError> {
-        self.put(term, &security_key(&row.name), &row.to_attributes()).await.map(drop)
+    pub async fn put_security(&self, tenure: Tenure, row: &SecurityRow) -> Result<(), ControlError> {
+        self.put(tenure, &security_key(&row.name), &row.to_attributes()).await.map(drop)
     }
 
     /// Fails while the catalogue can be rolled back to a release that would ignore `what`.
     pub fn require_version_5(&self, what: &str) -> Result<(), ControlError> {
-        self.term()?;
+        self.tenure()?;
         if self.partition.has_version_5() {
             return Ok(());
         }
@@ -382,21 +382,26 @@ impl Catalogue {
         )))
     }
 
-    async fn put(&self, term: Term, key: &[u8], attributes: &Attributes) -> Result<Vec<u8>, ControlError> {
+    async fn put(
+        &self,
+        tenure: Tenure,
+        key: &[u8],
+        attributes: &Attributes,
+    ) -> Result<Vec<u8>, ControlError> {
         let stored = encode_item(attributes);
-        self.write(term, key, Some(&stored)).await?;
+        self.write(tenure, key, Some(&stored)).await?;
         Ok(stored)
     }
 
-    pub async fn delete(&self, term: Term, key: Vec<u8>) -> Result<(), ControlError> {
-        self.write(term, &key, None).await
+    pub async fn delete(&self, tenure: Tenure, key: Vec<u8>) -> Result<(), ControlError> {
+        self.write(tenure, &key, None).await
     }
 
-    async fn write(&self, term: Term, key: &[u8], row: Option<&[u8]>) -> Result<(), ControlError> {
+    async fn write(&self, tenure: Tenure, key: &[u8], row: Option<&[u8]>) -> Result<(), ControlError> {
         if self.event_for(key).is_some() || self.is_committing() {
-            return Box::pin(self.write_all(term, &[(key.to_vec(), row.map(<[u8]>::to_vec))])).await;
+            return Box::pin(self.write_all(tenure, &[(key.to_vec(), row.map(<[u8]>::to_vec))])).await;
         }
-        let options = WriteOptions { tenure: Some(term.0), ..WriteOptions::default() };
+        let options = WriteOptions { tenure: Some(tenure.0), ..WriteOptions::default() };
         self.partition.write(key, row.map_or(Change::Delete, Change::Put), options).await?;
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The state of the control plane, which all controllers share.
 
 use crate::agent::reconfiguration::Reconfigurator;
-use crate::catalogue::{Catalogue, Term};
+use crate::catalogue::{Catalogue, Tenure};
 use crate::drop_guard::DropGuard;
 use crate::host::{CatalogueReplica, DynRuntime, Local, LocalShard};
 use crate::limits::{MEMBERS_AT_ONCE, TABLES_AT_ONCE};
@@ -73,8 +73,8 @@ pub struct Control {
     pub(crate) changes: Changes,
     pub(crate) row_updates: RowUpdates,
     pub(crate) splits: Splits,
-    /// Tables whose indexes are being created, backfilled or deleted, each with the leader term of its task.
-    pub(crate) indexing: RefCell<BTreeSet<(Term, TableId)>>,
+    /// Tables whose indexes are being created, backfilled or deleted, each with the tenure of its task.
+    pub(crate) indexing: RefCell<BTreeSet<(Tenure, TableId)>>,
     pub(crate) recoveries: Recoveries,
     pub(crate) restores: Restores,
     /// Shards that have lost records.

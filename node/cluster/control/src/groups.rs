@@ -3,7 +3,7 @@
 pub(crate) mod reconfiguration;
 pub(crate) mod row_sync;
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::catalogue::view::Subset;
 use crate::control::{Control, controller};
 use crate::error::{ControlError, StepError, waiting};
@@ -39,11 +39,11 @@ impl<'a> GroupController<'a> {
     /// their missing members. Fails if a group lacks a majority, with [`StepError::Lost`] if it can never have one.
     pub(crate) async fn create_groups(
         self,
-        term: Term,
+        tenure: Tenure,
         rows: &[Rc<PartitionRow>],
     ) -> Result<Vec<PartitionRow>, StepError> {
         let make = move |control: Rc<Control>, row: Rc<PartitionRow>, descriptor| async move {
-            control.groups().create_member(term, &row, &descriptor).await
+            control.groups().create_member(tenure, &row, &descriptor).await
         };
         let is_first = |row: &PartitionRow, one: &ReplicaDescriptor| row.replicas.first() == Some(one);
         let others = rows.iter().flat_map(initial_members_of).filter(|(row, one)| !is_first(row, one));
@@ -117,28 +117,28 @@ impl<'a> GroupController<'a> {
     }
 
     /// Creates the replicas that could not be created with their tables.
-    pub(crate) fn complete_in_background(self, term: Term) {
+    pub(crate) fn complete_in_background(self, tenure: Tenure) {
         let work = move |control: Rc<Control>| async move {
-            control.with_backoff(control.groups().complete(term)).await
+            control.with_backoff(control.groups().complete(tenure)).await
         };
         self.control.background_task(
-            term,
+            tenure,
             |control| control.groups().completing,
             "creating pending replicas",
             work,
         );
     }
 
-    async fn complete(self, term: Term) -> Result<(), StepError> {
+    async fn complete(self, tenure: Tenure) -> Result<(), StepError> {
         let rows = self.catalogue.partitions_in(Subset::Uncreated).await?;
-        let groups = rows.iter().map(|row| self.complete_group(term, row));
+        let groups = rows.iter().map(|row| self.complete_group(tenure, row));
         // One blocked group delays no other.
         at_most(GROUPS_AT_ONCE, groups).await.into_iter().find(Result::is_err).unwrap_or(Ok(()))
     }
 
     /// Creates a group's missing replicas. The group cannot be removed meanwhile: recreating a just-dropped replica
     /// under the same id would lose its Paxos promises.
-    pub(crate) async fn complete_group(self, term: Term, row: &PartitionRow) -> Result<(), StepError> {
+    pub(crate) async fn complete_group(self, tenure: Tenure, row: &PartitionRow) -> Result<(), StepError> {
         let hold = self.hold(row.id, None);
         let hold = Rc::new(hold.ok_or_else(|| waiting(row, "its membership is changing"))?);
         // Until now members may have been replaced, or the group removed.
@@ -149,14 +149,14 @@ impl<'a> GroupController<'a> {
             let hold = Rc::clone(&hold);
             async move {
                 let _hold = hold;
-                control.groups().create_member(term, &row, &descriptor).await
+                control.groups().create_member(tenure, &row, &descriptor).await
             }
         };
         let mut left = self.for_members(unmade, make_held).await.remove(&row.id).unwrap_or_default();
         let mut created = row.unmade.clone();
         created.retain(|member| !left.iter().any(|(other, _)| other == member));
         if !created.is_empty() {
-            self.mark_created(term, row.id, &created).await?;
+            self.mark_created(tenure, row.id, &created).await?;
         }
         left.pop().map_or(Ok(()), |(_, error)| Err(error))
     }
@@ -165,7 +165,7 @@ impl<'a> GroupController<'a> {
     /// row is not resurrected.
     pub(crate) async fn mark_created(
         self,
-        term: Term,
+        tenure: Tenure,
         id: PartitionId,
         members: &[MemberId],
     ) -> Result<(), ControlError> {
@@ -173,25 +173,25 @@ impl<'a> GroupController<'a> {
         let _lock = self.catalogue.lock().await?;
         if let Some(mut row) = self.catalogue.partition_row(id).await? {
             row.unmade.retain(|member| !members.contains(member));
-            self.catalogue.put_partition(term, &row).await?;
+            self.catalogue.put_partition(tenure, &row).await?;
         }
         Ok(())
     }
 
-    /// Creates one replica of a partition, unless the catalogue's leader term has ended.
+    /// Creates one replica of a partition, unless the catalogue's tenure has ended.
     async fn create_member(
         self,
-        term: Term,
+        tenure: Tenure,
         row: &PartitionRow,
         descriptor: &ReplicaDescriptor,
     ) -> Result<(), StepError> {
         assert!(row.founders.contains(descriptor), "only the group's leader creates later members");
         let current_row = PartitionRow { unmade: Vec::new(), ..row.clone() };
         let stored = encode_item(&current_row.to_attributes());
-        // Only the catalogue leader can perform this read. A later term may have dropped the replica, and recreating it
-        // under the same id would lose its Paxos promises.
+        // Only the catalogue leader can perform this read. A later tenure may have dropped the replica, and recreating
+        // it under the same id would lose its Paxos promises.
         let known = self.catalogue.node(descriptor.place.node).await?;
-        self.catalogue.check(term)?;
+        self.catalogue.check(tenure)?;
         if descriptor.place == self.control.own {
             return Ok(self.control.shard.create_member(row.id, &stored, (*descriptor).into()).await?);
         }
@@ -212,7 +212,7 @@ impl<'a> GroupController<'a> {
     /// might have no leader to report that membership.
     pub(crate) async fn drop_member(
         self,
-        term: Term,
+        tenure: Tenure,
         row: &PartitionRow,
         descriptor: &ReplicaDescriptor,
     ) -> Result<(), StepError> {
@@ -220,7 +220,7 @@ impl<'a> GroupController<'a> {
         let known: Vec<ReplicaDescriptor> =
             state.iter().flat_map(|state| state.members.descriptors()).collect();
         if is_newer(&known, &row.replicas) {
-            self.follow(term, row, known).await?;
+            self.follow(tenure, row, known).await?;
             return Err(waiting(row, "its membership has changed"));
         }
         self.drop_at(descriptor.place, row.id, row.generation).await?;

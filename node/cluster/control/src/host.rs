@@ -29,7 +29,7 @@ pub(crate) type AppliedWrite = (Rc<[u8]>, Option<Rc<[u8]>>);
 /// The local replica of the catalogue.
 pub(crate) trait CatalogueReplica {
     fn row(&self) -> &PartitionRow;
-    fn term(&self) -> Option<u64>;
+    fn tenure(&self) -> Option<u64>;
     fn redirect(&self) -> Redirect;
     fn applied(&self) -> Slot;
     fn watch_writes(&self, most: usize);
@@ -46,7 +46,7 @@ pub(crate) trait CatalogueReplica {
     fn write_pipelined<'a>(
         &'a self,
         changes: &'a [(Vec<u8>, Option<Vec<u8>>)],
-        term: u64,
+        tenure: u64,
         on_proposed: Box<dyn FnOnce() + 'a>,
     ) -> Fallible<'a, ()>;
 }
@@ -94,7 +94,7 @@ impl<D: Disk, R: Runtime> CatalogueReplica for Partition<D, R> {
         self.row()
     }
 
-    fn term(&self) -> Option<u64> {
+    fn tenure(&self) -> Option<u64> {
         self.tenure()
     }
 
@@ -150,10 +150,10 @@ impl<D: Disk, R: Runtime> CatalogueReplica for Partition<D, R> {
     fn write_pipelined<'a>(
         &'a self,
         changes: &'a [(Vec<u8>, Option<Vec<u8>>)],
-        term: u64,
+        tenure: u64,
         on_proposed: Box<dyn FnOnce() + 'a>,
     ) -> Fallible<'a, ()> {
-        Box::pin(self.write_pipelined(changes, term, on_proposed))
+        Box::pin(self.write_pipelined(changes, tenure, on_proposed))
     }
 }
 

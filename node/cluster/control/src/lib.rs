@@ -20,7 +20,7 @@
 //!
 //! A global table has a reconciler that keeps it in step with the other regions (`replicas.rs`).
 //!
-//! Changes are made under locks (`catalogue/locks.rs`), each within one leader term. No lock is held during calls to
+//! Changes are made under locks (`catalogue/locks.rs`), each within one tenure. No lock is held during calls to
 //! shards. Reads and writes continue while the control plane is down.
 //!
 //! This crate uses no sockets. It reaches remote replicas through the [`Members`] trait and local ones through

@@ -5,7 +5,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod rejoin;
 pub(crate) mod retirement;
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::control::controller;
 use crate::error::{ControlError, StepError};
 use crate::limits::GROUPS_AT_ONCE;
@@ -63,12 +63,12 @@ impl NodeController<'_> {
             self.reports.record_new_shards(id, self.runtime.now_ns());
         }
         if present != Some(&row) {
-            self.put_node(lock.term, row.clone()).await?;
+            self.put_node(lock.tenure, row.clone()).await?;
             self.control.nodes.learn(address_of(&row));
-            self.take_over_in_background(lock.term, row.clone());
+            self.take_over_in_background(lock.tenure, row.clone());
             // A heartbeat during that write found no row. The node is about to report ready, so new tables must use it.
             if life == NodeStatus::Joining && self.reports.has_reported(id, shards) {
-                self.put_node(lock.term, NodeRow { life: NodeStatus::Up, ..row }).await?;
+                self.put_node(lock.tenure, NodeRow { life: NodeStatus::Up, ..row }).await?;
             }
         }
         Ok(())
@@ -102,16 +102,16 @@ impl NodeController<'_> {
     }
 
     /// Swaps a node in for its predecessor in every group.
-    pub(crate) fn take_over_in_background(self, term: Term, node: NodeRow) {
+    pub(crate) fn take_over_in_background(self, tenure: Tenure, node: NodeRow) {
         let Some(old) = node.replaces else { return };
         let node = Rc::new(node);
-        self.control.in_background(term, format!("node {} replaces node {old}", node.id), move |control| {
+        self.control.in_background(tenure, format!("node {} replaces node {old}", node.id), move |control| {
             let node = Rc::clone(&node);
-            async move { control.with_backoff(control.registry().take_over(term, old, &node)).await }
+            async move { control.with_backoff(control.registry().take_over(tenure, old, &node)).await }
         });
     }
 
-    async fn take_over(self, term: Term, old: NodeId, node: &NodeRow) -> Result<(), StepError> {
+    async fn take_over(self, tenure: Tenure, old: NodeId, node: &NodeRow) -> Result<(), StepError> {
         if self.reports.recorded_state(node.id) == Some(NodeStatus::Gone) {
             // Repair rebuilds the replicas of both nodes.
             return Ok(());
@@ -121,7 +121,7 @@ impl NodeController<'_> {
         // Partitions without a table need no new member: the lost disk has taken theirs with it.
         let mut rows = self.catalogue.partitions_on(old).await?;
         rows.retain(|row| !orphans.contains(&row.id));
-        let groups = rows.iter().map(|row| self.replace_predecessor(term, row, old, node));
+        let groups = rows.iter().map(|row| self.replace_predecessor(tenure, row, old, node));
         let mut waits = Ok(());
         for taken in at_most(GROUPS_AT_ONCE, groups).await {
             match taken {
@@ -137,16 +137,16 @@ impl NodeController<'_> {
     /// Swaps a node in for its predecessor in one group, if that has a member there.
     async fn replace_predecessor(
         self,
-        term: Term,
+        tenure: Tenure,
         row: &PartitionRow,
         old: NodeId,
         node: &NodeRow,
     ) -> Result<(), StepError> {
         let lost = row.replicas.iter().copied().find(|descriptor| descriptor.place.node == old);
         let Some(lost) = lost else { return Ok(()) };
-        self.catalogue.check(term)?;
+        self.catalogue.check(tenure)?;
         let to = ShardAddr { node: node.id, shard: ShardId(lost.place.shard.0 % node.shards.max(1)) };
-        self.control.groups().replace(term, row, lost, to).await
+        self.control.groups().replace(tenure, row, lost, to).await
     }
 }
 

@@ -14,7 +14,7 @@ mod copysets;
 pub(crate) mod survey;
 
 use crate::background::timed;
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::commands::Command;
 use crate::control::controller;
 use crate::error::{ControlError, StepError};
@@ -42,16 +42,16 @@ controller! {
 }
 
 impl RepairController<'_> {
-    /// Runs the repair loop until the term ends.
-    pub(crate) fn heal_in_background(self, term: Term) {
+    /// Runs the repair loop until the tenure ends.
+    pub(crate) fn heal_in_background(self, tenure: Tenure) {
         let control = Rc::clone(self.control);
         self.runtime.spawn(async move {
             control.runtime.set_task_name("planning");
             let _end = control.begin_work();
             let retry = control.retry();
-            while !control.is_closing() && control.catalogue.check(term).is_ok() {
+            while !control.is_closing() && control.catalogue.check(tenure).is_ok() {
                 let took =
-                    control.repair().heal(term).await.map_err(|error| format!("planning repairs: {error}"));
+                    control.repair().heal(tenure).await.map_err(|error| format!("planning repairs: {error}"));
                 retry.record(&took);
                 if control.repair().pause(took.unwrap_or_default()).await {
                     return;
@@ -72,8 +72,8 @@ impl RepairController<'_> {
     }
 
     /// Plans one round and starts its steps. Returns the CPU time spent planning.
-    async fn heal(self, term: Term) -> Result<Duration, ControlError> {
-        self.control.groups().follow_reports(term).await?;
+    async fn heal(self, tenure: Tenure) -> Result<Duration, ControlError> {
+        self.control.groups().follow_reports(tenure).await?;
         let basis = (self.catalogue.partition().applied(), self.reports.map().version);
         let began_ns = self.runtime.now_ns();
         if self.survey.is_quiescent(basis, began_ns, |id| self.reports.group(id).is_some()) {
@@ -87,7 +87,7 @@ impl RepairController<'_> {
             let plan = plan_in_slices(&view, &limits, slices).await;
             let is_quiescent =
                 plan.steps.is_empty() && plan.waiting.is_empty() && is_healthy(&view, slices).await;
-            self.catalogue.check(term)?;
+            self.catalogue.check(tenure)?;
             Ok::<_, ControlError>((view, plan, is_quiescent))
         };
         let (planned, took) = timed(self.runtime, planning).await;
@@ -106,7 +106,7 @@ impl RepairController<'_> {
             let control = Rc::clone(self.control);
             self.runtime.spawn(async move {
                 let _end = control.begin_work();
-                let taken = control.repair().take_step(term, step, &hold).await;
+                let taken = control.repair().take_step(tenure, step, &hold).await;
                 // A leadership transfer is optional, and may be rejected while the partition is busy.
                 if !matches!(step, Step::Lead { .. } | Step::MoveLeader { .. } | Step::Relocate { .. }) {
                     control.shard.health().record(Job::Membership, step.partition(), &taken);
@@ -124,7 +124,7 @@ impl RepairController<'_> {
         Ok(took)
     }
 
-    async fn take_step(self, term: Term, step: Step, hold: &GroupGuard) -> Result<(), StepError> {
+    async fn take_step(self, tenure: Tenure, step: Step, hold: &GroupGuard) -> Result<(), StepError> {
         let Some(row) = self.catalogue.partition_row(step.partition()).await? else { return Ok(()) };
         let (partition, generation) = (row.id, row.generation);
         let command = match step {
@@ -142,11 +142,11 @@ impl RepairController<'_> {
             Step::MoveLeader { lost, to, interim, .. } => {
                 tracing::debug!("partition {partition} moves its leader's replica to {to}");
                 let hand_over = Command::Lead(PassLead { partition, generation, to: interim });
-                self.control.groups().execute(term, &row, &hand_over, hold).await?;
+                self.control.groups().execute(tenure, &row, &hand_over, hold).await?;
                 Command::Replace(ReplaceMember { partition, generation, lost, to, kind: MemberKind::Storage })
             }
             Step::Relocate { relocation, .. } => {
-                return self.relocate(term, partition, relocation, hold).await;
+                return self.relocate(tenure, partition, relocation, hold).await;
             }
             Step::Grow { to, .. } => {
                 tracing::debug!(
@@ -158,7 +158,7 @@ impl RepairController<'_> {
             }
             Step::Lead { member, .. } => Command::Lead(PassLead { partition, generation, to: member }),
         };
-        self.control.groups().execute(term, &row, &command, hold).await
+        self.control.groups().execute(tenure, &row, &command, hold).await
     }
 }
 

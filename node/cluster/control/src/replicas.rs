@@ -31,7 +31,7 @@ mod tests;
 
 pub(crate) use template::SharedChange;
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::control::controller;
 use crate::error::ControlError;
 use crate::regions::Regions;
@@ -105,7 +105,7 @@ impl<'a> ReplicaController<'a> {
             edit(&mut row);
         }
         if row != old {
-            self.store(lock.term, &old, &mut row).await?;
+            self.store(lock.tenure, &old, &mut row).await?;
         }
         Ok(row)
     }
@@ -113,18 +113,18 @@ impl<'a> ReplicaController<'a> {
     /// Writes a changed row. The caller holds the table lock.
     async fn store(
         self,
-        term: Term,
+        tenure: Tenure,
         old: &GlobalTableRow,
         row: &mut GlobalTableRow,
     ) -> Result<(), ControlError> {
         progress::count_change(old, row, self.control.now_ms());
-        self.catalogue.put_global_table(term, row).await?;
+        self.catalogue.put_global_table(tenure, row).await?;
         if row.descriptor.epoch != old.descriptor.epoch {
             let regions: Vec<_> = row.descriptor.members.iter().map(|member| &member.region).collect();
             tracing::info!(table = row.name(), epoch = row.descriptor.epoch, ?regions, "replicas changed");
         }
         if progress::has_news(old, row) {
-            self.wake(term, row.name()).has_news.set(true);
+            self.wake(tenure, row.name()).has_news.set(true);
         }
         Ok(())
     }

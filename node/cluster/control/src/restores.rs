@@ -16,7 +16,7 @@
 //! Each new catalogue leader resumes from the rows. If the archive cannot supply the data, the table is deleted.
 
 use crate::backups::restore_points::tile;
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::control::controller;
 use crate::error::{ControlError, StepError};
 use crate::health::census::copies_wanted;
@@ -154,7 +154,7 @@ impl RestoreController<'_> {
     pub(crate) async fn poll_restore(self, table: &str) -> Result<Restoring, ControlError> {
         let name = table_name(table)?;
         let found = self.catalogue.table(&name).await?;
-        self.catalogue.term()?;
+        self.catalogue.tenure()?;
         let Some(row) = found else {
             let failed = self.restores.failed.borrow();
             let reason = failed.iter().find(|(failed, _)| *failed == name).map(|(_, reason)| reason.clone());
@@ -189,12 +189,12 @@ impl RestoreController<'_> {
                 status => status != NodeStatus::Joining,
             });
             let is_any_up = hosts.iter().any(|node| node.status == NodeStatus::Up);
-            let mut members = self.catalogue.partition().redirect().members.places;
+            let mut members = self.catalogue.partition().redirect().members.addresses;
             members.retain(|member| !self.control.is_offline(member.node));
             if is_any_up && members.iter().all(|member| keeps(member.node)) {
                 return Ok(hosts);
             }
-            self.catalogue.term()?;
+            self.catalogue.tenure()?;
             if self.runtime.now_ns() - began_ns >= max_wait.as_nanos() as u64 {
                 let text = "restoring requires all nodes to run this version with the same [archive] section";
                 return Err(ControlError::NoArchive(text.to_owned()));
@@ -206,25 +206,25 @@ impl RestoreController<'_> {
     /// Allocates a fresh id for a restored table and writes its partition rows, like `TableController::lay_out`.
     pub(crate) async fn lay_out_content(
         self,
-        term: Term,
+        tenure: Tenure,
         table: TableRow,
         content: &Content,
     ) -> Result<(TableRow, Vec<PartitionRow>), ControlError> {
-        let first = self.catalogue.take_ids(term, content.parts.len() as u64 + 1).await?;
+        let first = self.catalogue.take_ids(tenure, content.parts.len() as u64 + 1).await?;
         let table = TableRow { id: TableId(first), ..table };
         let ranges = content.parts.iter().map(|part| (part.lower.clone(), part.upper.clone()));
         let partitions = place_content(&content.hosts, table.id, first + 1, ranges);
         assert_eq!(partitions.len(), content.parts.len(), "each key range gets a partition");
         let written = partitions.iter().zip(&content.parts).map(|(row, part)| {
             let origin = OriginRow { partition: row.id, source: part.source };
-            self.catalogue.put_with_origin(term, row, origin, None)
+            self.catalogue.put_with_origin(tenure, row, origin, None)
         });
         at_most(GROUPS_AT_ONCE, written).await.into_iter().collect::<Result<(), _>>()?;
         Ok((table, partitions))
     }
 
     /// Loads all partitions of a table and waits until their groups are complete. Returns the table's current row.
-    pub(crate) async fn load(self, term: Term, table: &TableRow) -> Result<TableRow, StepError> {
+    pub(crate) async fn load(self, tenure: Tenure, table: &TableRow) -> Result<TableRow, StepError> {
         let loaded = RefCell::default();
         loop {
             let is_same = |now: &TableRow| now.id == table.id && now.status == TableStatus::Creating;
@@ -236,7 +236,7 @@ impl RestoreController<'_> {
             let copies = copies_wanted(&nodes);
             let poll =
                 RestorePoll { table: now, copies, lost: self.control.cleanup().abandoned(), loaded: &loaded };
-            let mut state = self.load_groups(term, &poll).await?;
+            let mut state = self.load_groups(tenure, &poll).await?;
             if state.whole < state.loaded && zones_up(&nodes) < copies {
                 // A group adds its second and third members together.
                 state.waits.push(format!("replication requires running nodes in {copies} zones"));
@@ -249,18 +249,18 @@ impl RestoreController<'_> {
             if self.control.is_closing() {
                 return Err(StepError::Waiting("the next catalogue leader resumes the restore".to_owned()));
             }
-            self.catalogue.check(term)?;
+            self.catalogue.check(tenure)?;
             self.catalogue.sleep_while_leading(RESTORE_POLL_INTERVAL).await;
         }
     }
 
     /// Advances the restore of each partition of a table and returns the overall progress.
-    async fn load_groups(self, term: Term, poll: &RestorePoll<'_>) -> Result<Restoring, StepError> {
+    async fn load_groups(self, tenure: Tenure, poll: &RestorePoll<'_>) -> Result<Restoring, StepError> {
         let rows = self.catalogue.partitions_of(&poll.table).await?;
         let origins = self.catalogue.origins().await?;
         let origins: BTreeMap<_, _> = origins.iter().map(|row| (row.partition, row.source)).collect();
         let left = rows.iter().filter_map(|row| Some((row, *origins.get(&row.id)?)));
-        let steps = left.map(|(row, source)| self.load_group(term, poll, row, source));
+        let steps = left.map(|(row, source)| self.load_group(tenure, poll, row, source));
         let stages = at_most(GROUPS_AT_ONCE, steps).await;
         let whole = (rows.len() - stages.len()) as u64;
         let mut state =
@@ -275,20 +275,20 @@ impl RestoreController<'_> {
     /// Advances the restore of one partition and returns its stage.
     async fn load_group(
         self,
-        term: Term,
+        tenure: Tenure,
         poll: &RestorePoll<'_>,
         row: &PartitionRow,
         source: Source,
     ) -> Result<Stage, StepError> {
         let is_alone = row.founders.len() == 1;
         if !is_alone && self.control.groups().leader_of(row).await.is_ok() {
-            self.begin_without_third(term, &poll.table, row.id).await?;
+            self.begin_without_third(tenure, &poll.table, row.id).await?;
             return Ok(Stage::Complete);
         }
         let is_forgotten = self.restores.forgotten.borrow().contains(&row.id);
         let is_lost = |member: &&ReplicaDescriptor| is_forgotten || poll.lost.contains(&member.place.node);
         if let Some(lost) = loaders(&row.founders).iter().find(is_lost).filter(|_| !has_grown(row)) {
-            self.restart_group(term, &poll.table, row, source).await?;
+            self.restart_group(tenure, &poll.table, row, source).await?;
             let node = lost.place.node;
             return Ok(Stage::Waiting(format!(
                 "restarting the restore of partitions that were on node {node}"
@@ -297,7 +297,7 @@ impl RestoreController<'_> {
         if !self.has_content(row, poll) {
             let orders = loaders(&row.founders)
                 .iter()
-                .map(|one| self.request_load(term, &poll.table, row, one.place, source));
+                .map(|one| self.request_load(tenure, &poll.table, row, one.place, source));
             let stages = all(orders).await.into_iter().collect::<Result<Vec<_>, _>>()?;
             if let Some(stage) = stages.into_iter().flatten().next() {
                 return Ok(stage);
@@ -310,14 +310,14 @@ impl RestoreController<'_> {
         if row.replicas.len() < poll.copies {
             return Ok(Stage::Loaded);
         }
-        self.catalogue.delete(term, origin_key(row.id)).await?;
+        self.catalogue.delete(tenure, origin_key(row.id)).await?;
         Ok(Stage::Complete)
     }
 
     /// Requests that an initial member load its data. Returns its stage until it has finished.
     async fn request_load(
         self,
-        term: Term,
+        tenure: Tenure,
         table: &TableRow,
         row: &PartitionRow,
         at: ShardAddr,
@@ -329,8 +329,8 @@ impl RestoreController<'_> {
         let stored = encode_item(&Attributes::new(attributes));
         let store = self.catalogue.node(at.node).await?.map(|known| known.store);
         let store = store.ok_or(StepError::Unregistered(at.node))?;
-        // Only the catalogue leader can perform this read. A later term may have dropped the partition.
-        self.catalogue.check(term)?;
+        // Only the catalogue leader can perform this read. A later tenure may have dropped the partition.
+        self.catalogue.check(tenure)?;
         let command = BeginWithContent { partition: row.id, store, row: &stored, source };
         let _one = self.control.groups().permit().await;
         match self.control.members.begin_with_content(at, &command).await {
@@ -350,7 +350,7 @@ impl RestoreController<'_> {
     /// a majority with the shorter one and lose the rest. Once there is a leader, both have everything.
     async fn begin_without_third(
         self,
-        term: Term,
+        tenure: Tenure,
         table: &TableRow,
         id: PartitionId,
     ) -> Result<(), StepError> {
@@ -360,8 +360,8 @@ impl RestoreController<'_> {
         // It may have been replaced.
         let left = third.filter(|descriptor| row.replicas.contains(descriptor));
         row.unmade = left.map(|descriptor| descriptor.member).collect();
-        self.catalogue.put_restored(term, &row).await?;
-        self.control.groups().complete_in_background(term);
+        self.catalogue.put_restored(tenure, &row).await?;
+        self.control.groups().complete_in_background(tenure);
         Ok(())
     }
 
@@ -389,16 +389,16 @@ impl RestoreController<'_> {
     /// replica. Surviving replicas are dropped like those of deleted tables.
     async fn restart_group(
         self,
-        term: Term,
+        tenure: Tenure,
         table: &TableRow,
         lost: &PartitionRow,
         source: Source,
     ) -> Result<(), StepError> {
         let hosts = self.archive_nodes(Duration::ZERO).await?;
         let lock = self.catalogue.lock_table(&table.name).await?;
-        self.catalogue.check(term)?;
+        self.catalogue.check(tenure)?;
         // One for the partition, and one that no table will ever have.
-        let first = self.catalogue.take_ids(term, 2).await?;
+        let first = self.catalogue.take_ids(tenure, 2).await?;
         let (former, range) = (lost.id, (lost.lower.clone(), lost.upper.clone()));
         // Each id selects a different core.
         let row =
@@ -408,17 +408,17 @@ impl RestoreController<'_> {
         // Its partition ids are no longer consecutive.
         let table = TableRow { is_split: true, ..table.clone() };
         let origin = OriginRow { partition: row.id, source };
-        self.catalogue.put_with_origin(term, &row, origin, Some((&table, lost))).await?;
+        self.catalogue.put_with_origin(tenure, &row, origin, Some((&table, lost))).await?;
         drop(lock);
         self.restores.forgotten.borrow_mut().remove(&former);
-        self.control.cleanup().sweep_in_background(term);
+        self.control.cleanup().sweep_in_background(tenure);
         Ok(())
     }
 
     /// Deletes a table whose restore failed because the archive lacks the data.
     pub(crate) async fn abort_restore(
         self,
-        term: Term,
+        tenure: Tenure,
         table: &TableRow,
         reason: String,
     ) -> Result<(), ControlError> {
@@ -427,22 +427,22 @@ impl RestoreController<'_> {
         let Some(now) = self.catalogue.table(&table.name).await?.filter(is_same) else { return Ok(()) };
         tracing::error!("restore of table {} failed: {reason}", now.name);
         self.restores.fail(&now.name, reason);
-        let now = self.control.tables().mark_deleting(term, now).await?;
+        let now = self.control.tables().mark_deleting(tenure, now).await?;
         drop(lock);
-        self.control.tables().finish_in_background(term, now, Vec::new());
-        self.forget_origins_in_background(term);
+        self.control.tables().finish_in_background(tenure, now, Vec::new());
+        self.forget_origins_in_background(tenure);
         Ok(())
     }
 
     /// Deletes the origin rows of tables that are no longer being created.
-    pub(crate) fn forget_origins_in_background(self, term: Term) {
+    pub(crate) fn forget_origins_in_background(self, tenure: Tenure) {
         let what = "deleting records of finished restores".to_owned();
-        self.control.in_background(term, what, move |control| async move {
-            control.restores().forget_origins(term).await
+        self.control.in_background(tenure, what, move |control| async move {
+            control.restores().forget_origins(tenure).await
         });
     }
 
-    async fn forget_origins(self, term: Term) -> Result<(), StepError> {
+    async fn forget_origins(self, tenure: Tenure) -> Result<(), StepError> {
         let needless = {
             // A table being created has partition rows before its own row.
             let _lock = self.catalogue.lock().await?;
@@ -455,7 +455,8 @@ impl RestoreController<'_> {
             origins.retain(|origin| status(origin.partition) != Some(TableStatus::Creating));
             origins
         };
-        let deleted = needless.iter().map(|origin| self.catalogue.delete(term, origin_key(origin.partition)));
+        let deleted =
+            needless.iter().map(|origin| self.catalogue.delete(tenure, origin_key(origin.partition)));
         all(deleted).await.into_iter().collect::<Result<(), _>>()?;
         Ok(())
     }

@@ -17,12 +17,12 @@ impl Control {
     /// Resumes work left unfinished by previous leaders or runs.
     async fn resume(self: &Rc<Self>) -> Result<(), ControlError> {
         let lock = self.catalogue.lock().await?;
-        let term = lock.term;
+        let tenure = lock.tenure;
         let tables = self.catalogue.tables().await?;
         let splitting = self.catalogue.partitions_in(Subset::Splitting).await?;
         let own = self.catalogue.partition().row();
         if self.catalogue.partition_row(own.id).await?.is_none() {
-            self.catalogue.put_partition(term, own).await?;
+            self.catalogue.put_partition(tenure, own).await?;
         }
         let nodes = self.catalogue.nodes().await?;
         let has_origins = !self.catalogue.origins().await?.is_empty();
@@ -32,15 +32,15 @@ impl Control {
         for table in tables.iter().filter(|table| table.status == TableStatus::Creating) {
             unfinished.insert(table.id, self.catalogue.partitions_of(table).await?);
         }
-        self.replicas().resume(term, &tables).await?;
+        self.replicas().resume(tenure, &tables).await?;
         self.restores.begin();
         self.survey.begin(self.now_ms());
         if self.backups().require_archive().await.is_ok() {
-            self.backups().resume_recoveries(term, &tables).await?;
+            self.backups().resume_recoveries(tenure, &tables).await?;
         }
         // Do this before accepting heartbeats, which may list child partitions without rows.
-        self.splits().resume_splits(term, &tables, &splitting);
-        self.streams().resume(term, &tables);
+        self.splits().resume_splits(tenure, &tables, &splitting);
+        self.streams().resume(tenure, &tables);
         let indexes = tables.iter().flat_map(|table| &table.features.global);
         let indexes: HashSet<TableId> = indexes.map(|index| index.table).collect();
         // A table's task also handles its indexes.
@@ -48,36 +48,36 @@ impl Control {
             if table.features.role == Role::Index && table.status != TableStatus::Deleting {
                 // A release without index support has deleted its base table.
                 table.status = TableStatus::Deleting;
-                self.catalogue.put_table(term, &table).await?;
+                self.catalogue.put_table(tenure, &table).await?;
             }
             if table.status != TableStatus::Active {
                 let own = unfinished.remove(&table.id).unwrap_or_default();
-                self.tables().finish_in_background(term, table, own);
+                self.tables().finish_in_background(tenure, table, own);
             } else if has_index_in_flight(&table) {
-                self.indexes().advance_in_background(term, &table);
+                self.indexes().advance_in_background(tenure, &table);
             }
         }
-        self.registry().begin_reports(term, nodes.clone());
+        self.registry().begin_reports(tenure, nodes.clone());
         for id in removed_nodes(&nodes) {
             self.nodes.forget(id);
         }
         for node in nodes {
             self.nodes.merge_registered(address_of(&node));
             if node.replaces.is_some() {
-                self.registry().take_over_in_background(term, node);
+                self.registry().take_over_in_background(tenure, node);
             }
         }
-        self.groups().complete_in_background(term);
-        self.cleanup().sweep_in_background(term);
-        self.health().count_in_background(term);
-        self.repair().heal_in_background(term);
+        self.groups().complete_in_background(tenure);
+        self.cleanup().sweep_in_background(tenure);
+        self.health().count_in_background(tenure);
+        self.repair().heal_in_background(tenure);
         if has_origins {
-            self.restores().forget_origins_in_background(term);
+            self.restores().forget_origins_in_background(tenure);
         }
         if has_tokens {
             self.tokens().expire_in_background();
         }
-        self.tables().propagate_all_in_background(term);
+        self.tables().propagate_all_in_background(tenure);
         Ok(())
     }
 
@@ -89,13 +89,13 @@ impl Control {
             if let Err(error) = self.resume().await {
                 retry.failed(format_args!("starting the control plane: {error}"));
                 self.runtime.sleep(RETRY_PAUSE).await;
-                if self.catalogue.term().is_ok() {
+                if self.catalogue.tenure().is_ok() {
                     continue;
                 }
             }
             retry.succeeded();
             let is_open = self.catalogue.partition().until_leading(false).await;
-            self.catalogue.term_ended.notify_waiters();
+            self.catalogue.tenure_ended.notify_waiters();
             if !is_open {
                 return;
             }

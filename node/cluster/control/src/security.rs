@@ -1,6 +1,6 @@
 //! Changes to security settings.
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::control::controller;
 use crate::error::ControlError;
 use evenkeel_model::catalogue::{
@@ -46,7 +46,7 @@ impl SecurityController<'_> {
         }
         self.catalogue.commit_with_next_write();
         let Some(value) = value else {
-            self.catalogue.delete(lock.term, security_key(name)).await?;
+            self.catalogue.delete(lock.tenure, security_key(name)).await?;
             return Ok(SecurityChanged { is_applied: true, revision: 0 });
         };
         self.catalogue.require_version_5("security settings")?;
@@ -55,7 +55,10 @@ impl SecurityController<'_> {
         if !expects_absent || split_user_security_name(name).is_none() {
             self.check_scope(name).await?;
         }
-        Ok(SecurityChanged { is_applied: true, revision: self.put(lock.term, name, value, revision).await? })
+        Ok(SecurityChanged {
+            is_applied: true,
+            revision: self.put(lock.tenure, name, value, revision).await?,
+        })
     }
 
     /// See [`crate::Control::enforce_if_new`].
@@ -65,7 +68,7 @@ impl SecurityController<'_> {
             && self.catalogue.nodes().await?.is_empty()
             && self.catalogue.partition().has_version_5()
         {
-            self.put(lock.term, ENFORCEMENT, &[], 0).await?;
+            self.put(lock.tenure, ENFORCEMENT, &[], 0).await?;
         }
         Ok(())
     }
@@ -85,10 +88,10 @@ impl SecurityController<'_> {
         Ok(())
     }
 
-    async fn put(self, term: Term, name: &str, value: &[u8], previous: u64) -> Result<u64, ControlError> {
+    async fn put(self, tenure: Tenure, name: &str, value: &[u8], previous: u64) -> Result<u64, ControlError> {
         let revision = self.control.now_ms().max(previous + 1);
         let row = SecurityRow { name: name.to_owned(), revision, value: value.to_vec() };
-        self.catalogue.put_security(term, &row).await?;
+        self.catalogue.put_security(tenure, &row).await?;
         Ok(revision)
     }
 }

@@ -194,7 +194,7 @@ impl Simulation {
         self.call(async move |control| {
             let lock = control.catalogue.lock().await?;
             for row in &rows {
-                control.registry().put_node(lock.term, row.clone()).await?;
+                control.registry().put_node(lock.tenure, row.clone()).await?;
             }
             Ok(rows.iter().map(|row| row.id).collect())
         })

@@ -12,7 +12,7 @@
 
 pub(crate) mod requests;
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::commands::{self, Command};
 use crate::control::controller;
 use crate::drop_guard::DropGuard;
@@ -37,7 +37,7 @@ controller! {
 
 impl SplitController<'_> {
     /// Resumes all planned splits.
-    pub(crate) fn resume_splits(self, term: Term, tables: &[TableRow], partitions: &[PartitionRow]) {
+    pub(crate) fn resume_splits(self, tenure: Tenure, tables: &[TableRow], partitions: &[PartitionRow]) {
         for row in partitions {
             let Some(split) = &row.split else { continue };
             // Deleting a table also drops the children, unless they remain for its streams.
@@ -46,7 +46,7 @@ impl SplitController<'_> {
                     && (table.status == TableStatus::Active || table.features.stream.is_some())
             };
             if let Some(table) = tables.iter().find(is_open) {
-                self.split_in_background(term, &table.name, row.id, split, None);
+                self.split_in_background(tenure, &table.name, row.id, split, None);
             }
         }
     }
@@ -54,7 +54,7 @@ impl SplitController<'_> {
     /// Starts a planned split. The caller may already hold the group lock.
     fn split_in_background(
         self,
-        term: Term,
+        tenure: Tenure,
         table: &str,
         id: PartitionId,
         split: &PlannedSplit,
@@ -66,14 +66,14 @@ impl SplitController<'_> {
         self.splits.begin(children);
         self.runtime.spawn(async move {
             let _end = (control.begin_work(), DropGuard(|| control.splits.end(children)));
-            control.splits().drive_split(term, &table, id, children, hold).await;
+            control.splits().drive_split(tenure, &table, id, children, hold).await;
         });
     }
 
     /// Retries a planned split until it completes, or a new catalogue leader takes it over.
     async fn drive_split(
         self,
-        term: Term,
+        tenure: Tenure,
         table: &str,
         id: PartitionId,
         children: [PartitionId; 2],
@@ -81,8 +81,8 @@ impl SplitController<'_> {
     ) {
         let (mut failures, mut pause) = (0, COMMAND_BACKOFF);
         let retry = self.control.shard.health().retry(Job::Split, id);
-        while let Err(error) = self.try_split(term, table, id, hold.take()).await {
-            if self.control.is_closing() || self.catalogue.check(term).is_err() {
+        while let Err(error) = self.try_split(tenure, table, id, hold.take()).await {
+            if self.control.is_closing() || self.catalogue.check(tenure).is_err() {
                 return;
             }
             retry.failed(&error);
@@ -99,7 +99,7 @@ impl SplitController<'_> {
     /// Sends the split command once. If the children exist, writes their rows.
     async fn try_split(
         self,
-        term: Term,
+        tenure: Tenure,
         table: &str,
         id: PartitionId,
         hold: Option<GroupGuard>,
@@ -110,15 +110,15 @@ impl SplitController<'_> {
         let _hold = hold.ok_or_else(|| waiting(&row, "its membership is changing"))?;
         let children = self.send_split(&row, &split).await?;
         let lock = self.catalogue.lock_table(table).await?;
-        self.catalogue.check(term)?;
+        self.catalogue.check(tenure)?;
         if self.pending_split(table, id).await?.is_none() {
             return Ok(());
         }
         assert!(self.control.changes.is_busy(id), "a split excludes healing, moves and deletion");
-        self.catalogue.part(term, id, &children).await?;
+        self.catalogue.part(tenure, id, &children).await?;
         drop(lock);
         tracing::info!("partition {id} is split into {} and {}", split.left, split.right);
-        self.settle_children_in_background(term, children);
+        self.settle_children_in_background(tenure, children);
         Ok(())
     }
 
@@ -172,16 +172,16 @@ impl SplitController<'_> {
     }
 
     /// Ensures that each core has its replicas of both children, then separates their leaders.
-    fn settle_children_in_background(self, term: Term, children: [PartitionRow; 2]) {
+    fn settle_children_in_background(self, tenure: Tenure, children: [PartitionRow; 2]) {
         let control = Rc::clone(self.control);
         self.runtime.spawn(async move {
             let _end = control.begin_work();
             let completed =
-                all(children.iter().map(|half| control.groups().complete_group(term, half))).await;
+                all(children.iter().map(|half| control.groups().complete_group(tenure, half))).await;
             if completed.iter().any(Result::is_err) {
-                control.groups().complete_in_background(term);
+                control.groups().complete_in_background(tenure);
             }
-            if let Err(error) = control.splits().move_leader(term, &children[1]).await {
+            if let Err(error) = control.splits().move_leader(tenure, &children[1]).await {
                 // Placement eventually balances leaders.
                 tracing::debug!(%error, "both child partitions are led by the same core");
             }
@@ -190,7 +190,7 @@ impl SplitController<'_> {
 
     /// Transfers a new child's leadership to the member on the least loaded core. Until then both children are led
     /// where the parent was. With a leader zone, placement separates them within that zone instead.
-    async fn move_leader(self, term: Term, child: &PartitionRow) -> Result<(), StepError> {
+    async fn move_leader(self, tenure: Tenure, child: &PartitionRow) -> Result<(), StepError> {
         if self.catalogue.view().await?.leader_zone(child.table, |_| true).is_some() {
             return Ok(());
         }
@@ -209,7 +209,7 @@ impl SplitController<'_> {
         let hold = self.control.groups().hold(child.id, None);
         let hold = hold.ok_or_else(|| waiting(child, "its membership is changing"))?;
         let command = Command::Lead(PassLead { partition: child.id, generation: child.generation, to });
-        self.control.groups().execute(term, child, &command, &hold).await
+        self.control.groups().execute(tenure, child, &command, &hold).await
     }
 }
 

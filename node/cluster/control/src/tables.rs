@@ -13,7 +13,7 @@ pub(crate) mod settings;
 pub(crate) mod streams;
 
 use crate::background::Completion;
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::control::{Control, controller};
 use crate::error::{ControlError, StepError};
 use crate::replicas::SharedChange;
@@ -111,7 +111,7 @@ impl TableController<'_> {
             self.require_vector_support().await?;
         }
         let lock = self.catalogue.lock_table(&table.name).await?;
-        let term = lock.term;
+        let tenure = lock.tenure;
         // A backup may come from a cluster with other zones.
         if content.is_none() {
             self.check_leader_zone(&table).await?;
@@ -124,22 +124,24 @@ impl TableController<'_> {
             Some(row) => return Err(ControlError::InUse { name: row.name, status: row.status }),
         }
         let writes = async {
-            let mut rows = self.control.indexes().lay_out_indexes(term, &mut table, capacity).await?;
+            let mut rows = self.control.indexes().lay_out_indexes(tenure, &mut table, capacity).await?;
             let (table, partitions) = match content {
-                Some(content) => self.control.restores().lay_out_content(term, table, content).await?,
-                None => self.lay_out(term, table, None).await?,
+                Some(content) => self.control.restores().lay_out_content(tenure, table, content).await?,
+                None => self.lay_out(tenure, table, None).await?,
             };
             rows.push(table.clone());
             self.catalogue.commit_with_next_write();
             match security {
-                None => self.catalogue.put_tables(term, &rows).await?,
-                Some(security) => self.catalogue.put_tables_with(term, &rows, &security.rows(&table)).await?,
+                None => self.catalogue.put_tables(tenure, &rows).await?,
+                Some(security) => {
+                    self.catalogue.put_tables_with(tenure, &rows, &security.rows(&table)).await?
+                }
             }
             Ok((table, partitions))
         };
-        let (table, partitions) = self.or_sweep(term, writes).await?;
+        let (table, partitions) = self.or_sweep(tenure, writes).await?;
         drop(lock);
-        let finished = self.finish_in_background(term, table.clone(), partitions);
+        let finished = self.finish_in_background(tenure, table.clone(), partitions);
         let is_made = self.is_finished(finished, began_ns, max_wait).await;
         let table = if is_made { activated(table) } else { table };
         Ok(encode_item(&table.to_attributes()))
@@ -175,9 +177,9 @@ impl TableController<'_> {
         }
         table.settings.change(settings, now_ms);
         self.change_regional(&mut table, request).await?;
-        let hidden = self.change_features(lock.term, &mut table, full, capacity).await?;
+        let hidden = self.change_features(lock.tenure, &mut table, full, capacity).await?;
         self.catalogue.commit_with_next_write();
-        self.commit_change(lock.term, &old, table, hidden).await
+        self.commit_change(lock.tenure, &old, table, hidden).await
     }
 
     /// Updates the settings that each replica of a global table has for itself.
@@ -202,7 +204,7 @@ impl TableController<'_> {
     /// holds the table lock.
     pub(crate) async fn commit_change(
         self,
-        term: Term,
+        tenure: Tenure,
         old: &TableRow,
         mut table: TableRow,
         mut rows: Vec<TableRow>,
@@ -212,16 +214,16 @@ impl TableController<'_> {
             stream.since = table.version;
         }
         rows.push(table.clone());
-        self.or_sweep(term, self.control.streams().put_tables(term, &rows, &old.features)).await?;
+        self.or_sweep(tenure, self.control.streams().put_tables(tenure, &rows, &old.features)).await?;
         let needs_update = |row: &&TableRow| row.id != table.id && row.status == TableStatus::Active;
         for index in rows.iter().filter(needs_update) {
-            self.propagate_settings_in_background(term, index);
+            self.propagate_settings_in_background(tenure, index);
         }
         if table.features.global != old.features.global {
-            self.control.indexes().advance_in_background(term, &table);
+            self.control.indexes().advance_in_background(tenure, &table);
             return Ok((table, None));
         }
-        let acked = is_new.then(|| self.propagate_settings_in_background(term, &table));
+        let acked = is_new.then(|| self.propagate_settings_in_background(tenure, &table));
         Ok((table, acked))
     }
 
@@ -273,9 +275,9 @@ impl TableController<'_> {
             return Box::pin(self.control.replicas().delete_table(table, max_wait)).await;
         }
         self.catalogue.commit_with_next_write();
-        let table = self.mark_deleting(lock.term, table).await?;
+        let table = self.mark_deleting(lock.tenure, table).await?;
         let stored = encode_item(&table.to_attributes());
-        let finished = self.finish_in_background(lock.term, table, Vec::new());
+        let finished = self.finish_in_background(lock.tenure, table, Vec::new());
         drop(lock);
         self.is_finished(finished, began_ns, max_wait).await;
         Ok(stored)
@@ -283,19 +285,23 @@ impl TableController<'_> {
 
     /// Marks a table and its indexes for deletion and returns its row. The caller holds the table lock and then starts
     /// the deletion.
-    pub(crate) async fn mark_deleting(self, term: Term, table: TableRow) -> Result<TableRow, ControlError> {
+    pub(crate) async fn mark_deleting(
+        self,
+        tenure: Tenure,
+        table: TableRow,
+    ) -> Result<TableRow, ControlError> {
         let table = TableRow { status: TableStatus::Deleting, ..table };
         let mut rows = self.control.indexes().indexes_of(&table).await?;
         rows.iter_mut().for_each(|index| index.status = TableStatus::Deleting);
         rows.push(table.clone());
-        self.control.streams().put_tables(term, &rows, &table.features).await?;
+        self.control.streams().put_tables(tenure, &rows, &table.features).await?;
         Ok(table)
     }
 
     /// Reconciles the shards with a table's row, then updates the row. The returned receiver signals completion.
     pub(crate) fn finish_in_background(
         self,
-        term: Term,
+        tenure: Tenure,
         table: TableRow,
         partitions: Vec<PartitionRow>,
     ) -> Completion {
@@ -303,20 +309,20 @@ impl TableController<'_> {
         let what = format!("table {}, {}", table.name, table.status.name());
         let partitions: Vec<_> = partitions.into_iter().map(Rc::new).collect();
         let work = Rc::new((table, partitions, Cell::new(Some(sender))));
-        self.control.in_background(term, what, move |control| {
+        self.control.in_background(tenure, what, move |control| {
             let work = Rc::clone(&work);
             async move {
-                match control.tables().finish(term, &work.0, &work.1).await {
+                match control.tables().finish(tenure, &work.0, &work.1).await {
                     Err(StepError::Lost(_)) => {
                         if let Some((table, partitions)) =
-                            control.tables().lay_out_again(term, &work.0).await?
+                            control.tables().lay_out_again(tenure, &work.0).await?
                         {
-                            control.tables().finish_in_background(term, table, partitions);
+                            control.tables().finish_in_background(tenure, table, partitions);
                         }
                         return Ok(());
                     }
                     Err(StepError::NoContent(reason)) => {
-                        return Ok(control.restores().abort_restore(term, &work.0, reason).await?);
+                        return Ok(control.restores().abort_restore(tenure, &work.0, reason).await?);
                     }
                     finished => finished?,
                 }
@@ -331,20 +337,20 @@ impl TableController<'_> {
     /// Creates or deletes a table according to its row, after its indexes.
     async fn finish(
         self,
-        term: Term,
+        tenure: Tenure,
         table: &TableRow,
         partitions: &[Rc<PartitionRow>],
     ) -> Result<(), StepError> {
         let indexes = table.features.global.iter().map(|index| index_table(&table.name, &index.name));
-        let finished = all(indexes.map(|index| self.control.indexes().finish_index(term, index))).await;
+        let finished = all(indexes.map(|index| self.control.indexes().finish_index(tenure, index))).await;
         finished.into_iter().collect::<Result<(), StepError>>()?;
-        self.finish_one(term, table, partitions).await
+        self.finish_one(tenure, table, partitions).await
     }
 
     /// The same for one table without its indexes.
     async fn finish_one(
         self,
-        term: Term,
+        tenure: Tenure,
         table: &TableRow,
         partitions: &[Rc<PartitionRow>],
     ) -> Result<(), StepError> {
@@ -357,48 +363,48 @@ impl TableController<'_> {
                 let (table, incomplete) = if partitions.iter().any(has_content) {
                     // Do not block other tables during the restore.
                     drop(one.take());
-                    loaded = self.control.restores().load(term, table).await?;
+                    loaded = self.control.restores().load(tenure, table).await?;
                     (&loaded, Vec::new())
                 } else {
-                    (table, self.control.groups().create_groups(term, partitions).await?)
+                    (table, self.control.groups().create_groups(tenure, partitions).await?)
                 };
-                let written = incomplete.iter().map(|row| self.catalogue.put_partition(term, row));
+                let written = incomplete.iter().map(|row| self.catalogue.put_partition(tenure, row));
                 all(written).await.into_iter().collect::<Result<(), _>>()?;
                 if table.features.is_none() {
                     let active = activated(table.clone());
-                    self.catalogue.put_table(term, &active).await?;
-                    self.propagate_settings_in_background(term, &active);
+                    self.catalogue.put_table(tenure, &active).await?;
+                    self.propagate_settings_in_background(tenure, &active);
                 }
                 if !incomplete.is_empty() {
-                    self.control.groups().complete_in_background(term);
+                    self.control.groups().complete_in_background(tenure);
                 }
                 if !table.features.is_none() {
                     // Do not block other tables while the groups elect leaders.
                     drop(one.take());
-                    self.activate_when_propagated(term, table).await?;
+                    self.activate_when_propagated(tenure, table).await?;
                 }
             }
-            TableStatus::Deleting => self.control.cleanup().remove_table(term, table).await?,
+            TableStatus::Deleting => self.control.cleanup().remove_table(tenure, table).await?,
         }
         Ok(())
     }
 
     /// Activates a table once all its partitions have its features, so that no write misses its derived rows.
-    async fn activate_when_propagated(self, term: Term, table: &TableRow) -> Result<(), StepError> {
+    async fn activate_when_propagated(self, tenure: Tenure, table: &TableRow) -> Result<(), StepError> {
         let (id, name) = (table.id, Rc::<str>::from(table.name.as_str()));
         let what = format!("index, stream and TTL settings of table {name}");
         let open = move |control: Rc<Control>| {
             let name = Rc::clone(&name);
-            async move { control.tables().propagate_and_activate(term, id, &name).await }
+            async move { control.tables().propagate_and_activate(tenure, id, &name).await }
         };
-        if self.control.until_done(term, &what, open).await {
+        if self.control.until_done(tenure, &what, open).await {
             Ok(())
         } else {
             Err(StepError::Waiting(format!("{what}: left to the next catalogue leader")))
         }
     }
 
-    async fn propagate_and_activate(self, term: Term, id: TableId, name: &str) -> Result<(), StepError> {
+    async fn propagate_and_activate(self, tenure: Tenure, id: TableId, name: &str) -> Result<(), StepError> {
         let is_made = |table: &TableRow| table.id == id && table.status == TableStatus::Creating;
         let Some(table) = self.catalogue.table(name).await?.filter(is_made) else { return Ok(()) };
         let active = activated(table.clone());
@@ -408,10 +414,12 @@ impl TableController<'_> {
         if self.catalogue.table(name).await? != Some(table) {
             return Err(StepError::Waiting(format!("table {name} was modified concurrently")));
         }
-        self.catalogue.put_table(term, &active).await?;
-        self.catalogue.put_settings_ack(term, SettingsAckRow { table: id, version: active.version }).await?;
+        self.catalogue.put_table(tenure, &active).await?;
+        self.catalogue
+            .put_settings_ack(tenure, SettingsAckRow { table: id, version: active.version })
+            .await?;
         if has_index_in_flight(&active) {
-            self.control.indexes().advance_in_background(term, &active);
+            self.control.indexes().advance_in_background(tenure, &active);
         }
         Ok(())
     }

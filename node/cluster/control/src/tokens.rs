@@ -1,6 +1,6 @@
 //! Runs requests with [tokens](crate::catalogue::tokens), and expires the tokens.
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::catalogue::tokens::Once;
 use crate::control::{Control, controller};
 use crate::error::{ControlError, StepError};
@@ -45,10 +45,10 @@ impl TokenController<'_> {
 
     /// Has all present tokens deleted in time. If this member does not lead, the next leader does that.
     pub(crate) fn expire_in_background(self) {
-        let Ok(term) = self.catalogue.term() else { return };
-        let work = move |control: Rc<Control>| async move { control.tokens().expire(term).await };
+        let Ok(tenure) = self.catalogue.tenure() else { return };
+        let work = move |control: Rc<Control>| async move { control.tokens().expire(tenure).await };
         self.control.background_task(
-            term,
+            tenure,
             |control| control.tokens().token_expiry,
             "deleting expired request tokens",
             work,
@@ -57,14 +57,14 @@ impl TokenController<'_> {
 
     /// Lists the tokens, and deletes them one retention period later. No wall clock is involved, so no jump of one can
     /// expire a token early.
-    async fn expire(self, term: Term) -> Result<(), StepError> {
-        self.catalogue.check(term)?;
+    async fn expire(self, tenure: Tenure) -> Result<(), StepError> {
+        self.catalogue.check(tenure)?;
         let keys = self.catalogue.token_keys().await?;
         if keys.is_empty() || self.catalogue.sleep_while_leading(Duration::from_nanos(OUTCOME_TTL_NS)).await {
             return Ok(());
         }
         for keys in keys.chunks(DELETIONS_PER_ENTRY_MAX) {
-            self.catalogue.delete_all(term, keys).await?;
+            self.catalogue.delete_all(tenure, keys).await?;
         }
         Ok(())
     }

@@ -29,21 +29,21 @@ impl UserController<'_> {
                 if present.is_some() {
                     return Err(ControlError::UserExists(name.to_owned()));
                 }
-                self.catalogue.put_user(lock.term, &UserRow::new(name, access_key(key, now_ms)?)).await
+                self.catalogue.put_user(lock.tenure, &UserRow::new(name, access_key(key, now_ms)?)).await
             }
             ArchivedUserAction::Rotate(key) => {
                 let mut user = present.ok_or_else(|| ControlError::UserNotFound(name.to_owned()))?;
                 user.keys.insert(0, access_key(key, now_ms)?);
                 user.keys.truncate(ACCESS_KEYS_MAX);
-                self.catalogue.put_user(lock.term, &user).await
+                self.catalogue.put_user(lock.tenure, &user).await
             }
             ArchivedUserAction::Replace(key) => {
                 let mut user = present.ok_or_else(|| ControlError::UserNotFound(name.to_owned()))?;
                 user.keys = vec![access_key(key, now_ms)?];
-                self.catalogue.put_user(lock.term, &user).await
+                self.catalogue.put_user(lock.tenure, &user).await
             }
             ArchivedUserAction::Delete => match present {
-                Some(_) => self.catalogue.delete_user(lock.term, name, now_ms).await,
+                Some(_) => self.catalogue.delete_user(lock.tenure, name, now_ms).await,
                 None => Err(ControlError::UserNotFound(name.to_owned())),
             },
         }
@@ -56,7 +56,7 @@ impl UserController<'_> {
         let Some(mut user) = self.catalogue.user(name).await? else { return Ok(()) };
         let Some(key) = user.keys.iter_mut().find(|key| key.id == resealed.id) else { return Ok(()) };
         key.sealed_secret = resealed.sealed_secret;
-        self.catalogue.put_user(lock.term, &user).await
+        self.catalogue.put_user(lock.tenure, &user).await
     }
 
     /// See [`crate::Control::set_user`].
@@ -79,7 +79,7 @@ impl UserController<'_> {
         if let Some(pass) = request.pass.as_ref() {
             user.pass = Some(*pass);
         }
-        self.catalogue.put_user(lock.term, &user).await
+        self.catalogue.put_user(lock.tenure, &user).await
     }
 }
 

@@ -1,6 +1,6 @@
 //! The requests with a token that are running on this leader.
 
-use super::term::Term;
+use super::tenure::Tenure;
 use crate::drop_guard::DropGuard;
 use evenkeel_wire::control_token::StepToken;
 use std::cell::{Cell, RefCell};
@@ -13,8 +13,8 @@ use tokio::sync::Notify;
 /// One attempt of a step.
 pub(super) struct Attempt {
     pub token: StepToken,
-    /// The term in which the step had no record. A later leader may have committed another attempt.
-    pub term: Term,
+    /// The tenure in which the step had no record. A later leader may have committed another attempt.
+    pub tenure: Tenure,
     pub stage: Cell<Stage>,
 }
 

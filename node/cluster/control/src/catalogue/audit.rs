@@ -9,7 +9,7 @@
 //! request that runs in [`Catalogue::audited`] gets its event into the entry of its change, whichever rows that writes.
 
 use super::tokens::tokens_prefix;
-use super::{Catalogue, PendingEvent, ProposedHead, RowChange, Term};
+use super::{Catalogue, PendingEvent, ProposedHead, RowChange, Tenure};
 use crate::error::ControlError;
 use evenkeel_audit::{Event, Head, Identity, Trail};
 use evenkeel_host::Runtime;
@@ -46,11 +46,11 @@ impl Catalogue {
     }
 
     pub async fn append_audit(&self, mut events: Vec<Event>) -> Result<(), ControlError> {
-        let term = self.term()?;
+        let tenure = self.tenure()?;
         for trail in Trail::ALL {
             let events: Vec<Event> = events.extract_if(.., |event| event.trail() == trail).collect();
             if !events.is_empty() {
-                self.append(term, trail, events, Vec::new()).await?;
+                self.append(tenure, trail, events, Vec::new()).await?;
             }
         }
         Ok(())
@@ -70,10 +70,10 @@ impl Catalogue {
     }
 
     pub async fn set_audit_archived(&self, trail: Trail, last: u64) -> Result<(), ControlError> {
-        let term = self.term()?;
-        let (writer, head) = self.lock_trail(term, trail).await?;
+        let tenure = self.tenure()?;
+        let (writer, head) = self.lock_trail(tenure, trail).await?;
         let head = Head { archived: head.archived.max(last), ..head };
-        self.commit(term, trail, writer, head, Vec::new()).await
+        self.commit(tenure, trail, writer, head, Vec::new()).await
     }
 
     /// Who sent the running request, until its first change.
@@ -101,32 +101,32 @@ impl Catalogue {
     }
 
     /// Writes or deletes rows atomically, together with the running request's event and token.
-    pub(crate) async fn write_all(&self, term: Term, changes: &[RowChange]) -> Result<(), ControlError> {
+    pub(crate) async fn write_all(&self, tenure: Tenure, changes: &[RowChange]) -> Result<(), ControlError> {
         let token = Box::pin(self.take_token_row(changes)).await?;
         let with_token = token.map(|row| [changes, &[row]].concat());
         let changes = with_token.as_deref().unwrap_or(changes);
         // A table's row follows those of its indexes.
         let audited = changes.iter().rev().find_map(|change| Some((change, self.event_for(&change.0)?)));
         let Some(((key, new), (pending, mut event))) = audited else {
-            return Ok(self.partition.write_pipelined(changes, term.0, Box::new(|| ())).await?);
+            return Ok(self.partition.write_pipelined(changes, tenure.0, Box::new(|| ())).await?);
         };
         let attributes = |stored: Option<&[u8]>| {
             stored.and_then(|stored| self.decode(key, stored, |row| Ok(row.clone())).ok()).unwrap_or_default()
         };
         event.add_change(&attributes(self.partition.get(key).await?.as_deref()), &attributes(new.as_deref()));
-        Box::pin(self.append(term, Trail::Management, vec![event], changes.to_vec())).await?;
+        Box::pin(self.append(tenure, Trail::Management, vec![event], changes.to_vec())).await?;
         pending.take();
         Ok(())
     }
 
     async fn append(
         &self,
-        term: Term,
+        tenure: Tenure,
         trail: Trail,
         events: Vec<Event>,
         mut changes: Vec<RowChange>,
     ) -> Result<(), ControlError> {
-        let ((writer, mut head), mut lines) = (self.lock_trail(term, trail).await?, String::new());
+        let ((writer, mut head), mut lines) = (self.lock_trail(tenure, trail).await?, String::new());
         for event in events {
             lines += &head.append(trail, &event.encode());
             self.runtime.yield_if_due().await;
@@ -142,17 +142,17 @@ impl Catalogue {
             }
         }
         changes.push(put(&row_name(trail, head.last), lines));
-        self.commit(term, trail, writer, head, changes).await
+        self.commit(tenure, trail, writer, head, changes).await
     }
 
     async fn lock_trail(
         &self,
-        term: Term,
+        tenure: Tenure,
         trail: Trail,
     ) -> Result<(MutexGuard<'_, ProposedHead>, Head), ControlError> {
         let writer = self.trails.writers[trail as usize].lock().await;
         let head = match &*writer {
-            Some((proposed_in, head)) if *proposed_in == term => head.clone(),
+            Some((proposed_in, head)) if *proposed_in == tenure => head.clone(),
             _ => self.head(trail).await?,
         };
         Ok((writer, head))
@@ -161,7 +161,7 @@ impl Catalogue {
     /// Writes the changes and the trail's new head in one entry.
     async fn commit(
         &self,
-        term: Term,
+        tenure: Tenure,
         trail: Trail,
         mut writer: MutexGuard<'_, ProposedHead>,
         head: Head,
@@ -169,10 +169,10 @@ impl Catalogue {
     ) -> Result<(), ControlError> {
         changes.push(put(&trail.to_string(), head.encode()));
         let unlock = Box::new(move || {
-            *writer = Some((term, head));
+            *writer = Some((tenure, head));
             drop(writer);
         });
-        Ok(self.partition.write_pipelined(&changes, term.0, unlock).await?)
+        Ok(self.partition.write_pipelined(&changes, tenure.0, unlock).await?)
     }
 
     pub async fn head(&self, trail: Trail) -> Result<Head, ControlError> {

@@ -1,6 +1,6 @@
 //! Allocates the ids of tables and partitions, in batches.
 
-use super::{Catalogue, Ids, Term};
+use super::{Catalogue, Ids, Tenure};
 use crate::error::ControlError;
 use evenkeel_model::catalogue::SequenceRow;
 
@@ -12,15 +12,15 @@ const IDS_LOST_MAX: u64 = 1 << 32;
 
 impl Catalogue {
     /// Allocates `count` consecutive unused ids and returns the first.
-    pub(crate) async fn take_ids(&self, term: Term, count: u64) -> Result<u64, ControlError> {
+    pub(crate) async fn take_ids(&self, tenure: Tenure, count: u64) -> Result<u64, ControlError> {
         let lost = if self.may_have_lost_ids() { IDS_LOST_MAX } else { 0 };
-        self.ids.lock().await.take(self, term, count, lost).await
+        self.ids.lock().await.take(self, tenure, count, lost).await
     }
 
     /// Whether the catalogue's only replica has lost writes. Partitions it has forgotten may then still exist on their
     /// shards under their ids.
     fn may_have_lost_ids(&self) -> bool {
-        let is_only = self.partition().redirect().members.places.len() == 1;
+        let is_only = self.partition().redirect().members.addresses.len() == 1;
         is_only && self.shard.may_lack_replicas()
     }
 }
@@ -29,16 +29,16 @@ impl Ids {
     async fn take(
         &mut self,
         catalogue: &Catalogue,
-        term: Term,
+        tenure: Tenure,
         count: u64,
         lost: u64,
     ) -> Result<u64, ControlError> {
-        if self.term != Some(term) || self.left < count {
+        if self.tenure != Some(tenure) || self.left < count {
             let last = catalogue.sequence().await?.last + lost;
-            assert!(self.term != Some(term) || last + 1 >= self.next + self.left, "ids are never reused");
+            assert!(self.tenure != Some(tenure) || last + 1 >= self.next + self.left, "ids are never reused");
             let taken = IDS_AT_ONCE.max(count);
-            catalogue.put_sequence(term, SequenceRow { last: last + taken }).await?;
-            *self = Ids { term: Some(term), next: last + 1, left: taken };
+            catalogue.put_sequence(tenure, SequenceRow { last: last + taken }).await?;
+            *self = Ids { tenure: Some(tenure), next: last + 1, left: taken };
         }
         let first = self.next;
         assert!(first > 0, "id 0 is the catalogue's");

@@ -1,9 +1,9 @@
 //! Catalogue locks: changes to differently named tables run concurrently, all others exclusively.
 //!
-//! While a lock is held, the rows that its holder has read do not change, and all its writes belong to the term in
+//! While a lock is held, the rows that its holder has read do not change, and all its writes belong to the tenure in
 //! which it was acquired.
 
-use super::term::Term;
+use super::tenure::Tenure;
 use crate::table_spec::table_of;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use tokio::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -19,8 +19,8 @@ pub(crate) struct CatalogueLocks {
 
 /// A lock guard for the entire catalogue or for one table.
 pub(crate) struct CatalogueGuard<'a> {
-    /// The leader term of all operations under this lock.
-    pub term: Term,
+    /// The tenure of all operations under this lock.
+    pub tenure: Tenure,
     pub(super) _held: LockScope<'a>,
 }
 

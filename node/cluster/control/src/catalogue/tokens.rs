@@ -8,7 +8,7 @@
 //! loses the other. These are ordinary rows, which earlier releases replicate and never read.
 
 use super::attempts::{Attempt, Stage};
-use super::{Catalogue, RowChange, Term};
+use super::{Catalogue, RowChange, Tenure};
 use crate::error::ControlError;
 use evenkeel_model::catalogue::{RowError, tables_prefix};
 use evenkeel_model::key::{collection_prefix, encode_key, sort_prefix};
@@ -43,7 +43,7 @@ impl Catalogue {
         request: impl Future<Output = Result<T, ControlError>>,
     ) -> Result<Once<T>, ControlError> {
         let _lock = self.attempts.lock(token.token).await;
-        let term = self.term()?;
+        let tenure = self.tenure()?;
         let steps = self.steps(token.token).await?;
         if let Some(outcome) = steps.outcome(token.step) {
             return Ok(Once::Repeated(outcome.to_vec()));
@@ -51,7 +51,7 @@ impl Catalogue {
         if steps.outcome(Step::RESPONSE).is_some() {
             return Err(ControlError::Invalid("another attempt of this request has its response".to_owned()));
         }
-        let attempt = Attempt { token, term, stage: Cell::new(Stage::Preparing) };
+        let attempt = Attempt { token, tenure, stage: Cell::new(Stage::Preparing) };
         self.attempts.scope(attempt, request).await.map(Once::Executed)
     }
 
@@ -71,11 +71,11 @@ impl Catalogue {
     pub async fn record_step(&self, request: &RecordStep) -> Result<RecordedSteps, ControlError> {
         let RecordStep { token, step, ref outcome, expected_count } = *request;
         let _lock = self.attempts.lock(token).await;
-        let term = self.term()?;
+        let tenure = self.tenure()?;
         let mut steps = self.steps(token).await?;
         let is_recorded = steps.outcome(step).is_some() || steps.outcome(Step::RESPONSE).is_some();
         if !is_recorded && expected_count.is_none_or(|count| count == steps.count()) {
-            self.write_all(term, &[put(StepToken { token, step }, outcome.clone())]).await?;
+            self.write_all(tenure, &[put(StepToken { token, step }, outcome.clone())]).await?;
             steps.0.push((step, outcome.clone()));
         }
         Ok(steps)
@@ -96,7 +96,7 @@ impl Catalogue {
             return;
         }
         // The request has succeeded, and an error would tell its sender otherwise.
-        if let Err(error) = self.write_all(attempt.term, &[put(attempt.token, outcome)]).await {
+        if let Err(error) = self.write_all(attempt.tenure, &[put(attempt.token, outcome)]).await {
             tracing::debug!(%error, "cannot record the token of a request");
         }
     }
@@ -112,7 +112,7 @@ impl Catalogue {
     ) -> Result<Option<RowChange>, ControlError> {
         let attempt = self.attempts.current().filter(|attempt| attempt.stage.get() == Stage::Committing);
         let Some(attempt) = attempt else { return Ok(None) };
-        self.check(attempt.term)?;
+        self.check(attempt.tenure)?;
         attempt.stage.set(Stage::Recorded);
         // A table's row follows those of its indexes.
         let tables = tables_prefix();
@@ -130,9 +130,9 @@ impl Catalogue {
     }
 
     /// Deletes rows in one entry.
-    pub(crate) async fn delete_all(&self, term: Term, keys: &[Vec<u8>]) -> Result<(), ControlError> {
+    pub(crate) async fn delete_all(&self, tenure: Tenure, keys: &[Vec<u8>]) -> Result<(), ControlError> {
         let changes: Vec<RowChange> = keys.iter().map(|key| (key.clone(), None)).collect();
-        self.write_all(term, &changes).await
+        self.write_all(tenure, &changes).await
     }
 }
 

@@ -1,9 +1,9 @@
 //! The leader's in-memory view of the table and partition rows, indexed by table and by node.
 //!
-//! It is loaded once per leader term and then follows the applied log entries, so a change costs the same in a catalogue
+//! It is loaded once per tenure and then follows the applied log entries, so a change costs the same in a catalogue
 //! of any size. Each access checks the lease and applies all earlier writes, which makes it a consistent read.
 
-use super::term::Term;
+use super::tenure::Tenure;
 use crate::host::AppliedWrite;
 use crate::slices::Slices;
 use crate::table_spec::table_of;
@@ -31,8 +31,8 @@ pub(crate) enum Subset {
 /// The rows as of one log position.
 #[derive(Default)]
 pub(crate) struct CatalogueView {
-    /// The term in which it was loaded.
-    pub(super) term: Option<Term>,
+    /// The tenure in which it was loaded.
+    pub(super) tenure: Option<Tenure>,
     /// Writes that it does not show yet. They are kept here because a reader may be cancelled.
     pub(super) pending: VecDeque<AppliedWrite>,
     pub(super) table_ids: BTreeMap<Vec<u8>, TableId>,

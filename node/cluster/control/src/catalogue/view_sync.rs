@@ -1,7 +1,7 @@
 //! Keeps the [`CatalogueView`] current, and serves reads from it.
 
 use super::view::{CatalogueView, Subset};
-use super::{Catalogue, Term, catalogue_name};
+use super::{Catalogue, Tenure, catalogue_name};
 use crate::error::ControlError;
 use crate::limits::DIRTY_KEYS_MAX;
 use crate::slices::Slices;
@@ -16,38 +16,38 @@ impl Catalogue {
         let mut view = self.view.lock().await;
         loop {
             self.partition.confirm_lease().await?;
-            let term = self.term()?;
-            match self.partition.take_writes().filter(|_| view.term == Some(term)) {
+            let tenure = self.tenure()?;
+            match self.partition.take_writes().filter(|_| view.tenure == Some(tenure)) {
                 Some(writes) => break view.pending.extend(writes),
-                None => self.load(&mut view, term).await?,
+                None => self.load(&mut view, tenure).await?,
             }
         }
         while let Some((key, stored)) = view.pending.pop_front() {
-            self.apply(&mut view, &key, stored.as_deref()).inspect_err(|_| view.term = None)?;
+            self.apply(&mut view, &key, stored.as_deref()).inspect_err(|_| view.tenure = None)?;
             self.runtime.yield_if_due().await;
         }
         self.partition_count.set(view.partitions.len());
         Ok(view)
     }
 
-    /// Frees the view of a term that has ended.
-    pub(crate) async fn release_view(&self, term: Term) {
+    /// Frees the view of a tenure that has ended.
+    pub(crate) async fn release_view(&self, tenure: Tenure) {
         let mut view = self.view.lock().await;
-        if view.term.is_none_or(|loaded| loaded == term) {
+        if view.tenure.is_none_or(|loaded| loaded == tenure) {
             self.partition.watch_writes(0);
             view.clear(Slices::new(&self.runtime)).await;
         }
     }
 
     /// Reads all rows. The writes made meanwhile must be applied afterwards.
-    async fn load(&self, view: &mut CatalogueView, term: Term) -> Result<(), ControlError> {
+    async fn load(&self, view: &mut CatalogueView, tenure: Tenure) -> Result<(), ControlError> {
         view.clear(Slices::new(&self.runtime)).await;
         self.partition.watch_writes(DIRTY_KEYS_MAX);
         let add_table = |row: TableRow| view.set_table(&table_key(&row.name), Some(row));
         self.scan(tables_prefix(), TableRow::from_attributes, add_table).await?;
         let add_partition = |row: PartitionRow| view.set_partition(row.id, Some(row));
         self.scan(partitions_prefix(), PartitionRow::from_attributes, add_partition).await?;
-        view.term = Some(term);
+        view.tenure = Some(tenure);
         Ok(())
     }
 

@@ -6,7 +6,7 @@
 
 use super::GroupController;
 use crate::agent::reconfiguration::ReconfigureError;
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::commands::Command;
 use crate::control::Control;
 use crate::error::{StepError, waiting};
@@ -44,7 +44,7 @@ impl GroupController<'_> {
     /// Replaces an unrepairable member with a new storage replica, and updates the partition row.
     pub(crate) async fn replace(
         self,
-        term: Term,
+        tenure: Tenure,
         row: &PartitionRow,
         lost: ReplicaDescriptor,
         to: ShardAddr,
@@ -58,13 +58,13 @@ impl GroupController<'_> {
             self.leader_of(row).await?;
         }
         let hold = self.hold(partition, None).ok_or_else(|| waiting(row, "its membership is changing"))?;
-        self.execute(term, row, &command, &hold).await
+        self.execute(tenure, row, &command, &hold).await
     }
 
     /// Runs a command on a group's leader, then updates the partition row.
     pub(crate) async fn execute(
         self,
-        term: Term,
+        tenure: Tenure,
         row: &PartitionRow,
         command: &Command,
         hold: &GroupGuard,
@@ -74,12 +74,12 @@ impl GroupController<'_> {
         loop {
             let error = match self.send_command(row, command).await {
                 Ok(None) => return Ok(()),
-                Ok(Some(members)) => return self.follow(term, row, members.descriptors().collect()).await,
+                Ok(Some(members)) => return self.follow(tenure, row, members.descriptors().collect()).await,
                 Err(error) => error,
             };
             // A command that is still in progress has not failed.
             failures += u32::from(!matches!(error, StepError::Call(CallError::InProgress { .. })));
-            self.catalogue.check(term)?;
+            self.catalogue.check(tenure)?;
             // A split group has no leader, and this lock keeps its children from getting rows.
             let may_be_split = row.split.is_some() && matches!(error, StepError::Waiting(_));
             if failures >= COMMAND_FAILURES_MAX

@@ -3,7 +3,7 @@
 //! A census recounts only the partitions whose row, table, nodes or health reports have changed since the last one.
 
 use super::HealthController;
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::catalogue::view::{CatalogueView, Subset};
 use crate::error::ControlError;
 use crate::limits::{CENSUS_BATCH, CENSUS_INTERVAL};
@@ -50,10 +50,10 @@ impl HealthController<'_> {
 
     /// A census that rests on reports from all running nodes.
     pub(super) async fn current_census(self) -> Result<Rc<Census>, ControlError> {
-        let term = self.catalogue.term()?;
-        self.control.registry().check_ready(term)?;
+        let tenure = self.catalogue.tenure()?;
+        self.control.registry().check_ready(tenure)?;
         self.until_reported().await;
-        self.update_census(term).await
+        self.update_census(tenure).await
     }
 
     /// Takes the replicas that were lost with a drive out of a partition's voters. Describes the partition if it cannot
@@ -128,9 +128,9 @@ impl HealthController<'_> {
 
     /// See [`crate::Control::overview`].
     pub(crate) fn overview(self) -> Option<Overview> {
-        let term = self.catalogue.term().ok()?;
+        let tenure = self.catalogue.tenure().ok()?;
         let counted = self.counted.census.borrow();
-        let (_, census) = counted.as_ref().filter(|(counted_in, _)| *counted_in == term)?;
+        let (_, census) = counted.as_ref().filter(|(counted_in, _)| *counted_in == tenure)?;
         let nodes = self.reports.nodes(self.runtime.now_ns());
         let living = |status: NodeStatus| nodes.iter().filter(|node| node.status == status).count() as u64;
         Some(Overview {
@@ -146,18 +146,18 @@ impl HealthController<'_> {
         self.counted.census.borrow().as_ref().map_or(Vec::new(), |(_, census)| census.urgent.clone())
     }
 
-    /// Takes a periodic census until the term ends, for the metrics, the repair rate and the removal of dead nodes.
-    pub(crate) fn count_in_background(self, term: Term) {
+    /// Takes a periodic census until the tenure ends, for the metrics, the repair rate and the removal of dead nodes.
+    pub(crate) fn count_in_background(self, tenure: Tenure) {
         let control = Rc::clone(self.control);
         self.runtime.spawn(async move {
             control.runtime.set_task_name("census");
             let (_end, retry) = (control.begin_work(), control.retry());
             let mut dead = DeadNodes::default();
-            while !control.is_closing() && control.catalogue.check(term).is_ok() {
+            while !control.is_closing() && control.catalogue.check(tenure).is_ok() {
                 if !control.health().awaits_reports() {
-                    let counted = control.health().update_census(term).await;
+                    let counted = control.health().update_census(tenure).await;
                     let counted = counted.map_err(|error| format!("counting replicas: {error}"));
-                    let retired = control.registry().retire_dead(term, &mut dead).await;
+                    let retired = control.registry().retire_dead(tenure, &mut dead).await;
                     retry.record(
                         &counted.and(retired.map_err(|error| format!("removing dead nodes: {error}"))),
                     );
@@ -166,17 +166,17 @@ impl HealthController<'_> {
                     break;
                 }
             }
-            control.catalogue.release_view(term).await;
+            control.catalogue.release_view(tenure).await;
         });
     }
 
     /// Brings the census up to date.
-    async fn update_census(self, term: Term) -> Result<Rc<Census>, ControlError> {
+    async fn update_census(self, tenure: Tenure) -> Result<Rc<Census>, ControlError> {
         let mut counter = self.counted.counter.lock().await;
         counter.update(self.inputs().await);
         while !self.count_batch(&mut counter).await? {}
-        // The census may be stale if another leader's term has begun.
-        self.catalogue.check(term)?;
+        // The census may be stale if another leader's tenure has begun.
+        self.catalogue.check(tenure)?;
         let census = Rc::new(Census {
             wanted: counter.inputs.wanted,
             totals: counter.tallies.totals.clone(),
@@ -184,7 +184,7 @@ impl HealthController<'_> {
             urgent: counter.tallies.urgent(),
             problems: counter.tallies.problems(self.health),
         });
-        self.counted.census.replace(Some((term, census.clone())));
+        self.counted.census.replace(Some((tenure, census.clone())));
         let mut progress = self.counted.progress.get();
         progress.record(census.totals.missing, self.runtime.now_ns());
         self.counted.progress.set(progress);
@@ -227,7 +227,7 @@ impl HealthController<'_> {
             && self.reports.nodes(self.runtime.now_ns()).iter().all(is_up_or_empty))
     }
 
-    /// Whether every group's leader has confirmed, in this term, that it needs only the members in its row.
+    /// Whether every group's leader has confirmed, in this tenure, that it needs only the members in its row.
     pub(crate) async fn are_groups_settled(self) -> Result<bool, ControlError> {
         let view = self.catalogue.view().await?;
         for row in view.rows(Subset::All) {

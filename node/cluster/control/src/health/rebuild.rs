@@ -72,8 +72,8 @@ impl Candidate {
 impl HealthController<'_> {
     /// See [`crate::Control::rebuild_state`].
     pub(crate) async fn rebuild_state(self, request: &AskRebuild) -> Result<RebuildState, ControlError> {
-        let term = self.catalogue.term()?;
-        self.control.registry().check_ready(term)?;
+        let tenure = self.catalogue.tenure()?;
+        self.control.registry().check_ready(tenure)?;
         self.until_reported().await;
         let known = self.reports.nodes(self.runtime.now_ns());
         let own = known.iter().find(|known| known.row.id == request.node);
@@ -85,7 +85,7 @@ impl HealthController<'_> {
             NodeStatus::Draining => None,
             _ => self.first_awaited(&candidate).await?,
         };
-        self.catalogue.check(term)?;
+        self.catalogue.check(tenure)?;
         let running =
             candidate.peers.keys().copied().filter(|&id| candidate.presence(id) == Presence::Running);
         Ok(RebuildState { awaited, running: running.collect() })

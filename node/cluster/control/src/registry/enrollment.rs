@@ -30,12 +30,12 @@ impl NodeController<'_> {
 
     async fn assign_id(self, node: &NamedNode) -> Result<Enrolled, ControlError> {
         let lock = self.catalogue.lock().await?;
-        self.check_ready(lock.term)?;
+        self.check_ready(lock.tenure)?;
         let rows = self.catalogue.enrollments().await?;
         if node.is_member() {
             if rows.iter().all(|row| row.id != node.address.id) {
                 self.catalogue
-                    .put_enrollment(lock.term, &EnrollmentRow::new(node.address.id, &node.name, 0, None))
+                    .put_enrollment(lock.tenure, &EnrollmentRow::new(node.address.id, &node.name, 0, None))
                     .await?;
             }
             return Ok(Enrolled::As(node.address.id));
@@ -69,7 +69,7 @@ impl NodeController<'_> {
             return Ok(Enrolled::Wait(format!("there is no id above {highest}; set node.id")));
         };
         self.catalogue
-            .put_enrollment(lock.term, &EnrollmentRow::new(id, &node.name, node.nonce, former))
+            .put_enrollment(lock.tenure, &EnrollmentRow::new(id, &node.name, node.nonce, former))
             .await?;
         Ok(Enrolled::As(id))
     }
@@ -81,7 +81,7 @@ impl NodeController<'_> {
     pub(super) async fn predecessor(self, id: NodeId, zone: &str) -> Result<Option<NodeId>, ControlError> {
         let rows = self.catalogue.enrollments().await?;
         let Some(own) = rows.iter().find(|row| row.id == id) else { return Ok(None) };
-        self.check_ready(self.catalogue.term()?)?;
+        self.check_ready(self.catalogue.tenure()?)?;
         if self.reports.recorded_state(id).is_some() {
             return Ok(own.replaces);
         }

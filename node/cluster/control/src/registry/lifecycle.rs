@@ -1,6 +1,6 @@
 //! Node states: persisted on each change, driven by heartbeats, timeouts and operators.
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::error::ControlError;
 use crate::limits::{NODE_CHECK_INTERVAL, NODE_DOWN_AFTER, NODE_SUSPECT_AFTER};
 use crate::placement::is_full;
@@ -26,8 +26,8 @@ impl NodeController<'_> {
         report: &ShardReport,
         health: Option<&ShardHealth>,
     ) -> Result<ShardReportAck, ControlError> {
-        let term = self.catalogue.term()?;
-        self.check_ready(term)?;
+        let tenure = self.catalogue.tenure()?;
+        self.check_ready(tenure)?;
         let id = report.place.node;
         let state = self.reports.recorded_state(id);
         if state == Some(NodeStatus::Gone) {
@@ -51,7 +51,7 @@ impl NodeController<'_> {
         self.control.health.insert(report.place, health, self.runtime.now_ns());
         self.reports.on_report(report, self.runtime.now_ns());
         if state == Some(NodeStatus::Joining) {
-            self.persist_node_states(term, &[id]).await?;
+            self.persist_node_states(tenure, &[id]).await?;
         }
         let map = self.reports.map();
         let is_new = map.version != report.map_version;
@@ -59,35 +59,35 @@ impl NodeController<'_> {
         Ok(ShardReportAck { upto, map: is_new.then(|| ClusterMap::clone(&map)) })
     }
 
-    /// Checks that this member accepts heartbeats in this term.
+    /// Checks that this member accepts heartbeats in this tenure.
     ///
     /// # Errors
     /// It leads, but does not know the nodes yet.
-    pub(crate) fn check_ready(self, term: Term) -> Result<(), ControlError> {
-        if !self.reports.is_for_term(term) {
+    pub(crate) fn check_ready(self, tenure: Tenure) -> Result<(), ControlError> {
+        if !self.reports.is_for_tenure(tenure) {
             return Err(ReadError::NotLeader(Box::new(self.catalogue.partition().redirect())).into());
         }
         Ok(())
     }
 
     /// Starts accepting heartbeats, with the nodes in the catalogue.
-    pub(crate) fn begin_reports(self, term: Term, rows: Vec<NodeRow>) {
-        self.reports.begin(term, rows, self.runtime.now_ns());
+    pub(crate) fn begin_reports(self, tenure: Tenure, rows: Vec<NodeRow>) {
+        self.reports.begin(tenure, rows, self.runtime.now_ns());
         self.rebuild_map();
         let control = Rc::clone(self.control);
         self.runtime.spawn(async move {
             let _end = control.begin_work();
-            control.registry().track_node_states(term).await;
+            control.registry().track_node_states(tenure).await;
         });
     }
 
-    /// Persists node state changes until the term ends.
-    async fn track_node_states(self, term: Term) {
+    /// Persists node state changes until the tenure ends.
+    async fn track_node_states(self, tenure: Tenure) {
         let recording = self.control.retry();
-        while !self.control.is_closing() && self.catalogue.check(term).is_ok() {
+        while !self.control.is_closing() && self.catalogue.check(tenure).is_ok() {
             let nodes: Vec<NodeId> =
                 self.reports.nodes(self.runtime.now_ns()).iter().map(|node| node.row.id).collect();
-            let recorded = self.persist_node_states(term, &nodes).await;
+            let recorded = self.persist_node_states(tenure, &nodes).await;
             recording.record(&recorded.map_err(|error| format!("recording node states: {error}")));
             self.rebuild_map();
             let began_ns = self.runtime.now_ns();
@@ -102,13 +102,13 @@ impl NodeController<'_> {
     }
 
     /// Persists the state changes of these nodes.
-    async fn persist_node_states(self, term: Term, nodes: &[NodeId]) -> Result<(), ControlError> {
+    async fn persist_node_states(self, tenure: Tenure, nodes: &[NodeId]) -> Result<(), ControlError> {
         let next = |id: &NodeId| self.reports.next_node_state(*id, self.runtime.now_ns());
         if !nodes.iter().any(|id| next(id).is_some()) {
             return Ok(());
         }
         let lock = self.catalogue.lock().await?;
-        self.catalogue.check(term)?;
+        self.catalogue.check(tenure)?;
         for id in nodes {
             let known = self.reports.node(*id, self.runtime.now_ns());
             // Another task may have written it meanwhile.
@@ -119,32 +119,32 @@ impl NodeController<'_> {
                 }
                 _ => tracing::info!("node {id} is {life}"),
             }
-            self.put_node(lock.term, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await?;
+            self.put_node(lock.tenure, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await?;
         }
         Ok(())
     }
 
     /// Writes a node's row and publishes it to the shards.
-    pub(crate) async fn put_node(self, term: Term, row: NodeRow) -> Result<(), ControlError> {
-        self.catalogue.put_node(term, &row).await?;
+    pub(crate) async fn put_node(self, tenure: Tenure, row: NodeRow) -> Result<(), ControlError> {
+        self.catalogue.put_node(tenure, &row).await?;
         self.reports.record_node(row);
         self.rebuild_map();
         Ok(())
     }
 
     fn rebuild_map(self) {
-        let holders = self.catalogue.partition().redirect().members.places;
+        let holders = self.catalogue.partition().redirect().members.addresses;
         self.reports.rebuild_map(holders, self.runtime.now_ns());
     }
 
     /// See [`crate::Control::change_node`].
     pub(crate) async fn change_node(self, id: NodeId, change: NodeChange) -> Result<(), ControlError> {
-        self.check_ready(self.catalogue.term()?)?;
+        self.check_ready(self.catalogue.tenure()?)?;
         let lock = self.catalogue.lock().await?;
-        self.check_ready(lock.term)?;
+        self.check_ready(lock.tenure)?;
         if change == NodeChange::Remove {
             // The lock prevents a concurrent removal that would make this node necessary.
-            self.check_removal(lock.term, id).await?;
+            self.check_removal(lock.tenure, id).await?;
         }
         let known = self.reports.node(id, self.runtime.now_ns());
         let row = known.ok_or(ControlError::NodeNotFound(id))?.row;
@@ -160,7 +160,7 @@ impl NodeController<'_> {
             return Ok(());
         }
         tracing::info!("node {id} is {life}");
-        self.put_node(lock.term, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await
+        self.put_node(lock.tenure, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await
     }
 
     /// See [`crate::Control::drain_nodes`].
@@ -168,7 +168,7 @@ impl NodeController<'_> {
         // The lock prevents two drains from each counting on the other's node.
         let lock = self.catalogue.lock().await?;
         let state = self.control.health().describe_cluster().await?;
-        self.check_ready(lock.term)?;
+        self.check_ready(lock.tenure)?;
         let (known, since_ms) = (self.reports.nodes(self.runtime.now_ns()), self.control.now_ms());
         let full = known.iter().filter(|node| node.shards.iter().all(is_full)).map(|node| node.row.id);
         check_drain(&state, &Vec::from_iter(full), ids).map_err(ControlError::Invalid)?;
@@ -180,7 +180,7 @@ impl NodeController<'_> {
         if rows.is_empty() {
             return Ok(());
         }
-        self.catalogue.put_nodes(lock.term, &rows).await?;
+        self.catalogue.put_nodes(lock.tenure, &rows).await?;
         for row in rows {
             tracing::info!("node {} is {}", row.id, row.life);
             self.reports.record_node(row);
@@ -190,7 +190,7 @@ impl NodeController<'_> {
     }
 
     /// Checks whether a node may be permanently removed.
-    async fn check_removal(self, term: Term, id: NodeId) -> Result<(), ControlError> {
+    async fn check_removal(self, tenure: Tenure, id: NodeId) -> Result<(), ControlError> {
         let known = self.reports.node(id, self.runtime.now_ns());
         let known = known.ok_or(ControlError::NodeNotFound(id))?;
         if known.status == NodeStatus::Gone {
@@ -198,7 +198,7 @@ impl NodeController<'_> {
         }
         self.control.health().until_reported().await;
         let copies = self.control.health().replicas_on(id).await?;
-        self.catalogue.check(term)?;
+        self.catalogue.check(tenure)?;
         // A draining node is never marked as down.
         let is_down =
             known.status == NodeStatus::Down || known.silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64;

@@ -4,7 +4,7 @@
 //! catalogue lists there is checked and, unless intact, replaced in place, group by group. A single-replica partition
 //! is skipped, because no other replica has its data.
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::control::controller;
 use crate::error::{ControlError, StepError, waiting};
 use crate::limits::GROUPS_AT_ONCE;
@@ -34,12 +34,12 @@ controller! {
 impl<'a> RejoinController<'a> {
     /// See [`crate::Control::rejoin`].
     pub(crate) async fn rejoin(self, at: ShardAddr, incarnation: u64) -> Result<bool, ControlError> {
-        let term = self.catalogue.term()?;
-        if let Some(known) = self.rejoining(at, term, incarnation) {
+        let tenure = self.catalogue.tenure()?;
+        if let Some(known) = self.rejoining(at, tenure, incarnation) {
             return Ok(known.is_done);
         }
         let begun = RejoinProgress {
-            term,
+            tenure,
             incarnation,
             fresh: None,
             is_done: false,
@@ -48,20 +48,21 @@ impl<'a> RejoinController<'a> {
         };
         self.rejoining.borrow_mut().insert(at, begun);
         self.control.in_background(
-            term,
+            tenure,
             format!("replacing lost replicas on {at}"),
             move |control| async move {
-                let known = control.rejoins().rejoining(at, term, incarnation).and_then(|known| known.fresh);
+                let known =
+                    control.rejoins().rejoining(at, tenure, incarnation).and_then(|known| known.fresh);
                 let fresh = match known {
                     Some(fresh) => fresh,
                     // If the catalogue has lost partitions, this also prevents reuse of their ids.
-                    None => PartitionId(control.catalogue.take_ids(term, 1).await?),
+                    None => PartitionId(control.catalogue.take_ids(tenure, 1).await?),
                 };
-                if let Some(mut known) = control.rejoins().rejoining(at, term, incarnation) {
+                if let Some(mut known) = control.rejoins().rejoining(at, tenure, incarnation) {
                     known.fresh = Some(fresh);
                 }
-                while control.rejoins().replace_lost(term, at, fresh).await? {}
-                if let Some(mut known) = control.rejoins().rejoining(at, term, incarnation) {
+                while control.rejoins().replace_lost(tenure, at, fresh).await? {}
+                if let Some(mut known) = control.rejoins().rejoining(at, tenure, incarnation) {
                     (known.is_done, known.lost) = (true, HashSet::new());
                 }
                 Ok(())
@@ -76,13 +77,14 @@ impl<'a> RejoinController<'a> {
         at: ShardAddr,
         incarnation: u64,
     ) -> Result<Option<PartitionId>, ControlError> {
-        Ok(self.rejoining(at, self.catalogue.term()?, incarnation).and_then(|known| known.fresh))
+        Ok(self.rejoining(at, self.catalogue.tenure()?, incarnation).and_then(|known| known.fresh))
     }
 
     /// The running nodes that are known to have lost their replica of a partition.
     pub(crate) fn lost_on(self, id: PartitionId) -> Vec<NodeId> {
-        let (rejoining, term) = (self.rejoining.borrow(), self.catalogue.term().ok());
-        let lost = rejoining.iter().filter(|(_, known)| Some(known.term) == term && known.lost.contains(&id));
+        let (rejoining, tenure) = (self.rejoining.borrow(), self.catalogue.tenure().ok());
+        let lost =
+            rejoining.iter().filter(|(_, known)| Some(known.tenure) == tenure && known.lost.contains(&id));
         lost.map(|(at, _)| at.node).filter(|&node| !self.control.is_offline(node)).collect()
     }
 
@@ -102,8 +104,14 @@ impl<'a> RejoinController<'a> {
     }
 
     /// The shard's repair progress for this incarnation, if repair has started.
-    fn rejoining(self, at: ShardAddr, term: Term, incarnation: u64) -> Option<RefMut<'a, RejoinProgress>> {
-        let is_this = |known: &&mut RejoinProgress| (known.term, known.incarnation) == (term, incarnation);
+    fn rejoining(
+        self,
+        at: ShardAddr,
+        tenure: Tenure,
+        incarnation: u64,
+    ) -> Option<RefMut<'a, RejoinProgress>> {
+        let is_this =
+            |known: &&mut RejoinProgress| (known.tenure, known.incarnation) == (tenure, incarnation);
         RefMut::filter_map(self.rejoining.borrow_mut(), |all| all.get_mut(&at).filter(is_this)).ok()
     }
 
@@ -116,7 +124,12 @@ impl<'a> RejoinController<'a> {
     }
 
     /// Replaces a shard's damaged or missing replicas of partitions below `fresh`. Returns whether there were any.
-    async fn replace_lost(self, term: Term, at: ShardAddr, fresh: PartitionId) -> Result<bool, StepError> {
+    async fn replace_lost(
+        self,
+        tenure: Tenure,
+        at: ShardAddr,
+        fresh: PartitionId,
+    ) -> Result<bool, StepError> {
         let orphans: HashSet<PartitionId> =
             self.control.cleanup().orphans().await?.iter().map(|row| row.id).collect();
         let tables = self.catalogue.tables().await?;
@@ -132,7 +145,7 @@ impl<'a> RejoinController<'a> {
                 rows.iter().filter(is_here).map(|row| row.id).filter(|id| known.lost.contains(id)).collect();
         }
         let (mut waits, mut replaced, mut gone) = (Ok(()), false, Vec::new());
-        let checks = rows.iter().map(|row| self.replace_member(term, row, at, &unfinished));
+        let checks = rows.iter().map(|row| self.replace_member(tenure, row, at, &unfinished));
         for (row, found) in rows.iter().zip(at_most(GROUPS_AT_ONCE, checks).await) {
             match found {
                 Ok(MemberOutcome::Intact) => {}
@@ -158,14 +171,14 @@ impl<'a> RejoinController<'a> {
     /// Checks a group's replica on a shard, and replaces it unless it is intact.
     async fn replace_member(
         self,
-        term: Term,
+        tenure: Tenure,
         row: &PartitionRow,
         at: ShardAddr,
         unfinished: &HashSet<TableId>,
     ) -> Result<MemberOutcome, StepError> {
         let lost = row.replicas.iter().copied().find(|descriptor| descriptor.place == at);
         let Some(lost) = lost else { return Ok(MemberOutcome::Intact) };
-        self.catalogue.check(term)?;
+        self.catalogue.check(tenure)?;
         let found = self.control.groups().state_at(at, row).await?;
         let is_intact = found.is_some_and(|found| found.member == lost.member);
         self.set_lost(at, row.id, !is_intact && !unfinished.contains(&row.table));
@@ -183,7 +196,7 @@ impl<'a> RejoinController<'a> {
             // Without a majority the command cannot succeed, and its retries would hold up the other groups.
             self.control.groups().leader_of(row).await?;
         }
-        let replaced = self.control.groups().replace(term, row, lost, at).await;
+        let replaced = self.control.groups().replace(tenure, row, lost, at).await;
         if replaced.is_ok() {
             self.set_lost(at, row.id, false);
         }

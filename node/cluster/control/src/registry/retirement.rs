@@ -4,7 +4,7 @@
 //! has settled, and a stale replica is better than none. So any doubt about any partition keeps the node.
 
 use super::NodeController;
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::error::ControlError;
 use crate::limits::{CENSUS_INTERVAL, RETIREMENT_RETRY};
 use crate::mutants;
@@ -26,7 +26,7 @@ pub(crate) struct DeadNodes {
 
 impl NodeController<'_> {
     /// Removes the nodes whose grace period is over, if that is safe. Called once per [`CENSUS_INTERVAL`].
-    pub(crate) async fn retire_dead(self, term: Term, nodes: &mut DeadNodes) -> Result<(), ControlError> {
+    pub(crate) async fn retire_dead(self, tenure: Tenure, nodes: &mut DeadNodes) -> Result<(), ControlError> {
         let earlier = std::mem::take(&mut nodes.dead_for);
         let Some(grace) = (self.control.remove_after)() else { return Ok(()) };
         for NodeRow { id, .. } in self.candidates() {
@@ -47,7 +47,7 @@ impl NodeController<'_> {
             || self.runtime.mutant_enabled(mutants::NEEDED_NODE_RETIRED)
         {
             for id in due {
-                self.retire(term, id, grace).await?;
+                self.retire(tenure, id, grace).await?;
             }
         }
         Ok(())
@@ -64,20 +64,20 @@ impl NodeController<'_> {
         rows.filter(|row| dead.contains(&row.id) && zones.contains(&row.zone)).cloned().collect()
     }
 
-    async fn retire(self, term: Term, id: NodeId, grace: Duration) -> Result<(), ControlError> {
+    async fn retire(self, tenure: Tenure, id: NodeId, grace: Duration) -> Result<(), ControlError> {
         let _lock = self.catalogue.lock().await?;
         // During the wait for the lock, another node may have failed, or this one may have returned.
         let health = self.control.health();
         let is_unused = health.replicas_on(id).await?.all == 0 && health.is_fully_replicated().await?
             || self.runtime.mutant_enabled(mutants::NEEDED_NODE_RETIRED);
-        self.catalogue.check(term)?;
+        self.catalogue.check(tenure)?;
         if is_unused && let Some(row) = self.candidates().into_iter().find(|row| row.id == id) {
             let row = NodeRow { life: NodeStatus::Gone, since_ms: self.control.now_ms(), ..row };
             let mut event =
                 Event::new(row.since_ms, Source::Native, "RemoveNode", Identity::certificate("node"), None);
             event.add_resource("node", id);
             event.add_parameter("removeAfterSeconds", grace.as_secs());
-            self.control.audited(event, self.put_node(term, row)).await.0?;
+            self.control.audited(event, self.put_node(tenure, row)).await.0?;
             tracing::warn!(
                 "removed node {id}: it has no replicas, and was down for cluster.remove_after_seconds"
             );

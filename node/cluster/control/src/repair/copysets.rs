@@ -1,7 +1,7 @@
 //! Keeps the cluster's copysets current, and moves groups between them.
 
 use super::RepairController;
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::catalogue::view::Subset;
 use crate::commands::Command;
 use crate::error::{ControlError, StepError, waiting};
@@ -52,7 +52,7 @@ impl RepairController<'_> {
     /// Replaces members one after another. Stops if the group loses a replica, so that its repair goes first.
     pub(super) async fn relocate(
         self,
-        term: Term,
+        tenure: Tenure,
         partition: PartitionId,
         relocation: Relocation,
         hold: &GroupGuard,
@@ -72,10 +72,10 @@ impl RepairController<'_> {
             if followers.iter().all(|follower| follower.member != lost) {
                 let successor = followers[self.runtime.random() as usize % followers.len()].member;
                 let hand_over = Command::Lead(PassLead { partition, generation, to: successor });
-                groups.execute(term, &row, &hand_over, hold).await?;
+                groups.execute(tenure, &row, &hand_over, hold).await?;
             }
             let replace = Command::Replace(ReplaceMember { partition, generation, lost, to, kind });
-            groups.execute(term, &row, &replace, hold).await?;
+            groups.execute(tenure, &row, &replace, hold).await?;
         }
         Ok(())
     }

@@ -56,13 +56,13 @@ impl ReplicaController<'_> {
             },
             (ReplicaRequest::Read, row) => Ok(row),
             (ReplicaRequest::Notify, row) => {
-                self.wake(self.catalogue.term()?, name);
+                self.wake(self.catalogue.tenure()?, name);
                 Ok(row)
             }
             (ReplicaRequest::Propose(item), Some(row)) => {
                 let next = decode(item)?;
                 // The caller may know a revision that has not arrived here yet.
-                self.wake(self.catalogue.term()?, name);
+                self.wake(self.catalogue.tenure()?, name);
                 let accept = |row: &mut GlobalTableRow| {
                     if row.links.iter().any(|link| link.region == region && !membership::is_lost(link)) {
                         membership::accept(row, next, self.control.now_ms());

@@ -2,7 +2,7 @@
 
 use super::{ReplicaController, capacity, membership, template};
 use crate::background::Completion;
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::error::ControlError;
 use crate::table_spec::new_table;
 use evenkeel_model::catalogue::features::{IndexStatus, Stream, StreamView};
@@ -39,12 +39,12 @@ impl ReplicaController<'_> {
             let mut streaming = table.clone();
             streaming.features.stream =
                 Some(Stream { view: StreamView::NewAndOldImages, since: 0, made_ms, is_on: true });
-            tables.commit_change(lock.term, &table, streaming, Vec::new()).await?;
+            tables.commit_change(lock.tenure, &table, streaming, Vec::new()).await?;
         }
         let mut row = old.clone();
         membership::adopt(&mut row, membership::seal(&old, next), now_ms);
         self.catalogue.commit_with_next_write();
-        self.store(lock.term, &old, &mut row).await?;
+        self.store(lock.tenure, &old, &mut row).await?;
         Ok(row)
     }
 
@@ -92,7 +92,7 @@ impl ReplicaController<'_> {
         if self.catalogue.table(row.name()).await?.is_some() {
             return Ok(());
         }
-        let (term, tables, now_ms) = (lock.term, self.control.tables(), self.control.now_ms());
+        let (tenure, tables, now_ms) = (lock.tenure, self.control.tables(), self.control.now_ms());
         let TableRow { name, schema, mut features, .. } = template::of_table(&row.descriptor.template);
         features.stream = features.stream.map(|stream| Stream { made_ms: now_ms, ..stream });
         features.global.iter_mut().for_each(|index| index.status = IndexStatus::Backfilling);
@@ -103,19 +103,20 @@ impl ReplicaController<'_> {
             let hidden = self
                 .control
                 .indexes()
-                .lay_out_indexes(term, &mut table, &template::index_capacity(row))
+                .lay_out_indexes(tenure, &mut table, &template::index_capacity(row))
                 .await?;
-            let (table, partitions) = tables.lay_out(term, table, None).await?;
+            let (table, partitions) = tables.lay_out(tenure, table, None).await?;
             let put = |table: &TableRow| (table_key(&table.name), Some(encode_item(&table.to_attributes())));
             let mut changes = vec![(global_table_key(row.name()), Some(row.encode()))];
             changes.extend(hidden.iter().chain([&table]).map(put));
-            self.audited("CreateTableReplica", row.name(), self.catalogue.write_all(term, &changes)).await?;
+            self.audited("CreateTableReplica", row.name(), self.catalogue.write_all(tenure, &changes))
+                .await?;
             Ok((table, partitions))
         };
-        let (table, partitions) = tables.or_sweep(term, writes).await?;
+        let (table, partitions) = tables.or_sweep(tenure, writes).await?;
         tracing::info!(table = row.name(), "creating a replica of a global table");
-        tables.finish_in_background(term, table, partitions);
-        self.wake(term, row.name());
+        tables.finish_in_background(tenure, table, partitions);
+        self.wake(tenure, row.name());
         Ok(())
     }
 
@@ -131,7 +132,7 @@ impl ReplicaController<'_> {
             return Ok(None);
         }
         let lock = self.catalogue.lock_table(known.name()).await?;
-        let (term, tables, indexes) = (lock.term, self.control.tables(), self.control.indexes());
+        let (tenure, tables, indexes) = (lock.tenure, self.control.tables(), self.control.indexes());
         let Some(row) = self.catalogue.global_table(known.name()).await?.filter(is_due) else {
             return Ok(None);
         };
@@ -140,20 +141,25 @@ impl ReplicaController<'_> {
         let (mut table, capacity) = (old.clone(), template::index_capacity(&wanted));
         let is_complete = template::follow(&wanted, &mut table, self.control.now_ms());
         let mut hidden = indexes.apply_billing(&table, &capacity).await?;
-        hidden.extend(tables.or_sweep(term, indexes.lay_out_indexes(term, &mut table, &capacity)).await?);
+        hidden.extend(tables.or_sweep(tenure, indexes.lay_out_indexes(tenure, &mut table, &capacity)).await?);
         let mut delivered = None;
         if table != old || !hidden.is_empty() {
-            (_, delivered) = tables.commit_change(term, &old, table, hidden).await?;
+            (_, delivered) = tables.commit_change(tenure, &old, table, hidden).await?;
         }
-        self.apply_sse(term, &old, template::sse_key(&row)).await?;
+        self.apply_sse(tenure, &old, template::sse_key(&row)).await?;
         if is_complete && row.applied < row.descriptor.settings_version {
             let applied = row.descriptor.settings_version;
-            self.store(term, &row, &mut GlobalTableRow { applied, ..row.clone() }).await?;
+            self.store(tenure, &row, &mut GlobalTableRow { applied, ..row.clone() }).await?;
         }
         Ok(delivered)
     }
 
-    async fn apply_sse(self, term: Term, table: &TableRow, key: Option<&str>) -> Result<(), ControlError> {
+    async fn apply_sse(
+        self,
+        tenure: Tenure,
+        table: &TableRow,
+        key: Option<&str>,
+    ) -> Result<(), ControlError> {
         let name = table_security_name(table.id, SSE_ROW);
         let present = self.catalogue.security(&name).await?;
         if present.as_ref().map(|row| row.value.as_slice()) == key.map(str::as_bytes) {
@@ -162,9 +168,9 @@ impl ReplicaController<'_> {
         let revision = self.control.now_ms().max(present.map_or(0, |row| row.revision) + 1);
         match key {
             Some(key) => {
-                self.catalogue.put_security(term, &SecurityRow { name, revision, value: key.into() }).await
+                self.catalogue.put_security(tenure, &SecurityRow { name, revision, value: key.into() }).await
             }
-            None => self.catalogue.delete(term, security_key(&name)).await,
+            None => self.catalogue.delete(tenure, security_key(&name)).await,
         }
     }
 
@@ -185,24 +191,28 @@ impl ReplicaController<'_> {
                 &mut row,
                 Some("the replica was deleted, but its table has deletion protection".to_owned()),
             );
-            return self.store(lock.term, &old, &mut row).await;
+            return self.store(lock.tenure, &old, &mut row).await;
         }
         tracing::info!(table = old.name(), "deleting a replica of a global table");
         let table = self
-            .audited("DeleteTableReplica", old.name(), self.control.tables().mark_deleting(lock.term, table))
+            .audited(
+                "DeleteTableReplica",
+                old.name(),
+                self.control.tables().mark_deleting(lock.tenure, table),
+            )
             .await?;
-        self.control.tables().finish_in_background(lock.term, table, Vec::new());
+        self.control.tables().finish_in_background(lock.tenure, table, Vec::new());
         Ok(())
     }
 
     /// Deletes the row of a table that is being deleted, if it has one.
-    pub(crate) async fn forget(self, term: Term, table: &TableRow) -> Result<(), ControlError> {
+    pub(crate) async fn forget(self, tenure: Tenure, table: &TableRow) -> Result<(), ControlError> {
         if self.row_of(table).await?.is_none() {
             return Ok(());
         }
         let _lock = self.catalogue.lock_table(&table.name).await?;
         if self.catalogue.table(&table.name).await?.is_some_and(|current| current.id == table.id) {
-            self.catalogue.delete(term, global_table_key(&table.name)).await?;
+            self.catalogue.delete(tenure, global_table_key(&table.name)).await?;
         }
         Ok(())
     }

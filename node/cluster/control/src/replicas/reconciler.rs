@@ -8,7 +8,7 @@ use super::membership::{self, Exit};
 use super::ordering::check_orderer;
 use super::partitions::Responses;
 use super::{ReplicaController, progress};
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::drop_guard::DropGuard;
 use crate::error::{ControlError, StepError};
 use crate::mutants;
@@ -39,19 +39,19 @@ const ROUNDS_PER_INTERVAL_MAX: u32 = 20;
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(25);
 
 impl ReplicaController<'_> {
-    /// Starts the reconcilers of a new leader term.
-    pub(crate) async fn resume(self, term: Term, tables: &[TableRow]) -> Result<(), ControlError> {
+    /// Starts the reconcilers of a new tenure.
+    pub(crate) async fn resume(self, tenure: Tenure, tables: &[TableRow]) -> Result<(), ControlError> {
         if tables.iter().any(|table| table.features.stream.is_some()) {
             for row in self.catalogue.global_tables().await?.iter().filter(|row| !is_settled(row)) {
-                self.wake(term, row.name());
+                self.wake(tenure, row.name());
             }
         }
         Ok(())
     }
 
     /// Makes a table's reconciler run a round soon, and starts it if necessary.
-    pub(super) fn wake(self, term: Term, name: &str) -> Rc<Signal> {
-        let key = (term, name.to_owned());
+    pub(super) fn wake(self, tenure: Tenure, name: &str) -> Rc<Signal> {
+        let key = (tenure, name.to_owned());
         if let Some(signal) = self.replicas.tasks.borrow().get(&key) {
             signal.is_woken.set(true);
             signal.notify.notify_waiters();
@@ -62,22 +62,25 @@ impl ReplicaController<'_> {
         let (control, own) = (Rc::clone(self.control), Rc::clone(&signal));
         self.runtime.spawn(async move {
             let (_work, replicas) = (control.begin_work(), control.replicas());
-            unless(control.catalogue.term_ended.notified(), Box::pin(replicas.reconcile(term, &key.1, &own)))
-                .await;
+            unless(
+                control.catalogue.tenure_ended.notified(),
+                Box::pin(replicas.reconcile(tenure, &key.1, &own)),
+            )
+            .await;
             control.replicas.tasks.borrow_mut().remove(&key);
         });
         signal
     }
 
-    /// Runs until the table is no longer global, or the term ends.
-    async fn reconcile(self, term: Term, name: &str, signal: &Signal) {
+    /// Runs until the table is no longer global, or the tenure ends.
+    async fn reconcile(self, tenure: Tenure, name: &str, signal: &Signal) {
         let Ok(interval) = self.regions().map(Regions::interval) else { return };
         let (total, counted) = (&self.replicas.partition_count, Cell::new(0));
         let count = |partitions| total.set(total.get() + partitions - counted.replace(partitions));
         let _uncount = DropGuard(|| count(0));
         let pause_min = interval / ROUNDS_PER_INTERVAL_MAX;
         let (retry, mut responses, mut pause) = (self.control.retry(), Responses::default(), pause_min);
-        while !self.control.is_closing() && self.catalogue.check(term).is_ok() {
+        while !self.control.is_closing() && self.catalogue.check(tenure).is_ok() {
             match self.round(name, signal, &mut responses).await {
                 Ok(true) if !signal.is_woken.get() => return,
                 Ok(_) => retry.succeeded(),

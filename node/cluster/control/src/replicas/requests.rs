@@ -248,7 +248,7 @@ impl ReplicaController<'_> {
         tables.change_regional(&mut table, change.table).await?;
         if table != old {
             self.catalogue.commit_with_next_write();
-            self.catalogue.put_table(lock.term, &table).await?;
+            self.catalogue.put_table(lock.tenure, &table).await?;
         }
         self.catalogue.record_outcome(encode_item(&table.to_attributes())).await;
         Ok((table, delivered))

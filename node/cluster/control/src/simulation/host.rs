@@ -130,7 +130,7 @@ impl CatalogueReplica for Host {
         &self.own
     }
 
-    fn term(&self) -> Option<u64> {
+    fn tenure(&self) -> Option<u64> {
         Some(1)
     }
 

@@ -108,7 +108,7 @@ fn the_view_and_the_census_follow_deletions_even_if_the_watch_overflows() {
             let catalogue = &control.catalogue;
             host.writes.borrow_mut().take_if(|_| overflows);
             for key in [table_key("table1"), partition_key(PartitionId(600))] {
-                catalogue.delete(catalogue.term()?, key).await?;
+                catalogue.delete(catalogue.tenure()?, key).await?;
             }
             let orphans = catalogue.partitions_without_table().await?.len();
             let last_table = catalogue.partitions_in(Subset::Table(TableId(10))).await?.len();

@@ -3,7 +3,7 @@
 //! Rejected requests are not stored: a leader that still wants a split requests it again.
 
 use super::SplitController;
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::catalogue::view::Subset;
 use crate::drop_guard::DropGuard;
 use crate::error::ControlError;
@@ -22,8 +22,8 @@ use std::rc::Rc;
 impl SplitController<'_> {
     /// See [`crate::Control::handle_split_requests`].
     pub(crate) fn handle_split_requests(self, requests: &ShardWishes) -> Result<(), ControlError> {
-        let term = self.catalogue.term()?;
-        self.control.registry().check_ready(term)?;
+        let tenure = self.catalogue.tenure()?;
+        self.control.registry().check_ready(tenure)?;
         // Handle one shard at a time, so that the limit on splits holds.
         if self.control.is_closing() || self.splits.is_choosing.replace(true) {
             return Ok(());
@@ -31,14 +31,14 @@ impl SplitController<'_> {
         let (control, requests) = (Rc::clone(self.control), requests.requests.clone());
         self.runtime.spawn(async move {
             let _end = (control.begin_work(), DropGuard(|| control.splits.is_choosing.set(false)));
-            let planned = control.splits().choose(term, &requests).await;
+            let planned = control.splits().choose(tenure, &requests).await;
             control.shard.health().record(Job::Split, None, &planned);
         });
         Ok(())
     }
 
     /// Starts the splits that are possible and useful, in request order.
-    async fn choose(self, term: Term, requests: &[SplitRequest]) -> Result<(), ControlError> {
+    async fn choose(self, tenure: Tenure, requests: &[SplitRequest]) -> Result<(), ControlError> {
         let most = SPLITS_AT_ONCE.max(self.reports.shards_up() / SHARDS_PER_SPLIT);
         for split_request in requests {
             if self.control.is_closing() || self.splits.count() >= most {
@@ -51,8 +51,8 @@ impl SplitController<'_> {
                 continue;
             }
             let Some(hold) = self.control.groups().hold(row.id, None) else { continue };
-            if let Some(split) = self.plan_split(term, &table.name, split_request).await? {
-                self.split_in_background(term, &table.name, row.id, &split, Some(hold));
+            if let Some(split) = self.plan_split(tenure, &table.name, split_request).await? {
+                self.split_in_background(tenure, &table.name, row.id, &split, Some(hold));
             }
         }
         Ok(())
@@ -61,7 +61,7 @@ impl SplitController<'_> {
     /// Persists a split plan, unless the split is impossible or useless.
     async fn plan_split(
         self,
-        term: Term,
+        tenure: Tenure,
         table: &str,
         split_request: &SplitRequest,
     ) -> Result<Option<PlannedSplit>, ControlError> {
@@ -72,7 +72,7 @@ impl SplitController<'_> {
             return Ok(None);
         }
         let _lock = self.catalogue.lock_table(table).await?;
-        self.catalogue.check(term)?;
+        self.catalogue.check(tenure)?;
         let table = self.catalogue.table(table).await?.filter(|table| table.status == TableStatus::Active);
         let row = self.catalogue.partition_row(split_request.partition).await?;
         let Some((table, row)) = table.zip(row).filter(|(table, row)| table.id == row.table) else {
@@ -81,13 +81,13 @@ impl SplitController<'_> {
         let Some(key) = self.split_at(&table, &row, split_request) else { return Ok(None) };
         if !table.is_split {
             // From now on the table's partition ids are not consecutive.
-            self.catalogue.put_table(term, &TableRow { is_split: true, ..table }).await?;
+            self.catalogue.put_table(tenure, &TableRow { is_split: true, ..table }).await?;
         }
-        let left = self.catalogue.take_ids(term, 2).await?;
+        let left = self.catalogue.take_ids(tenure, 2).await?;
         let (left, right) = (PartitionId(left), PartitionId(left + 1));
         let split = PlannedSplit { key, left, right };
         let planned = PartitionRow { split: Some(split.clone()), ..row };
-        self.catalogue.put_partition(term, &planned).await?;
+        self.catalogue.put_partition(tenure, &planned).await?;
         Ok(Some(split))
     }
 

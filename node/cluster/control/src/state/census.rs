@@ -1,7 +1,7 @@
 //! The cached replica census, and what the next one must recount.
 
 use super::tally::{Inputs, Tallies, Totals};
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::catalogue::view::{CatalogueView, Subset};
 use evenkeel_model::PartitionId;
 use evenkeel_wire::message::{EndangeredPartition, HealingState, Problems};
@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 /// The last census and the repair progress.
 #[derive(Default)]
 pub(crate) struct CachedCensus {
-    pub census: RefCell<Option<(Term, Rc<Census>)>>,
+    pub census: RefCell<Option<(Tenure, Rc<Census>)>>,
     pub progress: Cell<Progress>,
     pub counter: Mutex<Counter>,
 }

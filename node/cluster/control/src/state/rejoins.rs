@@ -1,12 +1,12 @@
 //! The shards that have lost WAL records.
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use evenkeel_model::PartitionId;
 use std::collections::HashSet;
 
 /// Repair progress for a shard's replicas, in one incarnation of its node.
 pub(crate) struct RejoinProgress {
-    pub term: Term,
+    pub tenure: Tenure,
     pub incarnation: u64,
     /// Partitions from this id on postdate the loss, so the shard cannot have lost them. `None` until known.
     pub fresh: Option<PartitionId>,

@@ -1,6 +1,6 @@
 //! The reconcilers of global tables.
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::regions::Regions;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 pub(crate) struct Replicas {
     pub regions: Option<Rc<dyn Regions>>,
     /// The running reconcilers, by table name.
-    pub tasks: RefCell<BTreeMap<(Term, String), Rc<Signal>>>,
+    pub tasks: RefCell<BTreeMap<(Tenure, String), Rc<Signal>>>,
     /// The number of partitions that they poll.
     pub partition_count: Cell<usize>,
     /// By table, the audit event of a creation or deletion that another region was allowed to start.

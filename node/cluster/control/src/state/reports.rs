@@ -7,7 +7,7 @@
 //!
 //! This module does no IO, and time is an argument.
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::limits::{APPLICANTS_MAX, NODE_DOWN_AFTER, NODE_SUSPECT_AFTER};
 use crate::nodes::address_of;
 use crate::placement::NodeView;
@@ -47,13 +47,13 @@ impl From<KnownNode> for NodeView {
     }
 }
 
-/// The heartbeats received in the current catalogue leader term.
+/// The heartbeats received in the current catalogue tenure.
 #[derive(Default)]
 pub struct Reports(RefCell<State>);
 
 #[derive(Default)]
 struct State {
-    term: Option<Term>,
+    tenure: Option<Tenure>,
     /// Heartbeat timeouts start no earlier than this.
     since_ns: u64,
     /// The same for the nodes that have added shards.
@@ -134,16 +134,16 @@ impl Reports {
             .collect()
     }
 
-    /// Starts a catalogue leader term with these nodes.
-    pub(crate) fn begin(&self, term: Term, rows: Vec<NodeRow>, now_ns: u64) {
-        let mut state = State { term: Some(term), since_ns: now_ns, ..State::default() };
+    /// Starts a catalogue tenure with these nodes.
+    pub(crate) fn begin(&self, tenure: Tenure, rows: Vec<NodeRow>, now_ns: u64) {
+        let mut state = State { tenure: Some(tenure), since_ns: now_ns, ..State::default() };
         rows.into_iter().for_each(|row| state.record(row));
         *self.0.borrow_mut() = state;
     }
 
-    /// Whether these reports belong to this term.
-    pub(crate) fn is_for_term(&self, term: Term) -> bool {
-        self.0.borrow().term == Some(term)
+    /// Whether these reports belong to this tenure.
+    pub(crate) fn is_for_tenure(&self, tenure: Tenure) -> bool {
+        self.0.borrow().tenure == Some(tenure)
     }
 
     /// A node's row was written.
@@ -151,7 +151,7 @@ impl Reports {
         self.0.borrow_mut().record(row);
     }
 
-    /// Restarts a node's timeout. Its new shards would otherwise count as unreachable since the term began.
+    /// Restarts a node's timeout. Its new shards would otherwise count as unreachable since the tenure began.
     pub(crate) fn record_new_shards(&self, id: NodeId, now_ns: u64) {
         self.0.borrow_mut().grown_ns.insert(id, now_ns);
     }
@@ -344,7 +344,7 @@ mod tests {
     use evenkeel_model::{Generation, MemberKind};
 
     const SECOND: u64 = 1_000_000_000;
-    const TERM: Term = Term(3);
+    const TENURE: Tenure = Tenure(3);
 
     fn row(id: u32, life: NodeStatus) -> NodeRow {
         NodeRow {
@@ -389,7 +389,7 @@ mod tests {
     #[test]
     fn a_node_is_up_once_all_its_shards_have_reported() {
         let reports = Reports::default();
-        reports.begin(TERM, vec![row(1, NodeStatus::Joining)], 0);
+        reports.begin(TENURE, vec![row(1, NodeStatus::Joining)], 0);
         reports.on_report(&report(1, 0, Vec::new()), SECOND);
         assert_eq!(
             (reports.has_reported(NodeId(1), 2), reports.next_node_state(NodeId(1), SECOND)),
@@ -405,7 +405,7 @@ mod tests {
     #[test]
     fn missed_heartbeats_of_any_shard_make_a_node_suspect_then_down() {
         let reports = Reports::default();
-        reports.begin(TERM, vec![row(1, NodeStatus::Up), row(2, NodeStatus::Draining)], 100 * SECOND);
+        reports.begin(TENURE, vec![row(1, NodeStatus::Up), row(2, NodeStatus::Draining)], 100 * SECOND);
         let node_status = |at: u64| reports.node(NodeId(1), at * SECOND).unwrap().status;
         let next = |at: u64| reports.next_node_state(NodeId(1), at * SECOND);
         assert_eq!(
@@ -435,7 +435,7 @@ mod tests {
     fn a_node_is_dead_only_if_all_its_shards_are_unreachable() {
         for status in [NodeStatus::Down, NodeStatus::Joining, NodeStatus::Draining] {
             let reports = Reports::default();
-            reports.begin(TERM, vec![row(1, NodeStatus::Up), row(2, status), row(3, NodeStatus::Gone)], 0);
+            reports.begin(TENURE, vec![row(1, NodeStatus::Up), row(2, status), row(3, NodeStatus::Gone)], 0);
             reports.on_report(&report(2, 1, Vec::new()), 50 * SECOND);
             assert_eq!([59, 60].map(|at| reports.dead_nodes(at * SECOND)), [vec![], vec![NodeId(2)]]);
         }
@@ -454,7 +454,7 @@ mod tests {
     #[test]
     fn added_shards_get_the_full_timeout_for_their_first_heartbeat() {
         let reports = Reports::default();
-        reports.begin(TERM, vec![NodeRow { shards: 1, ..row(1, NodeStatus::Up) }], 0);
+        reports.begin(TENURE, vec![NodeRow { shards: 1, ..row(1, NodeStatus::Up) }], 0);
         reports.record_new_shards(NodeId(1), 100 * SECOND);
         reports.record_node(row(1, NodeStatus::Up));
         reports.on_report(&report(1, 0, Vec::new()), 109 * SECOND);
@@ -465,7 +465,7 @@ mod tests {
     #[test]
     fn only_a_node_that_has_reported_counts_as_unreachable() {
         let reports = Reports::default();
-        reports.begin(TERM, vec![row(1, NodeStatus::Up)], 0);
+        reports.begin(TENURE, vec![row(1, NodeStatus::Up)], 0);
         assert!(!reports.is_silent(NodeId(1), 9 * SECOND));
         (0..2).for_each(|shard| reports.on_report(&report(1, shard, Vec::new()), SECOND));
         assert!(!reports.is_silent(NodeId(1), 2 * SECOND));
@@ -479,7 +479,7 @@ mod tests {
             [vec![row(1, NodeStatus::Up), successor(2, 1)], vec![successor(2, 3), row(3, NodeStatus::Up)]]
         {
             let reports = Reports::default();
-            reports.begin(TERM, rows, 0);
+            reports.begin(TENURE, rows, 0);
             let states: Vec<NodeStatus> = reports.nodes(0).iter().map(|node| node.status).collect();
             assert!(states.contains(&NodeStatus::Gone) && states.contains(&NodeStatus::Up), "{states:?}");
         }
@@ -503,8 +503,8 @@ mod tests {
     fn a_map_with_the_same_content_has_the_same_version() {
         let (one, other) = (Reports::default(), Reports::default());
         let catalogue = vec![ShardAddr::default()];
-        one.begin(TERM, vec![row(1, NodeStatus::Up)], 0);
-        other.begin(Term(9), vec![row(1, NodeStatus::Up)], 77);
+        one.begin(TENURE, vec![row(1, NodeStatus::Up)], 0);
+        other.begin(Tenure(9), vec![row(1, NodeStatus::Up)], 77);
         assert_eq!(one.map().version, 0);
         one.rebuild_map(catalogue.clone(), 0);
         other.rebuild_map(catalogue.clone(), 77);

@@ -17,7 +17,7 @@ pub(crate) struct Restores {
 }
 
 impl Restores {
-    /// Starts a new term. Other leaders may have made progress meanwhile.
+    /// Starts a new tenure. Other leaders may have made progress meanwhile.
     pub(crate) fn begin(&self) {
         self.in_flight.borrow_mut().clear();
         self.forgotten.borrow_mut().clear();

@@ -1,13 +1,13 @@
 //! Membership changes that are not in the partition rows yet.
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use evenkeel_model::{Generation, PartitionId, ReplicaDescriptor};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use tokio::sync::Mutex;
 
-/// A group's new members, with the term and the generation in which they were read.
-pub(crate) type RowUpdate = (Term, Generation, Vec<ReplicaDescriptor>);
+/// A group's new members, with the tenure and the generation in which they were read.
+pub(crate) type RowUpdate = (Tenure, Generation, Vec<ReplicaDescriptor>);
 
 /// Row updates that wait for the catalogue lock. Thousands of steps may end at once, so they are written in batches.
 #[derive(Default)]

@@ -68,7 +68,7 @@ pub(crate) struct CachedCopysets {
 }
 
 impl Survey {
-    /// Starts a new term. Replicas lost long ago may have returned and been lost again under other leaders.
+    /// Starts a new tenure. Replicas lost long ago may have returned and been lost again under other leaders.
     pub(crate) fn begin(&self, now_ms: u64) {
         let expected_ms = RETURN_TIMEOUT.as_millis() as u64;
         let is_recent = |former: &FormerReplica| now_ms.saturating_sub(former.lost_ms) < expected_ms;

@@ -9,7 +9,7 @@
 //!
 //! The children of a splitting partition are dropped too. They have no rows yet, but the parent's row lists them.
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::control::{Control, controller};
 use crate::error::{ControlError, StepError, waiting};
 use crate::groups::reconfiguration::GroupGuard;
@@ -44,55 +44,55 @@ controller! {
 
 impl CleanupController<'_> {
     /// Drops the groups of a table, and then the table. Fails as long as a group has not lost its majority.
-    pub(super) async fn remove_table(self, term: Term, table: &TableRow) -> Result<(), StepError> {
-        self.control.replicas().forget(term, table).await?;
-        if self.control.streams().keep_remnant(term, table).await? {
+    pub(super) async fn remove_table(self, tenure: Tenure, table: &TableRow) -> Result<(), StepError> {
+        self.control.replicas().forget(tenure, table).await?;
+        if self.control.streams().keep_remnant(tenure, table).await? {
             return Ok(());
         }
         // Reread the rows: a node may have been replaced since the deletion began.
         let rows = self.catalogue.partitions_of(table).await?;
-        let (rows, _holds) = self.lock_groups(term, rows).await?;
-        let dropped = self.drop_groups(term, rows).await?;
+        let (rows, _holds) = self.lock_groups(tenure, rows).await?;
+        let dropped = self.drop_groups(tenure, rows).await?;
         let is_left = dropped.left.is_some();
         if let Some(error) = dropped.left.filter(|_| dropped.is_alive) {
             return Err(error);
         }
         // First, because a policy would apply to the next table of this name.
         for setting in self.catalogue.security_rows(&table_security_name(table.id, "")).await? {
-            self.catalogue.delete(term, security_key(&setting.name)).await?;
+            self.catalogue.delete(tenure, security_key(&setting.name)).await?;
         }
         let partitions = dropped.whole.iter().map(|&id| partition_key(id));
         let recovery = self.control.backups().require_archive().await.ok().map(|()| recovery_key(table.id));
         let keys = [table_key(&table.name), told_key(table.id)].into_iter().chain(recovery).chain(partitions);
-        let mut removed = all(keys.map(|key| self.catalogue.delete(term, key))).await.into_iter();
+        let mut removed = all(keys.map(|key| self.catalogue.delete(tenure, key))).await.into_iter();
         // Once the table's row is gone, its name may be given to another table. So the groups' rows must not make this
         // step fail and run again.
         removed.next().expect("the table's row has a result")?;
         if is_left || removed.any(|removed| removed.is_err()) {
-            self.sweep_in_background(term);
+            self.sweep_in_background(tenure);
         }
         Ok(())
     }
 
     /// Drops what is left of groups without a table, until nothing is left.
-    pub(crate) fn sweep_in_background(self, term: Term) {
+    pub(crate) fn sweep_in_background(self, tenure: Tenure) {
         let work = move |control: Rc<Control>| async move {
-            control.with_backoff(control.cleanup().sweep(term)).await
+            control.with_backoff(control.cleanup().sweep(tenure)).await
         };
         self.control.background_task(
-            term,
+            tenure,
             |control| control.cleanup().sweeping,
             "dropping replicas of deleted tables",
             work,
         );
     }
 
-    async fn sweep(self, term: Term) -> Result<(), StepError> {
+    async fn sweep(self, tenure: Tenure) -> Result<(), StepError> {
         let mut orphans = self.orphans().await?;
         let mut last = Ok(());
         while !orphans.is_empty() {
             let rest = orphans.split_off(GROUPS_AT_ONCE.min(orphans.len()));
-            let (rows, _holds) = match self.lock_groups(term, std::mem::replace(&mut orphans, rest)).await {
+            let (rows, _holds) = match self.lock_groups(tenure, std::mem::replace(&mut orphans, rest)).await {
                 Ok(seized) => seized,
                 Err(error @ StepError::Catalogue(_)) => return Err(error),
                 Err(error) => {
@@ -100,9 +100,9 @@ impl CleanupController<'_> {
                     continue;
                 }
             };
-            let dropped = self.drop_groups(term, rows).await?;
+            let dropped = self.drop_groups(tenure, rows).await?;
             let keys = dropped.whole.into_iter().map(partition_key);
-            let removed = all(keys.map(|key| self.catalogue.delete(term, key))).await;
+            let removed = all(keys.map(|key| self.catalogue.delete(tenure, key))).await;
             removed.into_iter().collect::<Result<(), _>>()?;
             last = dropped.left.map_or(last, Err);
         }
@@ -125,7 +125,7 @@ impl CleanupController<'_> {
     /// known members.
     async fn lock_groups(
         self,
-        term: Term,
+        tenure: Tenure,
         mut rows: Vec<PartitionRow>,
     ) -> Result<(Vec<PartitionRow>, Vec<GroupGuard>), StepError> {
         let mut holds = Vec::with_capacity(rows.len());
@@ -139,11 +139,11 @@ impl CleanupController<'_> {
             // A replica dropped now must not be recreated.
             let unmade = std::mem::take(&mut row.unmade);
             if !unmade.is_empty() {
-                self.control.groups().mark_created(term, row.id, &unmade).await?;
+                self.control.groups().mark_created(tenure, row.id, &unmade).await?;
             }
             let known = self.reports.group(row.id).filter(|known| known.generation == row.generation);
             if let Some(known) = known.filter(|known| is_newer(&known.descriptors, &row.replicas)) {
-                self.control.groups().follow(term, row, known.descriptors.clone()).await?;
+                self.control.groups().follow(tenure, row, known.descriptors.clone()).await?;
                 row.replicas = known.descriptors;
             }
         }
@@ -167,13 +167,17 @@ impl CleanupController<'_> {
     }
 
     /// Drops the members of groups, all at the same time.
-    async fn drop_groups(self, term: Term, rows: Vec<PartitionRow>) -> Result<DropProgress, ControlError> {
+    async fn drop_groups(
+        self,
+        tenure: Tenure,
+        rows: Vec<PartitionRow>,
+    ) -> Result<DropProgress, ControlError> {
         let gone = self.gone().await?;
         let rows: Vec<Rc<PartitionRow>> = rows.into_iter().map(Rc::new).collect();
         let present =
             rows.iter().flat_map(members_of).filter(|(_, descriptor)| !gone.contains(&descriptor.place.node));
         let drop = move |control: Rc<Control>, row: Rc<PartitionRow>, descriptor| async move {
-            control.groups().drop_member(term, &row, &descriptor).await
+            control.groups().drop_member(tenure, &row, &descriptor).await
         };
         let mut left = self.control.groups().for_members(present, drop).await;
         let abandoned = self.abandoned();

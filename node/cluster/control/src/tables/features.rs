@@ -2,7 +2,7 @@
 //!
 //! Validation errors use DynamoDB's wording where it exists.
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::error::ControlError;
 use crate::limits::RETRY_PAUSE;
 use crate::table_spec::features::{change_expiry, change_indexes, change_stream, first_features, malformed};
@@ -100,7 +100,7 @@ impl TableController<'_> {
     pub(crate) async fn await_feature_support(self, max_wait: Duration) -> Result<(), ControlError> {
         let began_ns = self.runtime.now_ns();
         while !self.catalogue.partition().reads_features() {
-            self.catalogue.term()?;
+            self.catalogue.tenure()?;
             if self.runtime.now_ns() - began_ns >= max_wait.as_nanos() as u64 {
                 let text = "indexes, streams, TTL and transactions require all nodes to be up on this version; \
                      upgrade them, then run `evenkeel rollout --finish`";
@@ -133,7 +133,7 @@ impl TableController<'_> {
     /// Updates the features in a table's row. Returns the index rows that change with it.
     pub(super) async fn change_features(
         self,
-        term: Term,
+        tenure: Tenure,
         table: &mut TableRow,
         wanted: Option<&ArchivedUpdateFullTable>,
         capacity: &IndexCapacity,
@@ -158,7 +158,7 @@ impl TableController<'_> {
         capacity.check(table)?;
         let mut rows = self.control.indexes().apply_billing(table, capacity).await?;
         rows.extend(
-            self.or_sweep(term, self.control.indexes().lay_out_indexes(term, table, capacity)).await?,
+            self.or_sweep(tenure, self.control.indexes().lay_out_indexes(tenure, table, capacity)).await?,
         );
         Ok(rows)
     }

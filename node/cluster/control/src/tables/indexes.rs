@@ -11,7 +11,7 @@
 //!
 //! A new catalogue leader resumes at the step in the table's row.
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::control::controller;
 use crate::drop_guard::DropGuard;
 use crate::error::{ControlError, StepError, waiting};
@@ -55,7 +55,7 @@ struct BackfillProgress {
 
 controller! {
     /// Creates, backfills and deletes global indexes.
-    fn indexes() -> IndexController { indexing: RefCell<BTreeSet<(Term, TableId)>> }
+    fn indexes() -> IndexController { indexing: RefCell<BTreeSet<(Tenure, TableId)>> }
 }
 
 impl IndexController<'_> {
@@ -121,7 +121,7 @@ impl IndexController<'_> {
     /// Places the hidden tables of new indexes. Returns their rows, which the caller writes with the base table's.
     pub(crate) async fn lay_out_indexes(
         self,
-        term: Term,
+        tenure: Tenure,
         table: &mut TableRow,
         capacity: &IndexCapacity,
     ) -> Result<Vec<TableRow>, ControlError> {
@@ -136,7 +136,7 @@ impl IndexController<'_> {
                 // It is left over from a deleted table.
                 return Err(ControlError::InUse { name: former.name, status: former.status });
             }
-            let (row, _) = self.control.tables().lay_out(term, row, Some(table)).await?;
+            let (row, _) = self.control.tables().lay_out(tenure, row, Some(table)).await?;
             table.features.global[at].table = row.id;
             rows.push(row);
         }
@@ -144,13 +144,13 @@ impl IndexController<'_> {
     }
 
     /// Creates or deletes a hidden table according to its row.
-    pub(super) async fn finish_index(self, term: Term, name: String) -> Result<(), StepError> {
+    pub(super) async fn finish_index(self, tenure: Tenure, name: String) -> Result<(), StepError> {
         let is_begun = |row: &TableRow| row.status != TableStatus::Active;
         while let Some(row) = self.catalogue.table(&name).await?.filter(is_begun) {
             let partitions = self.catalogue.partitions_of(&row).await?;
             let partitions: Vec<_> = partitions.into_iter().map(Rc::new).collect();
-            match self.control.tables().finish_one(term, &row, &partitions).await {
-                Err(StepError::Lost(_)) => drop(self.control.tables().lay_out_again(term, &row).await?),
+            match self.control.tables().finish_one(tenure, &row, &partitions).await {
+                Err(StepError::Lost(_)) => drop(self.control.tables().lay_out_again(tenure, &row).await?),
                 finished => return finished,
             }
         }
@@ -158,28 +158,28 @@ impl IndexController<'_> {
     }
 
     /// Drives a table's indexes to their final status. One task per table.
-    pub(crate) fn advance_in_background(self, term: Term, table: &TableRow) {
+    pub(crate) fn advance_in_background(self, tenure: Tenure, table: &TableRow) {
         let id = table.id;
-        if !self.indexing.borrow_mut().insert((term, id)) {
+        if !self.indexing.borrow_mut().insert((tenure, id)) {
             return;
         }
         let control = Rc::clone(self.control);
         let end = DropGuard(move || {
-            control.indexes().indexing.borrow_mut().remove(&(term, id));
+            control.indexes().indexing.borrow_mut().remove(&(tenure, id));
         });
         let name = Rc::<str>::from(table.name.as_str());
-        self.control.in_background(term, format!("indexes of table {name}"), move |control| {
+        self.control.in_background(tenure, format!("indexes of table {name}"), move |control| {
             let (name, _until_done) = (Rc::clone(&name), &end);
-            async move { control.indexes().advance_indexes(term, id, &name).await }
+            async move { control.indexes().advance_indexes(tenure, id, &name).await }
         });
     }
 
-    async fn advance_indexes(self, term: Term, id: TableId, name: &str) -> Result<(), StepError> {
+    async fn advance_indexes(self, tenure: Tenure, id: TableId, name: &str) -> Result<(), StepError> {
         let mut backfill = BackfillProgress::default();
-        while let Some(action) = self.next_action(term, id, name, &mut backfill).await? {
+        while let Some(action) = self.next_action(tenure, id, name, &mut backfill).await? {
             match action {
-                Action::Propagate => self.control.tables().propagate_settings(term, id, name).await?,
-                Action::Finish(hidden) => self.finish_index(term, hidden).await?,
+                Action::Propagate => self.control.tables().propagate_settings(tenure, id, name).await?,
+                Action::Finish(hidden) => self.finish_index(tenure, hidden).await?,
                 Action::Fill => self.poll_backfill(&mut backfill).await?,
                 Action::Replicate if self.control.is_closing() => {
                     return Err(StepError::Waiting("the next catalogue leader resumes polling".to_owned()));
@@ -194,13 +194,13 @@ impl IndexController<'_> {
     /// Decides under the table lock, so no new change is missed.
     async fn next_action(
         self,
-        term: Term,
+        tenure: Tenure,
         id: TableId,
         name: &str,
         backfill: &mut BackfillProgress,
     ) -> Result<Option<Action>, StepError> {
         let _lock = self.catalogue.lock_table(name).await?;
-        self.catalogue.check(term)?;
+        self.catalogue.check(tenure)?;
         let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
         let Some(mut table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(None) };
         if table.features.told < table.features.version {
@@ -232,13 +232,13 @@ impl IndexController<'_> {
             }
             (IndexStatus::Deleting, Some(row)) if row.status != TableStatus::Deleting => {
                 let row = TableRow { status: TableStatus::Deleting, ..row };
-                self.catalogue.put_table(term, &row).await?;
+                self.catalogue.put_table(tenure, &row).await?;
                 return Ok(Some(Action::Finish(hidden)));
             }
             _ => return Ok(Some(Action::Finish(hidden))),
         }
         table.count_change(before, &were, self.control.now_ms());
-        self.catalogue.put_table(term, &table).await?;
+        self.catalogue.put_table(tenure, &table).await?;
         Ok(Some(Action::Propagate))
     }
 

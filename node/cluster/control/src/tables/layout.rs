@@ -1,7 +1,7 @@
 //! Places new tables on the available nodes. A group that loses its majority during table creation cannot elect a
 //! leader to replace members, so the table is then placed again.
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::error::{ControlError, StepError};
 use crate::limits::GROUPS_AT_ONCE;
 use crate::members::CallError;
@@ -19,7 +19,7 @@ impl TableController<'_> {
     /// does both within [`Self::or_sweep`]. An on-demand index is sized like its `base` table, whose writes it receives.
     pub(crate) async fn lay_out(
         self,
-        term: Term,
+        tenure: Tenure,
         table: TableRow,
         base: Option<&TableRow>,
     ) -> Result<(TableRow, Vec<PartitionRow>), ControlError> {
@@ -32,10 +32,10 @@ impl TableController<'_> {
             count_for(sized_like).max(count_for(&table))
         };
         let copysets = self.control.repair().copysets(&nodes).await?;
-        let first = self.catalogue.take_ids(term, count as u64 + 1).await?;
+        let first = self.catalogue.take_ids(tenure, count as u64 + 1).await?;
         let table = TableRow { id: TableId(first), ..table };
         let partitions = placement::place(&nodes, &copysets, table.id, first + 1, count);
-        let written = partitions.iter().map(|partition| self.catalogue.put_partition(term, partition));
+        let written = partitions.iter().map(|partition| self.catalogue.put_partition(tenure, partition));
         at_most(GROUPS_AT_ONCE, written).await.into_iter().collect::<Result<(), _>>()?;
         Ok((table, partitions))
     }
@@ -43,17 +43,17 @@ impl TableController<'_> {
     /// Runs placement writes. On failure, garbage-collects any partition rows left without a table row.
     pub(crate) async fn or_sweep<T>(
         self,
-        term: Term,
+        tenure: Tenure,
         writes: impl Future<Output = Result<T, ControlError>>,
     ) -> Result<T, ControlError> {
-        writes.await.inspect_err(|_| self.control.cleanup().sweep_in_background(term))
+        writes.await.inspect_err(|_| self.control.cleanup().sweep_in_background(tenure))
     }
 
     /// Places a table again while it is being created and so has no data. Its old partitions are garbage-collected.
     /// Returns `None` if the table has since been replaced.
     pub(super) async fn lay_out_again(
         self,
-        term: Term,
+        tenure: Tenure,
         table: &TableRow,
     ) -> Result<Option<(TableRow, Vec<PartitionRow>)>, ControlError> {
         let lock = self.catalogue.lock_table(&table.name).await?;
@@ -64,17 +64,17 @@ impl TableController<'_> {
                 Role::Index => self.catalogue.table(table_of(&now.name)).await?,
                 _ => None,
             };
-            let (again, partitions) = self.lay_out(term, now, base.as_ref()).await?;
+            let (again, partitions) = self.lay_out(tenure, now, base.as_ref()).await?;
             let mut rows = vec![again.clone()];
             // The base table refers to an index by id.
             rows.extend(base.map(|base| with_other_id(base, table.id, again.id)));
-            self.catalogue.put_tables(term, &rows).await?;
+            self.catalogue.put_tables(tenure, &rows).await?;
             Ok((again, partitions))
         };
-        let (again, partitions) = self.or_sweep(term, writes).await?;
+        let (again, partitions) = self.or_sweep(tenure, writes).await?;
         drop(lock);
         tracing::info!("placing table {} again: nodes were lost during its creation", again.name);
-        self.control.cleanup().sweep_in_background(term);
+        self.control.cleanup().sweep_in_background(tenure);
         Ok(Some((again, partitions)))
     }
 

@@ -6,7 +6,7 @@
 
 use super::TableController;
 use crate::background::Completion;
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::error::{ControlError, StepError, waiting};
 use crate::limits::{GROUPS_AT_ONCE, TABLES_AT_ONCE};
 use evenkeel_host::join::{all, at_most};
@@ -39,28 +39,28 @@ impl From<&TableRow> for SettingsUpdate {
 
 impl TableController<'_> {
     /// Sends a table's latest row to its partitions. The returned future resolves once all have acknowledged.
-    pub(super) fn propagate_settings_in_background(self, term: Term, table: &TableRow) -> Completion {
+    pub(super) fn propagate_settings_in_background(self, tenure: Tenure, table: &TableRow) -> Completion {
         let (id, name) = (table.id, Rc::<str>::from(table.name.as_str()));
-        self.control.in_background(term, format!("settings of table {name}"), move |control| {
+        self.control.in_background(tenure, format!("settings of table {name}"), move |control| {
             let name = Rc::clone(&name);
-            async move { control.tables().propagate_settings(term, id, &name).await }
+            async move { control.tables().propagate_settings(tenure, id, &name).await }
         })
     }
 
     /// Updates all partitions that may have outdated settings.
-    pub(crate) fn propagate_all_in_background(self, term: Term) {
+    pub(crate) fn propagate_all_in_background(self, tenure: Tenure) {
         let what = "sending table settings to partitions".to_owned();
-        self.control.in_background(term, what, move |control| async move {
-            control.tables().propagate_all_settings(term).await
+        self.control.in_background(tenure, what, move |control| async move {
+            control.tables().propagate_all_settings(tenure).await
         });
     }
 
-    async fn propagate_all_settings(self, term: Term) -> Result<(), StepError> {
+    async fn propagate_all_settings(self, tenure: Tenure) -> Result<(), StepError> {
         let acked_versions = self.catalogue.settings_acks().await?;
         let mut acked_versions: BTreeMap<TableId, u64> =
             acked_versions.into_iter().map(|row| (row.table, row.version)).collect();
         // In a single-replica cluster, a partition may have resumed without its last entries.
-        let may_forget = self.catalogue.partition().redirect().members.places.len() == 1;
+        let may_forget = self.catalogue.partition().redirect().members.addresses.len() == 1;
         let mut tables = self.catalogue.tables().await?;
         tables.retain(|table| {
             let is_acked = acked_versions.remove(&table.id).is_some_and(|version| version >= table.version);
@@ -68,13 +68,13 @@ impl TableController<'_> {
         });
         // What is left belongs to tables that are gone.
         let forgotten =
-            all(acked_versions.into_keys().map(|table| self.catalogue.delete(term, told_key(table)))).await;
+            all(acked_versions.into_keys().map(|table| self.catalogue.delete(tenure, told_key(table)))).await;
         forgotten.into_iter().collect::<Result<(), ControlError>>()?;
-        let sends = tables.iter().map(|table| self.propagate_settings(term, table.id, &table.name));
+        let sends = tables.iter().map(|table| self.propagate_settings(tenure, table.id, &table.name));
         let ended = at_most(TABLES_AT_ONCE, sends).await;
         // One blocked table delays no other.
         let waiting = tables.iter().zip(ended).filter(|(_, ended)| ended.is_err());
-        waiting.for_each(|(table, _)| drop(self.propagate_settings_in_background(term, table)));
+        waiting.for_each(|(table, _)| drop(self.propagate_settings_in_background(tenure, table)));
         Ok(())
     }
 
@@ -82,7 +82,7 @@ impl TableController<'_> {
     /// change.
     pub(super) async fn propagate_settings(
         self,
-        term: Term,
+        tenure: Tenure,
         id: TableId,
         name: &str,
     ) -> Result<(), StepError> {
@@ -103,11 +103,11 @@ impl TableController<'_> {
         if now.features.told < now.features.version {
             // Write this first: once the acknowledgement row exists, nothing is resent.
             now.features.told = now.features.version;
-            self.catalogue.put_table(term, &now).await?;
+            self.catalogue.put_table(tenure, &now).await?;
         }
         let row = SettingsAckRow { table: id, version: table.version };
         if self.catalogue.settings_ack(id).await? != Some(row) {
-            self.catalogue.put_settings_ack(term, row).await?;
+            self.catalogue.put_settings_ack(tenure, row).await?;
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 //! is not dropped. Its partitions stop serving items, and one write then renames it to its remnant, which frees the name.
 //! The remnant is repaired like any table, and deleted when its last stream expires, or earlier to bound resources.
 
-use crate::catalogue::Term;
+use crate::catalogue::Tenure;
 use crate::catalogue::view::Subset;
 use crate::control::{Control, controller};
 use crate::error::{ControlError, StepError};
@@ -82,13 +82,13 @@ impl StreamController<'_> {
     /// `previous` features if that is replaced, or the table is being deleted.
     pub(crate) async fn put_tables(
         self,
-        term: Term,
+        tenure: Tenure,
         rows: &[TableRow],
         previous: &TableFeatures,
     ) -> Result<(), ControlError> {
         let retired = rows.last().and_then(|table| retired_by(table, previous, self.control.now_ms()));
         let Some(retired) = retired.filter(|_| self.catalogue.partition().has_version_5()) else {
-            return self.catalogue.put_tables(term, rows).await;
+            return self.catalogue.put_tables(tenure, rows).await;
         };
         let RetiredStream { table, stream, .. } = &retired;
         let mut changes = vec![put_setting(&retired.to_row())];
@@ -99,8 +99,8 @@ impl StreamController<'_> {
                 .extend([put_setting(&SecurityRow { name, ..policy }), (security_key(&policy_name), None)]);
         }
         changes.extend(rows.iter().map(put_table));
-        self.catalogue.write_all(term, &changes).await?;
-        self.expire_in_background(term);
+        self.catalogue.write_all(tenure, &changes).await?;
+        self.expire_in_background(tenure);
         Ok(())
     }
 
@@ -115,12 +115,12 @@ impl StreamController<'_> {
     }
 
     /// Completes the deletion of a table that has retired streams. Returns false if its partitions are to be dropped.
-    pub(super) async fn keep_remnant(self, term: Term, table: &TableRow) -> Result<bool, StepError> {
+    pub(super) async fn keep_remnant(self, tenure: Tenure, table: &TableRow) -> Result<bool, StepError> {
         if self.retired(table).await?.is_empty() {
             return Ok(false);
         }
         let remnant = remnant(table);
-        let is_sealed = remnant_of(&table.name).is_none() && self.seal(term, &remnant).await?;
+        let is_sealed = remnant_of(&table.name).is_none() && self.seal(tenure, &remnant).await?;
         let lock = self.catalogue.lock_table(&table.name).await?;
         if self.catalogue.table(&table.name).await?.is_none_or(|current| current.id != table.id) {
             return Ok(true);
@@ -128,7 +128,7 @@ impl StreamController<'_> {
         let streams = self.retired(table).await?;
         if !is_sealed || streams.is_empty() {
             for stream in streams {
-                self.catalogue.delete(term, security_key(&stream.to_row().name)).await?;
+                self.catalogue.delete(tenure, security_key(&stream.to_row().name)).await?;
             }
             return Ok(false);
         }
@@ -139,30 +139,30 @@ impl StreamController<'_> {
         if let Some(policy) = settings.iter().find(|row| row.name == policy_name) {
             for retired in &streams {
                 let name = stream_security_name(table.id, retired.stream.made_ms, INHERITED_POLICY);
-                self.catalogue.put_security(term, &SecurityRow { name, ..policy.clone() }).await?;
+                self.catalogue.put_security(tenure, &SecurityRow { name, ..policy.clone() }).await?;
             }
         }
         let keys = settings.iter().map(|row| security_key(&row.name));
         let keys = keys.chain([recovery_key(table.id), table_key(&table.name)]);
         let changes: Vec<_> = keys.map(|key| (key, None)).chain([put_table(&remnant)]).collect();
-        self.catalogue.write_all(term, &changes).await?;
+        self.catalogue.write_all(tenure, &changes).await?;
         drop(lock);
         // The name is free, so this deletion must not run again. The expiry task retries.
-        if let Err(error) = self.evict(term).await {
+        if let Err(error) = self.evict(tenure).await {
             tracing::debug!("evicting the streams of deleted tables: {error}");
         }
         Ok(true)
     }
 
     /// Deletes the remnants that exceed the limits or have a replica on a full disk.
-    async fn evict(self, term: Term) -> Result<(), ControlError> {
+    async fn evict(self, tenure: Tenure) -> Result<(), ControlError> {
         for (name, reason) in self.excess().await? {
             let _lock = self.catalogue.lock_table(&name).await?;
             let remnant = self.catalogue.table(&name).await?;
             let Some(remnant) = remnant.filter(|row| row.status == TableStatus::Active) else { continue };
-            let remnant = self.control.tables().mark_deleting(term, remnant).await?;
+            let remnant = self.control.tables().mark_deleting(tenure, remnant).await?;
             tracing::info!(table = name, reason, "discarding the streams of a deleted table early");
-            self.control.tables().finish_in_background(term, remnant, Vec::new());
+            self.control.tables().finish_in_background(tenure, remnant, Vec::new());
         }
         Ok(())
     }
@@ -190,7 +190,7 @@ impl StreamController<'_> {
     }
 
     /// Sends a remnant's row to the partitions, which close their shards and stop serving items. Returns whether all did.
-    async fn seal(self, term: Term, remnant: &TableRow) -> Result<bool, StepError> {
+    async fn seal(self, tenure: Tenure, remnant: &TableRow) -> Result<bool, StepError> {
         let mut deadline_ns = None;
         loop {
             let sent = if self.catalogue.partitions_of(remnant).await?.iter().any(|row| row.split.is_some()) {
@@ -199,7 +199,7 @@ impl StreamController<'_> {
                 self.control.tables().send_to_groups(remnant).await
             };
             let Err(error) = sent else { return Ok(true) };
-            self.catalogue.check(term)?;
+            self.catalogue.check(tenure)?;
             if self.control.is_closing() {
                 return Err(error);
             }
@@ -216,21 +216,21 @@ impl StreamController<'_> {
         }
     }
 
-    /// Resumes expiry in a new term, if one of these tables may have retired streams.
-    pub(crate) fn resume(self, term: Term, tables: &[TableRow]) {
+    /// Resumes expiry in a new tenure, if one of these tables may have retired streams.
+    pub(crate) fn resume(self, tenure: Tenure, tables: &[TableRow]) {
         let may_have = |table: &TableRow| {
             let is_deleted = table.status == TableStatus::Deleting || remnant_of(&table.name).is_some();
             table.features.stream.is_some_and(|stream| is_deleted || stream.since > FIRST_VERSION)
         };
         if tables.iter().any(may_have) {
-            self.expire_in_background(term);
+            self.expire_in_background(tenure);
         }
     }
 
-    fn expire_in_background(self, term: Term) {
-        let work = move |control: Rc<Control>| async move { control.streams().expire_all(term).await };
+    fn expire_in_background(self, tenure: Tenure) {
+        let work = move |control: Rc<Control>| async move { control.streams().expire_all(tenure).await };
         self.control.background_task(
-            term,
+            tenure,
             |control| control.streams().stream_expiry,
             "deleting expired streams",
             work,
@@ -238,17 +238,17 @@ impl StreamController<'_> {
     }
 
     /// Runs until no retired stream is left.
-    async fn expire_all(self, term: Term) -> Result<(), StepError> {
+    async fn expire_all(self, tenure: Tenure) -> Result<(), StepError> {
         loop {
-            self.catalogue.check(term)?;
+            self.catalogue.check(tenure)?;
             let rows = self.catalogue.security_rows(RETIRED_PREFIX).await?;
             for retired in rows.iter().filter_map(RetiredStream::from_row) {
                 if retired.expires_ms() + GRACE_MS <= self.control.now_ms() {
-                    self.expire(term, &retired).await?;
+                    self.expire(tenure, &retired).await?;
                 }
                 self.runtime.yield_if_due().await;
             }
-            self.evict(term).await?;
+            self.evict(tenure).await?;
             if rows.is_empty() || self.catalogue.sleep_while_leading(EXPIRY_INTERVAL).await {
                 return Ok(());
             }
@@ -256,7 +256,7 @@ impl StreamController<'_> {
     }
 
     /// Deletes a stream's rows, and the remnant with its last stream.
-    async fn expire(self, term: Term, retired: &RetiredStream) -> Result<(), ControlError> {
+    async fn expire(self, tenure: Tenure, retired: &RetiredStream) -> Result<(), ControlError> {
         let RetiredStream { table, stream, .. } = retired;
         let _lock = self.catalogue.lock_table(&table.name).await?;
         let mut rows =
@@ -268,9 +268,9 @@ impl StreamController<'_> {
         let remnant = remnant.map(|row| TableRow { status: TableStatus::Deleting, ..row });
         let deletes = rows.iter().map(|row| (security_key(&row.name), None));
         let changes: Vec<_> = deletes.chain(remnant.iter().map(put_table)).collect();
-        self.catalogue.write_all(term, &changes).await?;
+        self.catalogue.write_all(tenure, &changes).await?;
         if let Some(remnant) = remnant {
-            self.control.tables().finish_in_background(term, remnant, Vec::new());
+            self.control.tables().finish_in_background(tenure, remnant, Vec::new());
         }
         Ok(())
     }

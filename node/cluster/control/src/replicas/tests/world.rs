@@ -53,7 +53,7 @@ pub struct World {
     pub calls: RefCell<Vec<(String, ReplicaCall)>>,
 }
 
-/// One leader term of a region.
+/// One tenure of a region.
 struct Region {
     world: Rc<World>,
     name: String,

@@ -1,5 +1,5 @@
 //! The fencing token of catalogue writes.
 
-/// A leader term: a period of uninterrupted leadership of partition 0.
+/// A tenure: a period of uninterrupted leadership of partition 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Term(pub u64);
+pub struct Tenure(pub u64);
