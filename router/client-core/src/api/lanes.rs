@@ -5,6 +5,7 @@
 
 use crate::limits::TIMEOUT_DEFAULT;
 use crate::{Client, Error, TableRow};
+use evenkeel_model::backoff::Backoff;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -119,8 +120,9 @@ impl Writer {
 
     async fn write(&self, key: &[u8], item: Option<&[u8]>) -> Result<(), Error> {
         let deadline = Instant::now() + RETRY_MAX;
-        let mut pause = BACKOFF_MIN;
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         loop {
+            let pause = backoff.next_delay();
             let written = match item {
                 Some(item) => self.client.put_encoded(&self.table, key, item, false).await,
                 None => self.client.delete_encoded(&self.table, key, false).await,
@@ -135,7 +137,6 @@ impl Writer {
                 }
                 Err(_) => tokio::time::sleep(pause).await,
             }
-            pause = (pause * 2).min(BACKOFF_MAX);
         }
     }
 
