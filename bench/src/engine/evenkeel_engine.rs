@@ -113,15 +113,15 @@ fn config(request: &Request) -> EngineConfig {
         node: NodeId(1),
         shard: ShardId(0),
         wal: WalConfig::new(SEGMENT_BYTES, wal_bytes_max),
-        table_bytes_max: tables,
+        memtable_bytes_max: tables,
         pages: PageSettings {
             step_bytes: PAGE_FILE_STEP_BYTES,
             bytes_max: PAGE_FILE_BYTES_MAX,
             cache_bytes: request.memory_bytes * CACHE_PERCENT / 100,
             limits: Limits { leaf_bytes: request.leaf_bytes, ..Limits::default() },
         },
-        notes_ns: METADATA_NS,
-        shrink_noted: |_| (),
+        metadata_ns: METADATA_NS,
+        shrink_recent: |_| (),
         held_log_bytes: 0,
     }
 }
@@ -241,7 +241,7 @@ impl EvenkeelEngine {
         let has_room = || !self.engine.is_congested(id, WriteDemand::Heavy(bytes));
         if !has_room() {
             let max_wait = PACING_WAIT_MAX.saturating_sub(began.elapsed());
-            self.core.runtime().within(max_wait, self.engine.until_room(has_room)).await;
+            self.core.runtime().within(max_wait, self.engine.until_space(has_room)).await;
         }
     }
 
@@ -275,7 +275,7 @@ impl EvenkeelEngine {
                 Err(_) => {
                     *refused += 1;
                     let _turn = self.queues[id.0 as usize].lock().await;
-                    self.engine.until_room(|| self.engine.admits(id, [&entry]).is_ok()).await;
+                    self.engine.until_space(|| self.engine.admits(id, [&entry]).is_ok()).await;
                 }
             }
         }
@@ -472,7 +472,7 @@ impl EvenkeelEngine {
     async fn end_when_filled(&self, span: &Span, share: f64) {
         while !span.is_over() {
             let statistics = self.engine.statistics();
-            if statistics.memtable_bytes as f64 >= share * statistics.table_bytes_max as f64 {
+            if statistics.memtable_bytes as f64 >= share * statistics.memtable_bytes_max as f64 {
                 span.stop();
             }
             self.core.sleep(POLL_INTERVAL).await;

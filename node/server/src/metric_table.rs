@@ -45,7 +45,7 @@ pub struct Sources<'a> {
     pub endpoint: EndpointStatistics,
     pub engine: EngineStatistics,
     /// Checkpoints.
-    pub merges: FlushCounts,
+    pub flush_counts: FlushCounts,
     /// Writes to the page file.
     pub page_writes: evenkeel_storage::space::WriteCounts,
     /// The sorted runs of all replicas, and the most that one has.
@@ -249,31 +249,31 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         s.page_writes.folds
     }),
     counter("evenkeel_memtable_flushes_total", "Memtable flushes into the on-disk B-trees.", |s| {
-        s.merges.merges
+        s.flush_counts.flushes
     }),
     counter(
         "evenkeel_consistency_point_flushes_total",
         "Memtable flushes that ended at a consistency point, where replicas are compared.",
-        |s| s.merges.marks,
+        |s| s.flush_counts.consistency_points,
     ),
     counter(
         "evenkeel_consistency_points_skipped_total",
         "Consistency points that a replica reached too late for comparison.",
-        |s| s.merges.marks_passed,
+        |s| s.flush_counts.consistency_points_skipped,
     ),
     counter("evenkeel_checkpoint_bytes_total", "Manifest and free-map bytes written by checkpoints.", |s| {
         s.engine.checkpoint_bytes
     }),
-    counter("evenkeel_checkpoints_total", "Checkpoints committed.", |s| s.merges.checkpoints),
+    counter("evenkeel_checkpoints_total", "Checkpoints committed.", |s| s.flush_counts.checkpoints),
     counter(
         "evenkeel_checkpoints_failed_total",
         "Failed memtable flushes and checkpoints. They are retried; if this keeps rising, check the disk.",
-        |s| s.merges.failed,
+        |s| s.flush_counts.failed,
     ),
     counter(
         "evenkeel_inner_pages_unreleased_total",
         "Unreadable inner pages of dropped B-trees. The space of their subtrees is not reclaimed.",
-        |s| s.merges.unreleased,
+        |s| s.flush_counts.unreleased,
     ),
     counter("evenkeel_scrub_rounds_total", "Completed scrub passes over all stored data.", |s| {
         s.scrub.rounds
@@ -559,7 +559,7 @@ pub const GAUGES: &[(Metric, Read)] = &[
     ),
     gauge("evenkeel_memtable_bytes", "Memory used by memtables.", |s| s.engine.memtable_bytes),
     gauge("evenkeel_memtable_bytes_max", "Memtable memory limit (memtable_bytes_max).", |s| {
-        s.engine.table_bytes_max
+        s.engine.memtable_bytes_max
     }),
     gauge("evenkeel_memtable_items", "Entries in memtables, including tombstones.", |s| {
         s.engine.memtable_items

@@ -141,7 +141,7 @@ impl Reporter {
             health: &health,
             endpoint,
             engine: shard.statistics(),
-            merges: shard.checkpoints(),
+            flush_counts: shard.checkpoints(),
             runs: shard.poll_run_totals(),
             page_writes: shard.write_counts(),
             scrub: shard.scrub_counts(),
@@ -263,7 +263,7 @@ impl ClusterGauges {
 
 /// Logs the replicas found to differ from their leader.
 fn log_differences(shard: &CoreShard) {
-    for Difference { partition, mark, members: [leader, member], ranges } in shard.take_differences() {
+    for Difference { partition, point: mark, members: [leader, member], ranges } in shard.take_differences() {
         let count = ranges.len();
         tracing::error!(%partition, %mark, %leader, %member, ranges = count, "replicas have diverged");
     }

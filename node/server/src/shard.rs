@@ -312,15 +312,15 @@ async fn open_engine(
             keys: plan.keys.as_ref().map(|keys| keys.data.clone()),
             ..WalConfig::new(storage.wal_segment_bytes, storage.wal_bytes_max)
         },
-        table_bytes_max: storage.table_bytes_max,
+        memtable_bytes_max: storage.table_bytes_max,
         pages: PageSettings {
             step_bytes: PAGE_FILE_STEP_BYTES,
             bytes_max: storage.page_bytes_max,
             cache_bytes: storage.page_cache_bytes,
             limits: Limits::default(),
         },
-        notes_ns: OUTCOME_TTL_NS,
-        shrink_noted: evenkeel_partition::shrink_noted,
+        metadata_ns: OUTCOME_TTL_NS,
+        shrink_recent: evenkeel_partition::shrink_recent,
         held_log_bytes: plan
             .config
             .archive
@@ -360,7 +360,7 @@ async fn open_engine(
             "memtables flushed during WAL replay, because they exceeded their budget"
         );
     }
-    if let Some(cut) = &recovery.cut {
+    if let Some(cut) = &recovery.torn_tail {
         tracing::info!(
             node = plan.config.node.id,
             shard = plan.shard.0,

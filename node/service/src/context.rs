@@ -228,7 +228,7 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
         // A replaced member's view is older than the node map.
         let members = here.map(|here| (here.member(), here.redirect().members));
         match members.filter(|(own, members)| members.configuration.contains(*own)) {
-            Some((_, members)) => members.places,
+            Some((_, members)) => members.addresses,
             None => self.identity.nodes.holders(),
         }
     }

@@ -296,7 +296,7 @@ impl<R: Runtime> Meters<R> {
     fn peer_headroom<D: Disk>(&self, partition: &Partition<D, R>) -> Headroom {
         let busy = self.busy.borrow();
         let is_busy = |member: &ShardAddr| busy.contains(member);
-        let is_any_busy = !busy.is_empty() && partition.redirect().members.places.iter().any(is_busy);
+        let is_any_busy = !busy.is_empty() && partition.redirect().members.addresses.iter().any(is_busy);
         if is_any_busy { Headroom::None } else { Headroom::Plenty }
     }
 

@@ -57,7 +57,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
     }
 
     /// Waits for [`Self::has_room`].
-    async fn until_room(&self, partition: &Partition<D, R>, demand: WriteDemand, units: Units) {
+    async fn until_space(&self, partition: &Partition<D, R>, demand: WriteDemand, units: Units) {
         let has_room = || {
             if partition.tenure().is_none() {
                 return true;
@@ -71,7 +71,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
             partition.wake_waiters_at(self.meters.watch.next_sample_ns());
             false
         };
-        partition.until_room(has_room).await;
+        partition.until_space(has_room).await;
     }
 
     /// Waits for a write's turn and for room, at most for `max_wait`.
@@ -96,7 +96,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         }
         if pacing.take_allowance(row.table, memory_bytes, began_ns) {
             let room =
-                waits.during(Wait::Pacing, self.until_room(partition, WriteDemand::Light(bytes), units));
+                waits.during(Wait::Pacing, self.until_space(partition, WriteDemand::Light(bytes), units));
             self.context.runtime.within(max_wait, room).await;
         } else {
             pacing.delayed.update(|count| count + u64::from(!waits_for_links));
@@ -109,7 +109,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
             });
             let in_turn = async {
                 let _turn = queue.lock().await;
-                self.until_room(partition, WriteDemand::Heavy(bytes), units).await;
+                self.until_space(partition, WriteDemand::Heavy(bytes), units).await;
             };
             self.context.runtime.within(max_wait, waits.during(Wait::Pacing, in_turn)).await;
         }
@@ -124,7 +124,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
     /// paced again, because [`Self::pace`] may admit it at once, and the retry would then spin.
     pub(crate) async fn until_wakeup(&self, partition: &Partition<D, R>, max_wait: Duration) {
         let mut has_waited = false;
-        let wakeup = partition.until_room(|| std::mem::replace(&mut has_waited, true));
+        let wakeup = partition.until_space(|| std::mem::replace(&mut has_waited, true));
         self.context.runtime.within(max_wait, wakeup).await;
     }
 

@@ -18,12 +18,12 @@ mod defragment;
 mod fold_advisor;
 mod frames;
 mod freeze;
-mod headroom;
 pub mod inspect;
 mod install;
 mod layout;
 mod load;
 mod loss;
+mod margin;
 mod memo;
 pub mod offline;
 mod open;
@@ -350,7 +350,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             memtable_bytes: partitions.bytes(),
             memtable_items: partitions.items(),
             pending_bytes: partitions.pending_bytes(),
-            table_bytes_max: partitions.bytes_max(),
+            memtable_bytes_max: partitions.bytes_max(),
             recent_bytes: partitions.recent_bytes(),
             remembered_bytes: partitions.remembered_bytes(),
             partitions: partitions.len() as u64,

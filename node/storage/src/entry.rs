@@ -22,7 +22,7 @@ pub struct Entry {
     /// What it changes, in order.
     pub operations: Operations,
     /// Entry metadata, interpreted by the caller.
-    pub note: MetadataBytes,
+    pub metadata: MetadataBytes,
     /// Whether the metadata is caller state that lasts until the next lasting metadata of its kind.
     pub lasting: bool,
     /// Whether the metadata starts with a kind byte and a version byte. Early versions wrote neither.
@@ -36,12 +36,12 @@ impl Entry {
     /// The chained checksum of this entry when it follows one with the checksum `previous`. It identifies the entry;
     /// neither ballot nor `chosen` change it.
     pub fn checksum(&self, partition: PartitionId, generation: Generation, previous: u128) -> u128 {
-        entry_checksum(&self.header(partition, generation), previous, &self.operations, &self.note)
+        entry_checksum(&self.header(partition, generation), previous, &self.operations, &self.metadata)
     }
 
     /// The metadata kind, if it has one.
     pub(crate) fn kind(&self) -> Option<u8> {
-        if self.has_kind { self.note.first().copied() } else { None }
+        if self.has_kind { self.metadata.first().copied() } else { None }
     }
 
     pub(crate) fn header(&self, partition: PartitionId, generation: Generation) -> RecordHeader {
@@ -51,7 +51,7 @@ impl Entry {
             kind: RecordKind::Entry,
             lasting: self.lasting,
             has_kind: self.has_kind,
-            again: false,
+            is_rewrite: false,
             ballot: self.ballot,
             slot: self.slot,
             chosen: self.chosen,

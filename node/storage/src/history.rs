@@ -1,37 +1,37 @@
-//! Records which run (the time between two starts) wrote which WAL frames, so that a shard can check that its WAL still
-//! contains what peers have seen.
+//! Records which session (the time between two starts) wrote which WAL frames, so that a shard can check that its WAL
+//! still contains what peers have seen.
 //!
-//! A WAL restored from an older copy reuses frame numbers, but under other run ids, and the run during which the copy
-//! was taken ends earlier than peers remember.
+//! A WAL restored from an older copy reuses frame numbers, but under other session ids, and the session during which
+//! the copy was taken ends earlier than peers remember.
 
-/// A WAL position: the last durable frame and the run that reported it.
+/// A WAL position: the last durable frame and the session that reported it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogEnd {
     /// Chosen randomly at each start.
-    pub run: u64,
+    pub session: u64,
     /// Sequence of the frame.
     pub frame: u64,
 }
 
-/// Maximum number of runs remembered.
-const RUNS_MAX: usize = 256;
+/// Maximum number of sessions remembered.
+const SESSIONS_MAX: usize = 256;
 
-/// A run and its frames.
+/// A session and its frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Run {
+pub struct Session {
     pub id: u64,
     /// Its first frame.
     pub first: u64,
-    /// Its last frame. The newest run has no end yet, so for that one this is its first frame.
+    /// Its last frame. The newest session has no end yet, so for that one this is its first frame.
     pub last: u64,
 }
 
-/// The WAL's runs, oldest first.
+/// The WAL's sessions, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct History(pub(crate) Vec<Run>);
+pub struct History(pub(crate) Vec<Session>);
 
 impl History {
-    /// Records that a run wrote this frame. Frames arrive in order and may repeat.
+    /// Records that a session wrote this frame. Frames arrive in order and may repeat.
     pub(crate) fn pass(&mut self, id: u64, frame: u64) {
         if let Some(newest) = self.0.last_mut() {
             if newest.id == id || frame <= newest.first {
@@ -39,25 +39,25 @@ impl History {
             }
             newest.last = frame - 1;
         }
-        if self.0.len() == RUNS_MAX {
+        if self.0.len() == SESSIONS_MAX {
             self.evict_one();
         }
-        self.0.push(Run { id, first: frame, last: frame });
+        self.0.push(Session { id, first: frame, last: frame });
     }
 
-    /// Evicts the shortest run in the older half, the oldest on a tie, so that a crash loop's short runs do not
+    /// Evicts the shortest session in the older half, the oldest on a tie, so that a crash loop's short sessions do not
     /// displace long ones. The newer half is kept, since any of those may be the last that a peer saw.
     fn evict_one(&mut self) {
-        let older = &self.0[..RUNS_MAX / 2];
-        let shortest = older.iter().enumerate().min_by_key(|(_, run)| run.last - run.first);
+        let older = &self.0[..SESSIONS_MAX / 2];
+        let shortest = older.iter().enumerate().min_by_key(|(_, session)| session.last - session.first);
         if let Some((at, _)) = shortest {
             self.0.remove(at);
         }
     }
 
-    /// Whether an earlier run reached the position that a peer has seen.
+    /// Whether an earlier session reached the position that a peer has seen.
     pub(crate) fn holds(&self, known: LogEnd) -> bool {
-        self.0.iter().any(|run| run.id == known.run && known.frame <= run.last)
+        self.0.iter().any(|session| session.id == known.session && known.frame <= session.last)
     }
 }
 
@@ -67,20 +67,20 @@ mod tests {
 
     fn history(frames: &[(u64, u64)]) -> History {
         let mut history = History::default();
-        frames.iter().for_each(|&(run, frame)| history.pass(run, frame));
+        frames.iter().for_each(|&(session, frame)| history.pass(session, frame));
         history
     }
 
     #[test]
-    fn history_covers_its_own_runs_but_not_those_of_a_later_copy() {
-        let known = LogEnd { run: 8, frame: 9 };
+    fn history_covers_its_own_sessions_but_not_those_of_a_later_copy() {
+        let known = LogEnd { session: 8, frame: 9 };
         let complete = history(&[(7, 1), (7, 2), (8, 3), (8, 9), (9, 10)]);
-        assert!(complete.holds(known) && complete.holds(LogEnd { run: 7, frame: 2 }));
+        assert!(complete.holds(known) && complete.holds(LogEnd { session: 7, frame: 2 }));
         // The disk was copied when frame 5 was the last one, and the copy is started again and again.
         let mut old = history(&[(7, 1), (8, 3), (8, 5), (20, 6)]);
         assert!(!old.holds(known));
-        (21..2000).for_each(|run| old.pass(run, run));
-        assert!(!old.holds(known) && old.holds(LogEnd { run: 8, frame: 5 }), "however often");
+        (21..2000).for_each(|session| old.pass(session, session));
+        assert!(!old.holds(known) && old.holds(LogEnd { session: 8, frame: 5 }), "however often");
         assert!(!history(&[(7, 1), (20, 3)]).holds(known), "copied before that run began");
     }
 
@@ -92,18 +92,21 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_loop_does_not_evict_long_runs() {
+    fn a_crash_loop_does_not_evict_long_sessions() {
         let mut history = history(&[(7, 1), (8, 100)]);
-        (1000..3000).for_each(|run| history.pass(run, 2 * run));
-        assert!(history.holds(LogEnd { run: 7, frame: 99 }) && history.holds(LogEnd { run: 8, frame: 1999 }));
-        assert_eq!(history.0.len(), RUNS_MAX);
+        (1000..3000).for_each(|session| history.pass(session, 2 * session));
+        assert!(
+            history.holds(LogEnd { session: 7, frame: 99 })
+                && history.holds(LogEnd { session: 8, frame: 1999 })
+        );
+        assert_eq!(history.0.len(), SESSIONS_MAX);
     }
 
     #[test]
-    fn the_newest_runs_are_remembered_however_short_they_are() {
+    fn the_newest_sessions_are_remembered_however_short_they_are() {
         let mut history = History::default();
-        (1..1000).for_each(|run| history.pass(run, 100 * run));
-        (1000..1100).for_each(|run| history.pass(run, 100_000 + run));
-        assert!((1000..1100).all(|run| history.holds(LogEnd { run, frame: 100_000 + run })));
+        (1..1000).for_each(|session| history.pass(session, 100 * session));
+        (1000..1100).for_each(|session| history.pass(session, 100_000 + session));
+        assert!((1000..1100).all(|session| history.holds(LogEnd { session, frame: 100_000 + session })));
     }
 }

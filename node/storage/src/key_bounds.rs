@@ -62,15 +62,15 @@ mod tests {
             requested in (bound(), prop::option::of(bound())),
             key in bound(),
         ) {
-            let clip = KeyBounds { lower: Rc::from(&own.0[..]), upper: own.1.as_deref().map(Rc::from) };
+            let bounds = KeyBounds { lower: Rc::from(&own.0[..]), upper: own.1.as_deref().map(Rc::from) };
             let holds = |lower: &[u8], upper: Option<&[u8]>| {
                 &key[..] >= lower && upper.is_none_or(|upper| &key[..] < upper)
             };
             let is_inside = holds(&own.0, own.1.as_deref()) && holds(&requested.0, requested.1.as_deref());
-            let (lower, upper) = clip.within(&requested.0, requested.1.as_deref());
+            let (lower, upper) = bounds.within(&requested.0, requested.1.as_deref());
             prop_assert_eq!(holds(lower, upper), is_inside);
             let (mut lower, mut upper) = requested.clone();
-            clip.narrow(&mut lower, &mut upper);
+            bounds.narrow(&mut lower, &mut upper);
             prop_assert_eq!(holds(&lower, upper.as_deref()), is_inside);
         }
     }

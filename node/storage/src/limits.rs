@@ -66,7 +66,7 @@ pub const PAGE_MEMORY_BYTES_MAX: usize = 6 * 1024 * 1024;
 pub const FIRST_PAGE_FILE_BYTES: u64 = 512 * 1024;
 /// Maximum blocks per manifest piece.
 pub const MANIFEST_PIECE_BLOCKS_MAX: u32 = 256;
-/// A shard with less data keeps no headroom in its page file, so that the files of a small cluster stay small.
+/// A shard with less data keeps no margin in its page file, so that the files of a small cluster stay small.
 pub const RESERVE_FROM_BYTES: u64 = 16 * 1024 * 1024;
 /// The same as 1/N of the file's maximum length, if that is less.
 pub const RESERVE_FROM_PART: u64 = 4;

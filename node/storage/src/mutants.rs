@@ -6,14 +6,14 @@ use evenkeel_host::Mutant;
 /// An entry is acknowledged on submission, before it is synced.
 pub const ACKNOWLEDGED_UNFLUSHED: Mutant = Mutant("an entry is acknowledged before it is flushed");
 
-/// Every start uses the same run, so the checksums of its frames do not differ from those of earlier starts.
+/// Every start uses the same session id, so the checksums of its frames do not differ from those of earlier starts.
 pub const RUN_LEFT_OUT: Mutant = Mutant("the run is no part of the checksum");
 
 /// A frame is accepted by its sequence alone, ignoring the checksum chain.
 pub const CHAIN_IGNORED: Mutant = Mutant("the checksum of the frame before is not compared");
 
 /// Recovery ignores which frames were known to be durable.
-pub const DURABLE_MARK_IGNORED: Mutant = Mutant("the durable mark is ignored");
+pub const DURABLE_FRAME_IGNORED: Mutant = Mutant("the durable mark is ignored");
 
 /// The superblock is written before its manifest and pages are synced.
 pub const SUPERBLOCK_FIRST: Mutant = Mutant("the superblock is written before manifest and pages");
@@ -28,10 +28,10 @@ pub const PAGE_UNCHECKED: Mutant = Mutant("the checksum in the parent is not com
 pub const INSTALLED_UNCOMMITTED: Mutant = Mutant("content is installed before its checkpoint is durable");
 
 /// A flush includes entries applied after its consistency point.
-pub const MARK_OVERRUN: Mutant = Mutant("a merge takes in what came behind its mark");
+pub const CONSISTENCY_POINT_OVERRUN: Mutant = Mutant("a merge takes in what came behind its mark");
 
 /// A torn tail is treated as corruption.
-pub const CUT_TAKEN_FOR_DAMAGE: Mutant = Mutant("a torn tail is taken for damage");
+pub const TORN_TAIL_TAKEN_FOR_DAMAGE: Mutant = Mutant("a torn tail is taken for damage");
 
 /// After a failed append the WAL continues as if a retry had succeeded.
 pub const FAILED_APPEND_IGNORED: Mutant = Mutant("a failed flush is retried");

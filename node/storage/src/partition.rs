@@ -156,9 +156,9 @@ impl Partition {
     }
 
     /// Frees an idle partition's spare memory.
-    pub(crate) fn rest(&mut self) {
-        self.tail.rest();
-        self.content.rest();
+    pub(crate) fn shrink(&mut self) {
+        self.tail.shrink();
+        self.content.shrink();
     }
 
     /// Takes an entry and appends it, replacing any entries from its slot on.
@@ -325,7 +325,7 @@ impl Partition {
 
     /// The partition's recovery result.
     pub(crate) fn recovered(&mut self, id: PartitionId) -> RecoveredPartition {
-        let (begun, lasting, noted) = self.found.take_metadata();
+        let (begun, lasting, recent) = self.found.take_metadata();
         let pending = self.tail.pending();
         RecoveredPartition {
             id,
@@ -337,7 +337,7 @@ impl Partition {
             applied: self.tail.applied(),
             begun,
             lasting,
-            noted,
+            recent,
             missing: self.found.missing(),
             pending: pending.map(|(entry, checksum, _)| (entry.clone(), checksum)).collect(),
         }

@@ -1,19 +1,20 @@
 //! Slows writers to the rate of the flushes.
 //!
 //! A flush frees its memtable only when it ends. Writers that ran until the budget was spent would then wait for most of a
-//! flush, which takes seconds. Instead, the remaining headroom is spread over the time until memory is freed:
+//! flush, which takes seconds. Instead, the remaining free memory is spread over the time until memory is freed:
 //!
 //! ```text
-//! write rate = flush rate × headroom / (work until enough memory is freed + slack)
+//! write rate = flush rate × free memory / (work until enough memory is freed + slack)
 //! ```
 //!
-//! A wrong flush rate corrects itself, because it changes the headroom. If a flush pauses, writers slow down gradually while
-//! they use the slack. The rate is enforced by a gate that closes briefly. A follower reports that gate to its leaders.
+//! A wrong flush rate corrects itself, because it changes the free memory. If a flush pauses, writers slow down
+//! gradually while they use the slack. The rate is enforced by a gate that closes briefly. A follower reports that gate
+//! to its leaders.
 
 /// The slack is 1/N of the memtable budget. It covers the sync at the end of a flush, and uneven progress.
 const SLACK_PART: u64 = 16;
-/// The headroom counts as at least 1/N of the budget. Below that, the budget itself stops writers.
-const LEAST_HEADROOM_PART: u64 = 256;
+/// The free memory counts as at least 1/N of the budget. Below that, the budget itself stops writers.
+const LEAST_FREE_PART: u64 = 256;
 /// Writers that were below the rate may catch up by 1/N of the budget at once. Less than that also passes an open gate.
 const BURST_PART: u64 = 64;
 /// What passes before the gate can close again. Each closing costs a follower two messages per group.
@@ -33,7 +34,7 @@ const WINDOW_PART: u64 = 8;
 pub(crate) struct Backlog {
     pub(crate) budget: u64,
     /// What heavy writers may still add.
-    pub(crate) headroom: u64,
+    pub(crate) free_bytes: u64,
     /// How far the memtables will still grow if writers exactly keep up with the flushes.
     pub(crate) rise: u64,
     /// From 0 when flushes become due to 1 when they are urgent. It fades the delay in, so that short bursts pass.
@@ -96,10 +97,10 @@ impl Throttle {
 
     /// The time per byte at the allowed rate; 0 until the flush rate is known.
     fn ns_per_byte(&self, backlog: Backlog) -> f64 {
-        let Backlog { budget, headroom, rise, weight } = backlog;
+        let Backlog { budget, free_bytes, rise, weight } = backlog;
         let work = (rise + budget / SLACK_PART) as f64;
-        let headroom = headroom.max(budget / LEAST_HEADROOM_PART).max(1) as f64;
-        weight * work / headroom * self.flushed_ns / self.flushed_bytes.max(1.0)
+        let free_bytes = free_bytes.max(budget / LEAST_FREE_PART).max(1) as f64;
+        weight * work / free_bytes * self.flushed_ns / self.flushed_bytes.max(1.0)
     }
 
     /// Opens the gate, because a flush has freed memory or has failed.
@@ -127,8 +128,12 @@ mod tests {
     const BUDGET: u64 = 256 << 20;
     const WRITE_BYTES: u64 = 1024;
     const FLUSH_NS_PER_BYTE: u64 = 100;
-    const STEADY: Backlog =
-        Backlog { budget: BUDGET, headroom: BUDGET / 4 + BUDGET / SLACK_PART, rise: BUDGET / 4, weight: 1.0 };
+    const STEADY: Backlog = Backlog {
+        budget: BUDGET,
+        free_bytes: BUDGET / 4 + BUDGET / SLACK_PART,
+        rise: BUDGET / 4,
+        weight: 1.0,
+    };
 
     fn measured() -> Throttle {
         let mut throttle = Throttle::default();
@@ -150,11 +155,11 @@ mod tests {
     }
 
     #[test]
-    fn writers_get_the_flush_rate_in_short_waits_and_less_with_less_headroom() {
+    fn writers_get_the_flush_rate_in_short_waits_and_less_with_less_free_memory() {
         let (ns_per_byte, longest_ns) = write(&mut measured(), 16 << 20, STEADY);
         assert_eq!(ns_per_byte, FLUSH_NS_PER_BYTE);
         assert!(longest_ns <= OPEN_BYTES_MAX * FLUSH_NS_PER_BYTE);
-        let tight = Backlog { headroom: STEADY.headroom / 2, ..STEADY };
+        let tight = Backlog { free_bytes: STEADY.free_bytes / 2, ..STEADY };
         assert_eq!(write(&mut measured(), 16 << 20, tight).0, 2 * FLUSH_NS_PER_BYTE);
     }
 

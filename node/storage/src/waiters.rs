@@ -1,7 +1,7 @@
-//! The one place where a shard's writers and followers wait for room.
+//! The one place where a shard's writers and followers wait for space.
 //!
-//! Each waiter has its own condition. Whatever may free room wakes them all, in the order in which they arrived, and they
-//! check again. One timer serves the conditions that end with time.
+//! Each waiter has its own condition. Whatever may free space wakes them all, in the order in which they arrived, and
+//! they check again. One timer serves the conditions that end with time.
 
 use evenkeel_host::Runtime;
 use std::cell::{Cell, RefCell};
@@ -72,7 +72,7 @@ impl<R: Runtime> Waiters<R> {
         .await;
     }
 
-    /// Reports an event that may have freed room. The caller must hold no borrow of the engine's state.
+    /// Reports an event that may have freed space. The caller must hold no borrow of the engine's state.
     #[inline]
     pub(crate) fn wake(&self) {
         if self.wakers.borrow().is_empty() {

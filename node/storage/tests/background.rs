@@ -48,7 +48,7 @@ impl Node {
             frame_bytes_max: 64 << 10,
             ..config.wal
         };
-        config.table_bytes_max = 2 << 20;
+        config.memtable_bytes_max = 2 << 20;
         config.pages.step_bytes = 2 * BURST;
         config.pages.limits = Limits::default();
         let late_puts = Rc::<Cell<u64>>::default();
@@ -152,7 +152,7 @@ fn sixteen_shards_stay_within_the_budget_of_their_drive_and_finish_in_time() {
         assert!(trace.window_bytes_max <= budget * WINDOW_NS / SECOND + 16 * BURST / 2);
         assert!(counted >= trace.background_bytes * 95 / 100, "all background I/O passes the queue");
         assert_eq!((node.late_puts.get(), Rc::strong_count(&readers)), (0, 1));
-        assert!(node.shards.iter().all(|shard| shard.engine.flush_counts().merges >= 2));
+        assert!(node.shards.iter().all(|shard| shard.engine.flush_counts().flushes >= 2));
     }
     let unscheduled = Node::start(16, 0, 0, &[BUDGET_IGNORED]).run(5 * SECOND);
     assert!(unscheduled.ahead_bytes_max > 2 * AHEAD_BYTES_MAX, "{unscheduled:?}");
@@ -169,7 +169,7 @@ fn replicas_fill_segments_and_flush_at_different_times() {
             let mut filled = 0u64;
             while node.shards[0].disk.file_ids().len() == files {
                 node.run(WINDOW_NS);
-                flushed += u64::from(node.shards[0].engine.flush_counts().merges == 0);
+                flushed += u64::from(node.shards[0].engine.flush_counts().flushes == 0);
                 filled += 1;
             }
             assert_eq!(node.late_puts.get(), 0);

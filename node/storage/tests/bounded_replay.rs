@@ -27,7 +27,7 @@ const RIGHT: PartitionId = PartitionId(21);
 type Model = BTreeMap<PartitionId, BTreeMap<Vec<u8>, Vec<u8>>>;
 
 fn small_budget() -> EngineConfig {
-    EngineConfig { table_bytes_max: BUDGET_BYTES, ..large_budget() }
+    EngineConfig { memtable_bytes_max: BUDGET_BYTES, ..large_budget() }
 }
 
 fn large_budget() -> EngineConfig {
@@ -118,8 +118,8 @@ async fn start(disk: MemoryDisk, runtime: TestRuntime) {
     for id in due {
         engine.trees().checkpoint(id, b"state").await.unwrap();
     }
-    assert_eq!(engine.trees().unsplit().len(), 1);
-    engine.trees().cut(PARENT, &[Rc::default(), Rc::default()]).await.unwrap();
+    assert_eq!(engine.trees().pending_tree_splits().len(), 1);
+    engine.trees().split_tree(PARENT, &[Rc::default(), Rc::default()]).await.unwrap();
     engine.committer().commit_checkpoint().await.unwrap();
 }
 
@@ -164,7 +164,7 @@ fn a_power_cut_at_any_step_of_a_bounded_replay_loses_nothing() {
             let torn = disk.power_off();
             cuts += 1;
             let config = if cuts.is_multiple_of(2) { large_budget() } else { small_budget() };
-            let budget = config.table_bytes_max;
+            let budget = config.memtable_bytes_max;
             assert!(check(&torn, config, &model).memtable_bytes_peak <= budget + ENTRY_BYTES_MAX);
             check_space(&torn);
         }

@@ -329,7 +329,7 @@ fn frames(files: &Files) -> (Vec<Placed>, Vec<Placed>) {
     all.sort_by_key(|(_, header)| (header.segment, header.sequence));
     let is_live = |(_, header): &Placed| {
         let later_run = |(_, other): &Placed| {
-            other.run_start && other.segment > header.segment && other.sequence <= header.sequence
+            other.session_start && other.segment > header.segment && other.sequence <= header.sequence
         };
         !all.iter().any(later_run)
     };
@@ -389,7 +389,7 @@ fn every_flipped_byte_around_a_cut_is_reported_if_it_was_acknowledged_and_harmle
     let recording = second_run(true);
     let files = recording.at(u64::MAX);
     let (live, cut) = frames(&files);
-    assert!(live.iter().filter(|(_, header)| header.run_start).count() == 2 && !cut.is_empty());
+    assert!(live.iter().filter(|(_, header)| header.session_start).count() == 2 && !cut.is_empty());
     let (reported, harmless) = check_every_flip(&recording, &files).unwrap();
     assert!(reported > 80_000 && harmless > 4000, "{reported} reported, {harmless} harmless");
 }

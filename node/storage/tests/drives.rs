@@ -222,7 +222,7 @@ fn under_a_flood_of_cold_reads_no_core_blocks_and_flushes_and_the_scrub_finish()
         }
         node.spawn(|engine| write_steadily(engine, node.runtime.clone(), Rc::clone(&node.image)));
         node.start_scrub();
-        let is_flushed = || node.engines.iter().all(|engine| engine.flush_counts().merges > 0);
+        let is_flushed = || node.engines.iter().all(|engine| engine.flush_counts().flushes > 0);
         let flushed_ms = node.run_until(is_flushed) / MS;
         let scrubbed_ms = flushed_ms + node.run_until(|| node.is_scrubbed()) / MS;
         let counts = node.drive.counts();

@@ -33,7 +33,7 @@ fn what_is_applied_is_read_and_survives_a_restart() {
     assert_eq!((partition.id, partition.generation, &partition.meta[..]), (P1, G1, &b"meta"[..]));
     assert_eq!((partition.last_slot, partition.last_timestamp), (Slot(3), Timestamp(1003)));
     assert_eq!(partition.applied, Position::default(), "the log does not say that any of it is chosen");
-    assert_eq!((recovery.entries, recovery.cut), (3, None));
+    assert_eq!((recovery.entries, recovery.torn_tail), (3, None));
     assert_eq!(items(&runtime, &disk, &engine, P1), []);
     engine.apply_to(P1, Slot(3));
     assert_eq!(items(&runtime, &disk, &engine, P1), expected);

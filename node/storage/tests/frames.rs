@@ -251,7 +251,7 @@ fn an_idle_log_covers_its_last_frame_and_then_takes_no_more_room() {
     runtime.pass(&disk, Duration::from_millis(12));
     assert_eq!(engine.statistics().frames, before.frames + 3);
     let (_, recovery) = open(&TestRuntime::new(2), &disk.cut_power(|_, _, _| false), config()).unwrap();
-    assert_eq!((recovery.entries, recovery.cut), (2, None));
+    assert_eq!((recovery.entries, recovery.torn_tail), (2, None));
 }
 
 #[test]

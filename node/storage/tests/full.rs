@@ -18,7 +18,7 @@ fn the_memtable_budget_counts_what_is_in_flight_and_admits_what_frees() {
     let runtime = TestRuntime::new(1);
     // Three items: 32 bytes for the key, 896 for the image and 76 of overhead.
     let max = 3 * 1004;
-    let (engine, _) = open(&runtime, &disk, EngineConfig { table_bytes_max: max, ..config() }).unwrap();
+    let (engine, _) = open(&runtime, &disk, EngineConfig { memtable_bytes_max: max, ..config() }).unwrap();
     runtime.block_on(&disk, engine.create_partition(P1, G1, b"")).unwrap();
     let mut slot = 0;
     let mut append = |key: &str, image: Option<usize>| {
@@ -105,7 +105,7 @@ fn a_full_wal_rejects_appends_until_a_partition_is_dropped() {
     runtime.stop();
     let disk = disk.cut_power(|_, _, _| false);
     let (_, recovery) = open(&TestRuntime::new(2), &disk, short_log()).unwrap();
-    assert_eq!((recovery.partitions.len(), recovery.cut), (0, None));
+    assert_eq!((recovery.partitions.len(), recovery.torn_tail), (0, None));
 }
 
 #[test]

@@ -39,7 +39,7 @@ fn scaled_config(limit: Limit) -> EngineConfig {
         config.wal.wal_bytes_max = 8 * MIB;
     }
     let runs = RunLimits { base_bytes_min: MIB / 4, step_bytes: MIB / 8, ..RunLimits::DEFAULT };
-    config.table_bytes_max = MIB;
+    config.memtable_bytes_max = MIB;
     config.pages.step_bytes = MIB;
     config.pages.cache_bytes = 2 * MIB;
     config.pages.limits = Limits { runs, ..Limits::default() };
@@ -505,10 +505,10 @@ fn the_reserve_is_closed_to_loads_and_half_open_to_a_follower() {
     table.check_items();
 }
 
-/// A shard without headroom whose memtable does not fit into its page file.
+/// A shard without a margin whose memtable does not fit into its page file.
 fn overfull_shard(memtable_bytes_max: u64) -> Shard {
     let mut config = scaled_config(Limit::None);
-    config.table_bytes_max = memtable_bytes_max;
+    config.memtable_bytes_max = memtable_bytes_max;
     let shard = Shard::new(config);
     shard.run(shard.engine.create_partition(P1, G1, b"")).unwrap();
     let mut random = Random(1);
@@ -648,7 +648,7 @@ fn reservations_displace_what_frees_the_least_first_and_never_the_catalogue() {
 #[test]
 fn tombstones_exceed_the_memtable_budget_by_a_bounded_amount() {
     const BUDGET_BYTES: u64 = 256 << 10;
-    let shard = Shard::new(EngineConfig { table_bytes_max: BUDGET_BYTES, ..config() });
+    let shard = Shard::new(EngineConfig { memtable_bytes_max: BUDGET_BYTES, ..config() });
     let engine = &shard.engine;
     // Only a partition with a tree keeps tombstones.
     shard.fill(P1, 2);

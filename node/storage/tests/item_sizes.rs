@@ -13,7 +13,7 @@ struct Scale {
     items_max: usize,
     /// Each flush overwrites 1/N of the items.
     flushes: usize,
-    /// The bound on [`Costs::allocated`]. The file also holds the headroom, and both copies of what one flush rewrites.
+    /// The bound on [`Costs::allocated`]. The file also holds the margin, and both copies of what one flush rewrites.
     allocated_max: f64,
 }
 

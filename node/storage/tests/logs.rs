@@ -34,7 +34,11 @@ fn entries_wait_until_they_are_applied_and_leave_no_content() {
     let (runtime, disk, engine) = started(config(), MemberKind::Log);
     (1..=5).for_each(|slot| accept(&engine, slot, 100));
     assert!(engine.statistics().memtable_bytes > 5 * 100, "they take memory");
-    assert_eq!(engine.waiting(P1).0, engine.statistics().memtable_bytes, "what small entries take is memory");
+    assert_eq!(
+        engine.log_replica_bytes(P1).0,
+        engine.statistics().memtable_bytes,
+        "what small entries take is memory"
+    );
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
     assert_eq!((found.applied.slot, slots(&found)), (Slot(0), vec![1, 2, 3, 4, 5]));
 
@@ -143,7 +147,7 @@ fn a_log_needed_by_followers_is_released_once_flushes_are_due() {
 
 #[test]
 fn no_flush_is_due_for_memory_held_by_log_replicas() {
-    let config = EngineConfig { table_bytes_max: 1 << 20, ..config() };
+    let config = EngineConfig { memtable_bytes_max: 1 << 20, ..config() };
     let (runtime, disk, engine) = started(config, MemberKind::Log);
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"busy")).unwrap();
     let mut slot = 0;
@@ -168,24 +172,24 @@ fn log_replicas_leave_wal_space_to_rewrite_their_entries() {
     let mut config = config();
     config.wal.wal_bytes_max = 16 * config.wal.segment_bytes;
     let (runtime, disk, engine) = started(config, MemberKind::Log);
-    let alone = engine.waiting(P1).1;
+    let alone = engine.log_replica_bytes(P1).1;
     for id in (10..16).map(PartitionId) {
         runtime.block_on(&disk, engine.create_partition_of(MemberKind::Log, id, G1, b"")).unwrap();
         for slot in 1..=6 {
             drop(engine.append_next(id, put(slot, "k", &[7; 3800])).unwrap());
             runtime.pass(&disk, Duration::from_millis(1));
         }
-        assert!(engine.waiting(id).0 < alone, "none of them holds too much");
+        assert!(engine.log_replica_bytes(id).0 < alone, "none of them holds too much");
     }
-    assert!(engine.waiting(P1).1 < alone / 2, "{:?} of {alone}", engine.waiting(P1));
+    assert!(engine.log_replica_bytes(P1).1 < alone / 2, "{:?} of {alone}", engine.log_replica_bytes(P1));
 }
 
 #[test]
 fn small_log_replicas_accept_entries_when_memtables_are_full() {
-    let config = EngineConfig { table_bytes_max: 256 << 10, ..config() };
+    let config = EngineConfig { memtable_bytes_max: 256 << 10, ..config() };
     let (runtime, disk, engine) = started(config, MemberKind::Log);
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"busy")).unwrap();
-    let alone = engine.waiting(P1).1;
+    let alone = engine.log_replica_bytes(P1).1;
     let mut slot = 0;
     while engine.statistics().memtable_bytes < 200 << 10 {
         slot += 1;
@@ -197,7 +201,7 @@ fn small_log_replicas_accept_entries_when_memtables_are_full() {
             accept(&engine, slot, 3800);
             runtime.pass(&disk, Duration::from_millis(1));
         }
-        engine.waiting(P1)
+        engine.log_replica_bytes(P1)
     };
     let (held, most) = hold(1..=5);
     assert!(most == alone && held > (256 << 10) / RESERVED_PART / 2, "more than a share: {held} of {most}");
@@ -207,7 +211,7 @@ fn small_log_replicas_accept_entries_when_memtables_are_full() {
 
 #[test]
 fn a_log_replica_accepts_admitted_entries_and_others_keep_their_share() {
-    let config = EngineConfig { table_bytes_max: 64 << 10, ..config() };
+    let config = EngineConfig { memtable_bytes_max: 64 << 10, ..config() };
     let (runtime, disk, engine) = started(config, MemberKind::Log);
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"busy")).unwrap();
     for slot in 1..=30 {
@@ -215,7 +219,7 @@ fn a_log_replica_accepts_admitted_entries_and_others_keep_their_share() {
         runtime.pass(&disk, Duration::from_millis(1));
     }
     let statistics = engine.statistics();
-    assert!(statistics.memtable_bytes > statistics.table_bytes_max, "{statistics:?}");
+    assert!(statistics.memtable_bytes > statistics.memtable_bytes_max, "{statistics:?}");
     drop(engine.append_next(P2, put(1, "k", b"v")).unwrap());
     engine.apply_to(P2, Slot(1));
     assert!(is_due(&engine), "only a flush can free more space for it");

@@ -34,9 +34,9 @@ impl Shard {
             } else {
                 put(slot, &format!("k{slot:02}"), &[slot as u8; 9000])
             };
-            let note = [slot as u8, 1][..].into();
+            let metadata = [slot as u8, 1][..].into();
             let chosen = Slot(slot.saturating_sub(2));
-            shard.append(P1, Entry { note, has_kind: true, lasting: slot % 7 == 0, chosen, ..entry });
+            shard.append(P1, Entry { metadata, has_kind: true, lasting: slot % 7 == 0, chosen, ..entry });
             if slot == 3 {
                 shard.engine.apply_to(P1, Slot(slot));
                 shard.flush(&[P1]);
@@ -191,8 +191,8 @@ fn the_child_of_a_split_is_quarantined_without_its_sibling() {
     let shard = shard.restart(&[]);
     let [left, right] = ids.map(|id| shard.state(id));
     let shard = shard.restart(&ids[1..]);
-    assert_eq!(shard.engine.trees().unsplit().len(), 1);
-    shard.run(shard.engine.trees().cut(P1, &[Rc::default(), Rc::default()])).unwrap();
+    assert_eq!(shard.engine.trees().pending_tree_splits().len(), 1);
+    shard.run(shard.engine.trees().split_tree(P1, &[Rc::default(), Rc::default()])).unwrap();
     shard.cycle_wal();
     let shard = shard.restart(&[]);
     assert_eq!(shard.due, ids[1..]);

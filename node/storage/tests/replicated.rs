@@ -63,7 +63,7 @@ fn a_promise_in_the_frame_where_a_flush_began_survives_two_restarts() {
     runtime.pass(&disk, Duration::from_secs(1));
     // A frame is open when the flush starts, and the flushed state does not include the promise.
     drop(engine.append_next(P2, put(1, "k", b"v")).unwrap());
-    engine.trees().mark(P1, b"at 1").unwrap();
+    engine.trees().set_consistency_point(P1, b"at 1").unwrap();
     drop(engine.promise(P1, ballot(5)).unwrap());
     flush_and_commit(&runtime, &disk, &engine, P1, b"at 1");
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
@@ -99,18 +99,18 @@ fn recovery_returns_recent_metadata_and_the_last_lasting_of_each_kind() {
     for slot in 1..=5u64 {
         let mut entry = put(slot, "k", b"v");
         entry.timestamp.0 = 600 * slot;
-        entry.note = format!("note {slot}").into_bytes().into();
+        entry.metadata = format!("note {slot}").into_bytes().into();
         entry.lasting = slot <= 3;
         entry.has_kind = slot == 1;
         entry.chosen = Slot(slot - 1);
         accept(&engine, entry);
     }
     let (.., found) = restarted(&runtime, &disk, engine);
-    let lasting: Vec<&[u8]> = found.lasting.iter().map(|entry| &entry.note[..]).collect();
+    let lasting: Vec<&[u8]> = found.lasting.iter().map(|entry| &entry.metadata[..]).collect();
     assert_eq!(lasting, [b"note 1", b"note 3"]);
-    let noted: Vec<u64> = found.noted.iter().map(|entry| entry.slot.0).collect();
-    assert_eq!(noted, [4], "a thousand nanoseconds before the last applied one");
-    assert_eq!(&found.pending[0].0.note[..], b"note 5");
+    let recent: Vec<u64> = found.recent.iter().map(|entry| entry.slot.0).collect();
+    assert_eq!(recent, [4], "a thousand nanoseconds before the last applied one");
+    assert_eq!(&found.pending[0].0.metadata[..], b"note 5");
 }
 
 /// A prepared snapshot with these keys and the caller's state.
@@ -239,7 +239,7 @@ fn a_checkpoint_that_began_before_an_install_does_not_make_it_durable() {
 #[test]
 fn applied_entries_are_kept_for_others_up_to_a_size() {
     let (.., engine) = started_with(config());
-    engine.keep(P1, 3 * 200);
+    engine.set_entry_cache_bytes(P1, 3 * 200);
     for slot in 1..=10 {
         accept(&engine, accepted(1, slot - 1, put(slot, "k", &[7; 100])));
         engine.apply_to(P1, Slot(slot));
@@ -247,7 +247,7 @@ fn applied_entries_are_kept_for_others_up_to_a_size() {
     assert!(engine.entry(P1, Slot(3)).is_none());
     let (entry, checksum) = engine.entry(P1, Slot(9)).unwrap();
     assert_eq!(checksum, entry.checksum(P1, G1, engine.position(P1, Slot(8)).unwrap().checksum));
-    engine.keep(P1, 0);
+    engine.set_entry_cache_bytes(P1, 0);
     assert!(engine.entry(P1, Slot(10)).is_none());
     assert_eq!(engine.position(P1, Slot(10)), Some(engine.end(P1)));
 }
@@ -257,10 +257,10 @@ fn cached_entries_are_evicted_for_memtables_oldest_first() {
     let disk = MemoryDisk::automatic();
     let runtime = TestRuntime::new(1);
     let max = 64 * 1024;
-    let (engine, _) = open(&runtime, &disk, EngineConfig { table_bytes_max: max, ..config() }).unwrap();
+    let (engine, _) = open(&runtime, &disk, EngineConfig { memtable_bytes_max: max, ..config() }).unwrap();
     for id in [P1, P2] {
         runtime.block_on(&disk, engine.create_partition(id, G1, b"")).unwrap();
-        engine.keep(id, 1 << 20);
+        engine.set_entry_cache_bytes(id, 1 << 20);
     }
     let write = |id, slot, key: &str| {
         drop(engine.append_next(id, put(slot, key, &[7; 1000])).unwrap());
@@ -277,9 +277,9 @@ fn cached_entries_are_evicted_for_memtables_oldest_first() {
     let before = first(P2);
     (101..=130).for_each(|slot| write(P2, slot, &format!("k{slot}")));
     assert!(130 - first(P2) < (100 - before) / 2, "memtables have taken their memory");
-    assert_eq!(engine.remember(P1, max), max / 4, "more than all may together: its share");
-    assert!(engine.statistics().table_bytes_max < max);
-    assert_eq!(engine.remember(P1, 0), max / 2);
+    assert_eq!(engine.charge_state_bytes(P1, max), max / 4, "more than all may together: its share");
+    assert!(engine.statistics().memtable_bytes_max < max);
+    assert_eq!(engine.charge_state_bytes(P1, 0), max / 2);
 }
 
 /// The log in memory: the entry in each slot, and how far the log is chosen.
@@ -433,26 +433,30 @@ fn a_flush_ends_at_the_consistency_point_with_its_caller_state() {
     engine.apply_to(P1, Slot(1));
     let before = engine.trees().checkpoint(P1, b"at 1");
     engine.apply_to(P1, Slot(3));
-    engine.trees().mark(P1, b"at 3").unwrap();
+    engine.trees().set_consistency_point(P1, b"at 3").unwrap();
     assert!(
-        matches!(engine.trees().mark(P1, b"again"), Err(CheckpointError::InProgress { .. })),
+        matches!(engine.trees().set_consistency_point(P1, b"again"), Err(CheckpointError::InProgress { .. })),
         "it is not merged yet"
     );
     engine.apply_to(P1, Slot(4));
     runtime.block_on(&disk, before).unwrap();
-    assert_eq!(engine.trees().last_mark(P1), None);
+    assert_eq!(engine.trees().last_consistency_point(P1), None);
     assert_eq!(runtime.block_on(&disk, engine.schedule().checkpoints_due()), Some(vec![P1]));
     runtime.block_on(&disk, engine.trees().checkpoint(P1, b"at 4")).unwrap();
-    let at_mark = engine.trees().last_mark(P1).unwrap();
-    assert_eq!(at_mark.slot, Slot(3));
+    let at_point = engine.trees().last_consistency_point(P1).unwrap();
+    assert_eq!(at_point.slot, Slot(3));
     runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
     let counts = engine.flush_counts();
-    assert_eq!((counts.merges, counts.marks, counts.marks_passed), (2, 1, 1));
+    assert_eq!((counts.flushes, counts.consistency_points, counts.consistency_points_skipped), (2, 1, 1));
 
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
     assert_eq!(found.begun.as_deref(), Some(&b"at 3"[..]));
     assert_eq!((found.applied.slot, found.last_slot), (Slot(4), Slot(5)));
-    assert_eq!(engine.trees().last_mark(P1), None, "which slots were marked is not written down");
+    assert_eq!(
+        engine.trees().last_consistency_point(P1),
+        None,
+        "which slots were marked is not written down"
+    );
     engine.apply_to(P1, Slot(5));
     assert_eq!(keys(&runtime, &disk, &engine), ["k1=v", "k2=v", "k3=v", "k4=v", "k5=v"]);
 
@@ -462,11 +466,11 @@ fn a_flush_ends_at_the_consistency_point_with_its_caller_state() {
         accept(&engine, accepted(1, slot - 1, put(slot, &format!("k{slot}"), b"v")));
         engine.apply_to(P1, Slot(slot));
         if slot == 3 {
-            engine.trees().mark(P1, b"at 3").unwrap();
+            engine.trees().set_consistency_point(P1, b"at 3").unwrap();
         }
         runtime.block_on(&disk, engine.trees().checkpoint(P1, b"")).unwrap();
     }
-    assert_eq!(engine.trees().last_mark(P1), Some(at_mark));
+    assert_eq!(engine.trees().last_consistency_point(P1), Some(at_point));
 }
 
 #[test]
@@ -476,12 +480,15 @@ fn installing_a_snapshot_clears_the_consistency_point() {
         accept(&engine, accepted(1, slot - 1, put(slot, "k", b"v")));
     }
     engine.apply_to(P1, Slot(2));
-    engine.trees().mark(P1, b"at 2").unwrap();
+    engine.trees().set_consistency_point(P1, b"at 2").unwrap();
     let content = runtime.block_on(&disk, engine.trees().load_content(P1, async || None)).unwrap();
     let prepared = runtime.block_on(&disk, engine.trees().prepare(P1, content, b"at 9")).unwrap();
     let installed = prepared.install(Position { slot: Slot(9), checksum: 7 }, Timestamp(9)).unwrap();
     runtime.block_on(&disk, installed.until_durable()).unwrap();
     drop(installed);
     runtime.block_on(&disk, engine.trees().checkpoint(P1, b"later")).unwrap();
-    assert_eq!((engine.trees().last_mark(P1), engine.flush_counts().marks), (None, 0));
+    assert_eq!(
+        (engine.trees().last_consistency_point(P1), engine.flush_counts().consistency_points),
+        (None, 0)
+    );
 }

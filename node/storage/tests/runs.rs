@@ -61,7 +61,7 @@ fn reads_that_skip_the_tombstones_of_runs_have_them_folded() {
         head();
         table.shard.pass(1);
     }
-    assert_eq!((head(), table.runs(), engine.flush_counts().merges), (1, 0, 7));
+    assert_eq!((head(), table.runs(), engine.flush_counts().flushes), (1, 0, 7));
     assert_eq!(engine.counts(P1).items, 18_000);
 }
 

@@ -53,7 +53,7 @@ fn the_choice_of_flushes_yields_among_many_partitions() {
 #[test]
 fn a_start_reads_little_of_a_retained_wal_despite_overwrites_and_a_quiet_partition() {
     for puts in [20, 200] {
-        let shard = Shard::new(EngineConfig { table_bytes_max: 1 << 20, ..retaining(24) });
+        let shard = Shard::new(EngineConfig { memtable_bytes_max: 1 << 20, ..retaining(24) });
         shard.start_flushing();
         shard.put(P2, 0, 10);
         for put in 1..=puts {
@@ -63,7 +63,7 @@ fn a_start_reads_little_of_a_retained_wal_despite_overwrites_and_a_quiet_partiti
                 let restarted = shard.restarted();
                 let before = shard.engine.statistics();
                 let read = restarted.disk.bytes_read();
-                assert!(read <= 2 * before.table_bytes_max + 2 * SEGMENT_BYTES, "{read} after {put} puts");
+                assert!(read <= 2 * before.memtable_bytes_max + 2 * SEGMENT_BYTES, "{read} after {put} puts");
                 assert!(restarted.engine.statistics().startup_read_bytes.abs_diff(read) < 100_000);
                 assert!([P1, P2].iter().all(|&id| restarted.items(id) == shard.items(id)));
             }
@@ -77,11 +77,11 @@ fn a_start_reads_little_of_a_retained_wal_despite_overwrites_and_a_quiet_partiti
 
 #[test]
 fn the_padding_of_lone_puts_forces_no_flush() {
-    let shard = Shard::new(EngineConfig { table_bytes_max: 16 << 20, ..retaining(24) });
+    let shard = Shard::new(EngineConfig { memtable_bytes_max: 16 << 20, ..retaining(24) });
     shard.start_flushing();
     (0..2500).for_each(|key| shard.put(P1, key, 200));
     assert!(shard.engine.statistics().frame_bytes > 4 * SEGMENT_BYTES);
-    assert_eq!(shard.engine.flush_counts().merges, 0);
+    assert_eq!(shard.engine.flush_counts().flushes, 0);
 }
 
 #[test]
@@ -191,8 +191,8 @@ fn a_snapshot_holds_its_pages_after_children_have_inherited_them() {
         let pinned = shard.engine.reader().pin(P1).unwrap();
         let children = [P2, PartitionId(9)].map(|id| Child { id, generation: G1, meta: b"" });
         shard.run(shard.engine.split(P1, b"00090", children).unwrap()).unwrap();
-        let parent = shard.engine.trees().unsplit()[0].parent;
-        shard.run(shard.engine.trees().cut(parent, &[[].into(), [].into()])).unwrap();
+        let parent = shard.engine.trees().pending_tree_splits()[0].parent;
+        shard.run(shard.engine.trees().split_tree(parent, &[[].into(), [].into()])).unwrap();
         (0..3).for_each(|_| shard.fill(P2, 180));
         assert_eq!(shard.run(pinned.items_from(b"", usize::MAX)).is_ok(), mutants.is_empty());
     }

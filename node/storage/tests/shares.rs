@@ -72,7 +72,7 @@ fn no_partition_is_rejected_below_its_share() {
         println!("seed={seed}");
         let mut random = Random(seed);
         let count = 2 + random.below(12);
-        let mut config = EngineConfig { table_bytes_max: TABLE_BYTES_MAX, ..config() };
+        let mut config = EngineConfig { memtable_bytes_max: TABLE_BYTES_MAX, ..config() };
         config.wal.wal_bytes_max = 1024 * config.wal.segment_bytes;
         let mut world = World::new(count, config);
         let share = TABLE_BYTES_MAX / RESERVED_PART / count;

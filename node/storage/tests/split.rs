@@ -176,10 +176,11 @@ impl World {
 
     /// Runs all pending physical splits, as the partition layer does.
     fn split_all(&mut self) -> Option<()> {
-        while let Some(PendingTreeSplit { parent, parts }) = self.engine.trees().unsplit().into_iter().next()
+        while let Some(PendingTreeSplit { parent, parts }) =
+            self.engine.trees().pending_tree_splits().into_iter().next()
         {
             let states: Vec<_> = parts.into_iter().map(state_of).collect();
-            self.finish(self.engine.trees().cut(parent, &states))?;
+            self.finish(self.engine.trees().split_tree(parent, &states))?;
         }
         self.commit_checkpoint()
     }
@@ -263,7 +264,7 @@ fn a_power_cut_at_any_step_leaves_the_parent_or_both_children() {
         let is_over = play(&mut world).is_some();
         let recovery = world.cut_power();
         let ids = recovery.partitions.iter().map(|found| found.id).collect();
-        *seen.entry((ids, world.engine.trees().unsplit().len())).or_default() += 1;
+        *seen.entry((ids, world.engine.trees().pending_tree_splits().len())).or_default() += 1;
         // Resume: finish the remaining logical and physical splits.
         world.steps_left = u64::MAX;
         for (id, at, children) in [(P1, 70, [LEFT, RIGHT]), (RIGHT, 100, [NEAR, FAR])] {
@@ -274,7 +275,10 @@ fn a_power_cut_at_any_step_leaves_the_parent_or_both_children() {
         world.split_all().unwrap();
         world.check();
         world.cut_power();
-        assert_eq!((world.engine.trees().unsplit(), world.listed()), (vec![], vec![LEFT, NEAR, FAR]));
+        assert_eq!(
+            (world.engine.trees().pending_tree_splits(), world.listed()),
+            (vec![], vec![LEFT, NEAR, FAR])
+        );
         if is_over {
             break;
         }
@@ -318,7 +322,10 @@ fn children_that_share_everything_show_only_what_is_theirs() {
         // They have no checkpoints of their own yet.
         let refused = world.run(world.engine.trees().checkpoint(id, b""));
         assert_eq!(refused, Err(CheckpointError::InProgress { id }));
-        assert_eq!(world.engine.trees().mark(id, b""), Err(CheckpointError::InProgress { id }));
+        assert_eq!(
+            world.engine.trees().set_consistency_point(id, b""),
+            Err(CheckpointError::InProgress { id })
+        );
     }
     let pages = world.engine.scrubber().scrub_counts().pages;
     world.run(world.engine.scrubber().scrub_once(1 << 30, |fault| panic!("{fault}")));
@@ -368,13 +375,18 @@ fn a_child_that_no_longer_needs_its_parent_releases_it() {
             world.run(async {
                 let content = engine.trees().load_content(id, async || copy.next()).await.unwrap();
                 let prepared = engine.trees().prepare(id, content, &state_of(id)).await.unwrap();
-                assert!(engine.trees().unsplit().is_empty(), "a cut waits for the copy");
+                assert!(engine.trees().pending_tree_splits().is_empty(), "a cut waits for the copy");
                 prepared.install(base, Timestamp(1)).unwrap().until_durable().await.unwrap();
             });
         }
         let rest: BTreeSet<_> = world.state().keys().copied().collect();
-        let parts: Vec<_> =
-            world.engine.trees().unsplit().into_iter().flat_map(|unsplit| unsplit.parts).collect();
+        let parts: Vec<_> = world
+            .engine
+            .trees()
+            .pending_tree_splits()
+            .into_iter()
+            .flat_map(|unsplit| unsplit.parts)
+            .collect();
         let sharing: Vec<_> = rest.iter().copied().filter(|id| installed != Some(*id)).collect();
         assert_eq!(parts, sharing);
         world.cut_power();
@@ -400,7 +412,7 @@ fn a_flush_that_began_before_the_split_serves_both_children() {
         world.pass(steps).unwrap();
         world.write(P1, 90..110, 3);
         world.split(P1, 100, [LEFT, RIGHT]);
-        assert!(world.engine.trees().unsplit().is_empty(), "the merge comes first");
+        assert!(world.engine.trees().pending_tree_splits().is_empty(), "the merge comes first");
         world.write(LEFT, 60..70, 4);
         let before = world.engine.statistics().memtable_bytes;
         let result = loop {
@@ -416,7 +428,7 @@ fn a_flush_that_began_before_the_split_serves_both_children() {
         world.cut_power();
         world.check();
         assert_eq!(
-            world.engine.trees().unsplit(),
+            world.engine.trees().pending_tree_splits(),
             [PendingTreeSplit { parent: P1, parts: vec![LEFT, RIGHT] }]
         );
         world.split_all().unwrap();
@@ -430,19 +442,22 @@ fn a_tree_split_applies_only_to_the_reported_children() {
     let mut world = World::new(4, u64::MAX);
     world.write(P1, 0..100, 1);
     world.split(P1, 50, [LEFT, RIGHT]);
-    assert_eq!(world.run(world.engine.trees().cut(P2, &[])), Err(CheckpointError::Gone { id: P2 }));
+    assert_eq!(world.run(world.engine.trees().split_tree(P2, &[])), Err(CheckpointError::Gone { id: P2 }));
     let states = [state_of(LEFT), state_of(RIGHT)];
-    let unasked = world.run(world.engine.trees().cut(P1, &states));
+    let unasked = world.run(world.engine.trees().split_tree(P1, &states));
     assert_eq!(unasked, Err(CheckpointError::InProgress { id: P1 }));
-    assert_eq!(world.engine.trees().unsplit(), [PendingTreeSplit { parent: P1, parts: vec![LEFT, RIGHT] }]);
+    assert_eq!(
+        world.engine.trees().pending_tree_splits(),
+        [PendingTreeSplit { parent: P1, parts: vec![LEFT, RIGHT] }]
+    );
     world.split(LEFT, 20, [NEAR, FAR]);
-    let outdated = world.run(world.engine.trees().cut(P1, &states));
+    let outdated = world.run(world.engine.trees().split_tree(P1, &states));
     assert_eq!(outdated, Err(CheckpointError::InProgress { id: P1 }));
     assert_eq!(
-        world.engine.trees().unsplit(),
+        world.engine.trees().pending_tree_splits(),
         [PendingTreeSplit { parent: P1, parts: vec![NEAR, FAR, RIGHT] }]
     );
-    assert_eq!(world.run(world.engine.trees().cut(P1, &[NEAR, FAR, RIGHT].map(state_of))), Ok(()));
+    assert_eq!(world.run(world.engine.trees().split_tree(P1, &[NEAR, FAR, RIGHT].map(state_of))), Ok(()));
     world.check();
 }
 
@@ -455,8 +470,8 @@ fn a_child_split_during_a_tree_split_shares_its_new_pages() {
         world.checkpoint(P1).unwrap();
         world.write(P1, 0..100, 2);
         world.split(P1, 50, [LEFT, RIGHT]);
-        assert_eq!(world.engine.trees().unsplit().len(), 1);
-        let splitting = world.engine.trees().cut(P1, &[LEFT, RIGHT].map(state_of));
+        assert_eq!(world.engine.trees().pending_tree_splits().len(), 1);
+        let splitting = world.engine.trees().split_tree(P1, &[LEFT, RIGHT].map(state_of));
         world.write(RIGHT, 90..110, 3);
         world.split(RIGHT, 100, [NEAR, FAR]);
         world.write(FAR, 100..120, 4);
@@ -472,15 +487,15 @@ fn a_child_split_during_a_tree_split_shares_its_new_pages() {
             world.acknowledged.set(world.states.len() - 1);
             expected.parent = P1;
         }
-        assert!(world.engine.trees().unsplit().is_empty());
+        assert!(world.engine.trees().pending_tree_splits().is_empty());
         let result = if is_dropped { Err(CheckpointError::Gone { id: P1 }) } else { Ok(()) };
         assert_eq!(world.run(splitting), result);
         world.check();
-        assert_eq!(world.engine.trees().unsplit(), [expected.clone()]);
+        assert_eq!(world.engine.trees().pending_tree_splits(), [expected.clone()]);
         world.commit_checkpoint().unwrap();
         world.cut_power();
         world.check();
-        assert_eq!(world.engine.trees().unsplit(), [expected]);
+        assert_eq!(world.engine.trees().pending_tree_splits(), [expected]);
         world.split_all().unwrap();
         world.check();
         world.cut_power();
@@ -501,9 +516,9 @@ fn pending_tree_splits_are_reported() {
         while let Some(due) = engine.schedule().checkpoints_due().await {
             assert!(due.is_empty(), "the tables are far from full");
             reported.set(reported.get() + 1);
-            for PendingTreeSplit { parent, parts } in engine.trees().unsplit() {
+            for PendingTreeSplit { parent, parts } in engine.trees().pending_tree_splits() {
                 let states: Vec<_> = parts.into_iter().map(state_of).collect();
-                engine.trees().cut(parent, &states).await.unwrap();
+                engine.trees().split_tree(parent, &states).await.unwrap();
             }
             engine.committer().commit_checkpoint().await.unwrap();
         }
@@ -512,28 +527,32 @@ fn pending_tree_splits_are_reported() {
     let before = notified.get();
     world.split(P1, 50, [LEFT, RIGHT]);
     world.pass(200).unwrap();
-    assert!(notified.get() > before && world.engine.trees().unsplit().is_empty());
+    assert!(notified.get() > before && world.engine.trees().pending_tree_splits().is_empty());
     world.engine.stop_checkpoints();
     world.cut_power();
     assert_eq!(world.listed(), [RIGHT, LEFT]);
 }
 
 /// An entry with metadata, whose first byte is its kind if it is lasting. All earlier entries are chosen.
-fn noted(slot: u64, note: &str, lasting: bool) -> Entry {
-    let note = note.as_bytes().into();
-    Entry { note, lasting, has_kind: lasting, chosen: Slot(slot - 1), ..put(slot, "key", b"image") }
+fn with_metadata(slot: u64, metadata: &str, lasting: bool) -> Entry {
+    let metadata = metadata.as_bytes().into();
+    Entry { metadata, lasting, has_kind: lasting, chosen: Slot(slot - 1), ..put(slot, "key", b"image") }
 }
 
 #[test]
 fn both_children_recover_the_parents_metadata_until_the_tree_split() {
     let World { disk, runtime, engine, .. } = World::new(6, u64::MAX);
-    for entry in [noted(1, "1 members", true), noted(2, "2 settings", true), noted(3, "outcome", false)] {
+    for entry in [
+        with_metadata(1, "1 members", true),
+        with_metadata(2, "2 settings", true),
+        with_metadata(3, "outcome", false),
+    ] {
         runtime.block_on(&disk, engine.append_next(P1, entry).unwrap()).unwrap();
     }
     engine.apply_to(P1, Slot(3));
     let children = [LEFT, RIGHT].map(|id| Child { id, generation: G2, meta: b"" });
     runtime.block_on(&disk, engine.split(P1, b"key", children).unwrap()).unwrap();
-    for entry in [noted(4, "1 members of the right", true), noted(5, "", false)] {
+    for entry in [with_metadata(4, "1 members of the right", true), with_metadata(5, "", false)] {
         runtime.block_on(&disk, engine.append_next(RIGHT, entry).unwrap()).unwrap();
     }
     let disk = disk.power_off();
@@ -545,14 +564,14 @@ fn both_children_recover_the_parents_metadata_until_the_tree_split() {
         (right, RIGHT, 4, 5, ["2 settings", "1 members of the right", "outcome"]),
         (left, LEFT, 3, 3, ["1 members", "2 settings", "outcome"]),
     ] {
-        let notes = found.lasting.iter().chain(&found.noted).map(|entry| &entry.note[..]);
-        assert!(notes.eq(expected.map(str::as_bytes)), "{found:?}");
+        let metadata = found.lasting.iter().chain(&found.recent).map(|entry| &entry.metadata[..]);
+        assert!(metadata.eq(expected.map(str::as_bytes)), "{found:?}");
         assert_eq!((found.id, found.applied.slot, found.last_slot), (id, Slot(applied), Slot(last)));
     }
     engine.apply_to(RIGHT, Slot(5));
     runtime.block_on(&disk, async {
-        assert_eq!(engine.trees().unsplit().len(), 1);
-        engine.trees().cut(P1, &[LEFT, RIGHT].map(state_of)).await.unwrap();
+        assert_eq!(engine.trees().pending_tree_splits().len(), 1);
+        engine.trees().split_tree(P1, &[LEFT, RIGHT].map(state_of)).await.unwrap();
         engine.committer().commit_checkpoint().await.unwrap();
     });
     let disk = disk.power_off();
@@ -578,17 +597,17 @@ fn a_damaged_page_damages_all_who_share_it() {
     }
     let runtime = TestRuntime::new(9);
     let (engine, _) = open(&runtime, &world.disk, roomy()).unwrap();
-    assert_eq!(engine.trees().unsplit().len(), 1);
-    let cut = runtime.block_on(&world.disk, engine.trees().cut(P1, &[LEFT, RIGHT].map(state_of)));
+    assert_eq!(engine.trees().pending_tree_splits().len(), 1);
+    let cut = runtime.block_on(&world.disk, engine.trees().split_tree(P1, &[LEFT, RIGHT].map(state_of)));
     assert!(matches!(cut, Err(CheckpointError::Tree(_))), "{cut:?}");
     assert!([LEFT, RIGHT].iter().all(|id| matches!(engine.damage().damage(*id), Some(Damage::Page(_)))));
     assert_eq!(runtime.block_on(&world.disk, engine.damage().damaged()), Some(vec![LEFT, RIGHT]));
-    assert!(engine.trees().unsplit().is_empty(), "it is tried again after a while");
+    assert!(engine.trees().pending_tree_splits().is_empty(), "it is tried again after a while");
 }
 
 /// Checks that a partition's midpoint balances both sides to within one item.
 fn check_middle(world: &World, id: PartitionId) {
-    let middle = world.run(world.engine.reader().middle(id)).unwrap().unwrap();
+    let middle = world.run(world.engine.reader().split_key(id)).unwrap().unwrap();
     let bytes = |(_, image): (&Vec<u8>, &Vec<u8>)| stored_item_bytes(image);
     let model = &world.state()[&id].1;
     let (all, largest): (u64, _) = (model.iter().map(bytes).sum(), model.iter().map(bytes).max().unwrap());
@@ -599,9 +618,9 @@ fn check_middle(world: &World, id: PartitionId) {
 #[test]
 fn the_middle_bisects_the_bytes_wherever_they_are() {
     let mut world = World::new(9, u64::MAX);
-    assert_eq!(world.run(world.engine.reader().middle(P1)), Ok(None));
+    assert_eq!(world.run(world.engine.reader().split_key(P1)), Ok(None));
     world.write(P1, 1..2, 0);
-    assert_eq!(world.run(world.engine.reader().middle(P1)), Ok(None), "one item is not halved");
+    assert_eq!(world.run(world.engine.reader().split_key(P1)), Ok(None), "one item is not halved");
     world.write(P1, 0..1200, 1);
     check_middle(&world, P1);
     world.checkpoint(P1).unwrap();
@@ -611,7 +630,7 @@ fn the_middle_bisects_the_bytes_wherever_they_are() {
     let between = world.state()[&P1].1.range(lower.clone()..upper.clone());
     let bytes: u64 = between.map(|(_, image)| stored_item_bytes(image)).sum();
     assert!(bytes > 0);
-    assert_eq!(world.run(world.engine.reader().measure(P1, &lower, &upper)), Ok(bytes));
+    assert_eq!(world.run(world.engine.reader().range_bytes(P1, &lower, &upper)), Ok(bytes));
     world.split(P1, 300, [LEFT, RIGHT]);
     [LEFT, RIGHT].into_iter().for_each(|id| check_middle(&world, id));
     world.split_all().unwrap();

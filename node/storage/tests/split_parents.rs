@@ -69,11 +69,11 @@ impl Shard {
 
     /// Physically splits the only parent.
     fn cut(&self) -> impl Future<Output = Result<(), CheckpointError>> + use<> {
-        let [PendingTreeSplit { parent, parts }] = &self.engine.trees().unsplit()[..] else {
+        let [PendingTreeSplit { parent, parts }] = &self.engine.trees().pending_tree_splits()[..] else {
             panic!("there is one")
         };
         let states = vec![Rc::default(); parts.len()];
-        let cut = self.engine.trees().cut(*parent, &states);
+        let cut = self.engine.trees().split_tree(*parent, &states);
         let engine = self.engine.clone();
         async move {
             cut.await?;
@@ -132,7 +132,7 @@ fn a_recreated_parent_does_not_hide_its_children() {
         assert_eq!(shard.keys(), all);
         shard.run(shard.cut()).unwrap();
         let shard = shard.restarted();
-        assert_eq!((shard.keys(), shard.engine.trees().unsplit()), (all.clone(), vec![]));
+        assert_eq!((shard.keys(), shard.engine.trees().pending_tree_splits()), (all.clone(), vec![]));
         shard.run(shard.engine.trees().checkpoint(RIGHT, b"")).unwrap();
         shard.run(shard.engine.committer().commit_checkpoint()).unwrap();
         assert_eq!(shard.restarted().keys(), all);

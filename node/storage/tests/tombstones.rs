@@ -69,7 +69,7 @@ impl Queue {
     /// Flushes since the initial one, after a millisecond has passed.
     fn flushes(&self) -> u64 {
         self.runtime.pass(&self.disk, Duration::from_millis(1));
-        self.engine.flush_counts().merges - 1
+        self.engine.flush_counts().flushes - 1
     }
 }
 

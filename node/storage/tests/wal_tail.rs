@@ -106,7 +106,7 @@ impl KnownLog {
         let generation = Generation(self.generations);
         let created = self.engine.create_partition(id, generation, b"meta");
         self.runtime.block_on(&self.disk, created).unwrap();
-        self.note_durable(RecordSummary::lifecycle(RecordKind::Created, id, generation, b"meta"));
+        self.record_durable(RecordSummary::lifecycle(RecordKind::Created, id, generation, b"meta"));
     }
 
     fn remove(&mut self, id: PartitionId, generation: Generation) {
@@ -114,10 +114,10 @@ impl KnownLog {
         let dropped = self.engine.drop_partition(id, generation);
         self.runtime.block_on(&self.disk, dropped).unwrap();
         let summary = RecordSummary::lifecycle(RecordKind::Dropped, id, generation, b"");
-        self.note_durable(RecordSummary { slot: last.slot, checksum: last.checksum, ..summary });
+        self.record_durable(RecordSummary { slot: last.slot, checksum: last.checksum, ..summary });
     }
 
-    fn note_durable(&mut self, summary: RecordSummary) {
+    fn record_durable(&mut self, summary: RecordSummary) {
         self.written.push(summary);
         self.durable.set(self.written.len());
     }
@@ -136,8 +136,8 @@ impl KnownLog {
         }
         let before = self.engine.position(id, Slot(slot - 1)).unwrap();
         let checksum = entry.checksum(id, generation, before.checksum);
-        let mut payload = vec![0; payload_bytes(&entry.operations, &entry.note)];
-        write_payload(&mut payload, &entry.operations, &entry.note);
+        let mut payload = vec![0; payload_bytes(&entry.operations, &entry.metadata)];
+        write_payload(&mut payload, &entry.operations, &entry.metadata);
         let slot = entry.slot;
         self.written.push(RecordSummary {
             kind: RecordKind::Entry,
@@ -174,7 +174,7 @@ impl KnownLog {
             let bytes_max = self.random.below(100_000);
             let reading = self.engine.wal().read_log(self.next.0, bytes_max, |_, record| {
                 // The engine may rewrite records at any time.
-                if !record.header.again {
+                if !record.header.is_rewrite {
                     shown.push(RecordSummary::by(record));
                 }
             });

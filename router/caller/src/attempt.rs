@@ -146,7 +146,7 @@ impl<T: Transport> Caller<'_, T> {
         let descriptors = redirect.members.descriptors.iter();
         let members: Vec<Target> =
             descriptors.filter_map(|descriptor| self.0.address(ShardAddr::from(&descriptor.place))).collect();
-        let leader = named_leader(redirect).filter(|place| *place != peer.place);
+        let leader = named_leader(redirect).filter(|addr| *addr != peer.place);
         let next = leader.and_then(|leader| members.iter().find(|member| member.place == leader).cloned());
         (next.filter(|target| self.0.is_usable(target)), members)
     }

@@ -140,8 +140,8 @@ impl RouteCache {
     }
 
     /// The address of a shard, if its node is known.
-    pub fn target(&mut self, place: ShardAddr) -> Option<Target> {
-        self.nodes.get_mut(&place.node)?.core(place.shard)
+    pub fn target(&mut self, addr: ShardAddr) -> Option<Target> {
+        self.nodes.get_mut(&addr.node)?.core(addr.shard)
     }
 
     /// Caches a look-up response and returns one result per query. `names` are the requested tables, in order.
@@ -259,7 +259,7 @@ impl RouteCache {
         if let Some(known) = self.equal(wire) {
             return Some(known);
         }
-        let route = Arc::new(Route::new(PartitionLocation::from(wire), |place| self.target(place))?);
+        let route = Arc::new(Route::new(PartitionLocation::from(wire), |addr| self.target(addr))?);
         if let Some((row, stored)) = table.filter(|(row, _)| row.status == TableStatus::Active) {
             let known = || CachedTable { row: row.clone(), stored: stored.to_vec(), routes: BTreeMap::new() };
             self.tables.entry(row.id).or_insert_with(known);

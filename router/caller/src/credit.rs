@@ -15,7 +15,7 @@ use std::task::{Poll, Waker};
 use window::Window;
 
 /// A queue that has stood for this long means overload.
-const STANDING_US: u64 = 500_000;
+const BACKLOG_US: u64 = 500_000;
 /// A pause between completions counts for at most this much of that, or this much per MiB of a larger request.
 const PAUSE_US_MAX: u64 = 50_000;
 
@@ -33,7 +33,7 @@ struct State {
     /// Requests that have left the queue and do not know it yet, each with the time of its grant, if any.
     decided: BTreeMap<u64, Option<u64>>,
     next_ticket: u64,
-    standing_us: u64,
+    backlog_us: u64,
     completed_us: u64,
     /// The latest time that a caller has passed.
     now_us: u64,
@@ -76,7 +76,7 @@ impl Credit {
             waiting: BTreeMap::new(),
             decided: BTreeMap::new(),
             next_ticket: 0,
-            standing_us: 0,
+            backlog_us: 0,
             completed_us: 0,
             now_us: 0,
         }))
@@ -115,7 +115,7 @@ impl Credit {
     /// The same, but 0 unless there is overload.
     pub fn overload_wait_us(&self, now_us: u64) -> u64 {
         let state = lock(&self.0);
-        if state.standing_us >= STANDING_US { state.expected_wait_us(now_us) } else { 0 }
+        if state.backlog_us >= BACKLOG_US { state.expected_wait_us(now_us) } else { 0 }
     }
 }
 
@@ -138,7 +138,7 @@ impl State {
     fn complete(&mut self, bytes: u64, granted_us: u64, now_us: u64) {
         self.window.record(now_us.saturating_sub(granted_us), self.used_bytes, now_us);
         let pause_us_max = PAUSE_US_MAX * (bytes >> 20).max(1);
-        self.standing_us += now_us.saturating_sub(self.completed_us).min(pause_us_max);
+        self.backlog_us += now_us.saturating_sub(self.completed_us).min(pause_us_max);
         self.completed_us = now_us;
         self.now_us = self.now_us.max(now_us);
     }
@@ -149,7 +149,7 @@ impl State {
         while self.has_capacity()
             && let Some((ticket, waiter)) = self.waiting.pop_first()
         {
-            let is_granted = self.standing_us < STANDING_US || self.now_us < waiter.stale_us;
+            let is_granted = self.backlog_us < BACKLOG_US || self.now_us < waiter.stale_us;
             if is_granted {
                 self.take(waiter.bytes);
             }
@@ -157,7 +157,7 @@ impl State {
             waiter.waker.into_iter().for_each(Waker::wake);
         }
         if self.waiting.is_empty() {
-            self.standing_us = 0;
+            self.backlog_us = 0;
         }
     }
 

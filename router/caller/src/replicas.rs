@@ -95,7 +95,7 @@ impl Replicas {
     }
 
     /// The full replicas: a prefix of [`Replicas::targets`].
-    pub fn copies(&self) -> &[Target] {
+    pub fn storage_replicas(&self) -> &[Target] {
         &self.targets[..self.copies]
     }
 
@@ -107,7 +107,8 @@ impl Replicas {
     /// The presumed leader, and then the other full replicas.
     pub(crate) fn leader_first(&self) -> impl Iterator<Item = &Target> {
         let first = self.first();
-        std::iter::once(first).chain(self.copies().iter().filter(move |target| target.place != first.place))
+        std::iter::once(first)
+            .chain(self.storage_replicas().iter().filter(move |target| target.place != first.place))
     }
 
     /// Records this replica as the leader, if it is a member.
@@ -131,7 +132,7 @@ impl Replicas {
 
     /// A usable replica in this zone, for eventually consistent reads.
     pub fn near(&self, zone: &str, usable: impl Fn(&Target) -> bool) -> Option<&Target> {
-        self.copies().iter().find(|target| &*target.zone == zone && usable(target))
+        self.storage_replicas().iter().find(|target| &*target.zone == zone && usable(target))
     }
 }
 
@@ -225,6 +226,6 @@ mod tests {
         assert_eq!(replicas.near("x", |_| true), None);
         let replicas = Replicas::with_logs(vec![target(1, "a"), target(2, "b")], vec![target(4, "c")]);
         assert_eq!(replicas.near("c", |_| true), None, "a log replica has no items");
-        assert_eq!((replicas.targets().len(), replicas.copies().len()), (3, 2));
+        assert_eq!((replicas.targets().len(), replicas.storage_replicas().len()), (3, 2));
     }
 }

@@ -183,7 +183,7 @@ impl<'t, T: Transport> Caller<'t, T> {
         let hint = Hint::default();
         let first = self.replica_for(request, &hint, route);
         let is_other = |replica: &&Target| replica.place != first.place && self.0.is_usable(replica);
-        let second = route.replicas.copies().iter().find(is_other)?;
+        let second = route.replicas.storage_replicas().iter().find(is_other)?;
         Some(Hint { next: Some(second.clone()), avoid: Some(first.clone()), ..Hint::default() })
     }
 

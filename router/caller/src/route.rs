@@ -35,7 +35,7 @@ impl Route {
     ) -> Option<Route> {
         let PartitionLocation { table, lower, upper, word, copies, logs } = location;
         let RouteVersion { partition, generation, version, ballot } = word;
-        let mut found = |places: Vec<ShardAddr>| places.into_iter().filter_map(&mut find).collect::<Vec<_>>();
+        let mut found = |addrs: Vec<ShardAddr>| addrs.into_iter().filter_map(&mut find).collect::<Vec<_>>();
         let copies = found(copies);
         let logs = found(logs);
         let is_nowhere = copies.is_empty() && logs.is_empty();
@@ -109,11 +109,11 @@ mod tests {
     }
 
     fn location(copies: &[u32], logs: &[u32]) -> PartitionLocation {
-        let places = |nodes: &[u32]| nodes.iter().copied().map(place).collect();
+        let addrs = |nodes: &[u32]| nodes.iter().copied().map(place).collect();
         let lower = b"b".to_vec();
         let upper = Some(b"d".to_vec());
-        let copies = places(copies);
-        let logs = places(logs);
+        let copies = addrs(copies);
+        let logs = addrs(logs);
         PartitionLocation { table: TableId(5), lower, upper, word: RouteVersion::default(), copies, logs }
     }
 
@@ -122,7 +122,7 @@ mod tests {
         let replicas = |copies: &[u32], logs: &[u32]| {
             let route = Route::new(location(copies, logs), find)?;
             let nodes: Vec<u32> = route.replicas.targets().iter().map(|target| target.place.node.0).collect();
-            Some((nodes, route.replicas.copies().len()))
+            Some((nodes, route.replicas.storage_replicas().len()))
         };
         assert_eq!(replicas(&[2, 9, 1], &[3]), Some((vec![2, 1, 3], 2)));
         assert_eq!((replicas(&[9], &[3]), replicas(&[9], &[8])), (Some((vec![3], 0)), None));

@@ -74,7 +74,7 @@ pub trait Transport {
     ) -> impl Future<Output = Result<F::Output, Self::Elapsed>>;
 
     /// The address of a shard, if known.
-    fn address(&self, place: ShardAddr) -> Option<Target>;
+    fn address(&self, addr: ShardAddr) -> Option<Target>;
     fn link(&self, target: &Target) -> Self::Link;
     /// The shard that a link leads to.
     fn peer(link: &Self::Link) -> &Target;

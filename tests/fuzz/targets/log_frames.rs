@@ -21,9 +21,9 @@ fn sealed(data: &[u8]) -> Vec<u8> {
     let length = bytes.len() as u32;
     bytes[44..48].copy_from_slice(&length.to_le_bytes());
     bytes[CHECKSUM].fill(0);
-    let run = u64::from_le_bytes(bytes[32..40].try_into().expect("eight bytes"));
+    let session = u64::from_le_bytes(bytes[32..40].try_into().expect("eight bytes"));
     let segment = u32::from_le_bytes(bytes[40..44].try_into().expect("four bytes"));
-    let checksum = xxh3_128_with_seed(&bytes, frame::seed(run, segment));
+    let checksum = xxh3_128_with_seed(&bytes, frame::seed(session, segment));
     bytes[CHECKSUM].copy_from_slice(&checksum.to_le_bytes());
     bytes
 }

@@ -8,10 +8,10 @@ use evenkeel_storage::wal::record::{
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
-    if let Ok((operations, note)) = read_payload(data) {
-        let mut again = vec![0; payload_bytes(&operations, note)];
-        write_payload(&mut again, &operations, note);
-        assert_eq!(read_payload(&again), Ok((operations, note)));
+    if let Ok((operations, metadata)) = read_payload(data) {
+        let mut again = vec![0; payload_bytes(&operations, metadata)];
+        write_payload(&mut again, &operations, metadata);
+        assert_eq!(read_payload(&again), Ok((operations, metadata)));
     }
     let Ok((record, taken)) = read_record(data) else { return };
     assert_eq!(taken, record_bytes(record.payload.len()));

@@ -61,8 +61,8 @@ pub fn on_demand_table(name: &str) -> CreateTable {
     }
 }
 
-pub fn small_engine(place: ShardAddr, table_bytes_max: u64) -> EngineConfig {
-    EngineConfig { table_bytes_max, ..EngineConfig::small(place, OUTCOME_TTL_NS) }
+pub fn small_engine(place: ShardAddr, memtable_bytes_max: u64) -> EngineConfig {
+    EngineConfig { memtable_bytes_max, ..EngineConfig::small(place, OUTCOME_TTL_NS) }
 }
 
 pub fn open_engine(runtime: &TestRuntime, disk: &MemoryDisk, config: EngineConfig) -> (TestEngine, Recovery) {

@@ -97,7 +97,9 @@ impl FramedLinks {
 
     fn count_entries(&self, to: ShardAddr, message: &GroupMessage) {
         let Body::Consensus { entries, .. } = &message.body else { return };
-        for entry in entries.iter().filter(|one| payload_bytes(&one.operations, &one.note) > DATAGRAM_BYTES) {
+        for entry in
+            entries.iter().filter(|one| payload_bytes(&one.operations, &one.metadata) > DATAGRAM_BYTES)
+        {
             let is_new = self.large_entries.borrow_mut().insert((to, message.partition, entry.slot));
             self.outbox.note(if is_new { ENTRY_SENT } else { ENTRY_RESENT });
         }

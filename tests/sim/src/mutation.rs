@@ -113,12 +113,13 @@ pub static TABLE: [Row; 81] = [
     row(storage::INSTALLED_UNCOMMITTED, Scenario::TornFrames, "false alarm: * expected a slot")
         .rare()
         .trap(18),
-    row(storage::DURABLE_MARK_IGNORED, Scenario::CorruptWal, "promise broken").trap(19),
-    row(storage::CUT_TAKEN_FOR_DAMAGE, Scenario::TornFrames, "false alarm: * taken for damage").trap(19),
+    row(storage::DURABLE_FRAME_IGNORED, Scenario::CorruptWal, "promise broken").trap(19),
+    row(storage::TORN_TAIL_TAKEN_FOR_DAMAGE, Scenario::TornFrames, "false alarm: * taken for damage")
+        .trap(19),
     row(storage::PAGE_UNCHECKED, Scenario::CorruptPages, "copies differ").trap(21),
     row(storage::FAILED_APPEND_IGNORED, Scenario::FailedAppends, "false alarm: * no intact frame").trap(22),
     row(storage::ACKNOWLEDGED_UNFLUSHED, Scenario::PowerCuts, "promise broken").trap(1),
-    row(storage::MARK_OVERRUN, Scenario::SlowDisks, "copies differ"),
+    row(storage::CONSISTENCY_POINT_OVERRUN, Scenario::SlowDisks, "copies differ"),
     row(partition::LATE_DROP_OBEYED, Scenario::LateDrops, "member gone"),
     row(partition::SERVES_AFTER_SPLIT, Scenario::Splits, "member gone").trap(24),
     row(partition::OUTCOMES_LOST_IN_SPLIT, Scenario::LossySplits, "not linearizable").trap(24),

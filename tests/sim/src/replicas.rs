@@ -122,7 +122,7 @@ pub(crate) fn config(
     keys: Option<DataKeys>,
 ) -> EngineConfig {
     let (segment_bytes, segments) = shape.segments;
-    let (segment_bytes, frame_bytes_max, table_bytes_max) = match &shape.items {
+    let (segment_bytes, frame_bytes_max, memtable_bytes_max) = match &shape.items {
         Some(_) => WITH_INDEXES,
         // Small memtables would limit the entries in flight before a link does.
         None if shape.link_bytes_per_second.is_some() => (16 * segment_bytes, 24 * 1024, 32 << 20),
@@ -149,7 +149,7 @@ pub(crate) fn config(
             idle_frame_every: Duration::from_secs(1),
             keys,
         },
-        table_bytes_max,
+        memtable_bytes_max,
         pages: PageSettings {
             step_bytes: 66 * 4096,
             bytes_max: 64 << 20,
@@ -157,8 +157,8 @@ pub(crate) fn config(
             // Replicas with and without runs must agree.
             limits: if place.node.0.is_multiple_of(2) { Limits::SMALL } else { Limits::EAGER },
         },
-        notes_ns: OUTCOME_TTL_NS,
-        shrink_noted: evenkeel_partition::shrink_noted,
+        metadata_ns: OUTCOME_TTL_NS,
+        shrink_recent: evenkeel_partition::shrink_recent,
         // As much as may be.
         held_log_bytes: if keeps_archive { wal_bytes_max / 4 } else { 0 },
     }
@@ -235,7 +235,7 @@ impl Core for Replicas {
         core.runtime.spawn(async move {
             match open_engine(&start, own).await {
                 Ok((engine, recovery)) => {
-                    if recovery.cut.is_some() {
+                    if recovery.torn_tail.is_some() {
                         start.outbox.note("cut tail");
                     }
                     let node = Node::start(start, own, engine, recovery).await;
@@ -446,7 +446,7 @@ impl Replicas {
             part: part(partition.row()),
             applied: report.applied.0,
             content,
-            mark: report.mark.map(|mark| (mark.slot.0, mark.content_hash)),
+            mark: report.point.map(|point| (point.slot.0, point.content_hash)),
             member: member.0,
             end: report.end.0,
             promised: (report.ballot.round, report.ballot.replica),

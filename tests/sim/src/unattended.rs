@@ -129,7 +129,8 @@ impl Schedule {
             if !members.descriptors().all(|one| one.kind == MemberKind::Storage && runs(one.place.node)) {
                 return Err(format!("node {own} is ready, but partition {id} lacks a replica"));
             }
-            if members.places.iter().any(|place| place.node == own) && !members.configuration.is_settled() {
+            if members.addresses.iter().any(|place| place.node == own) && !members.configuration.is_settled()
+            {
                 return Err(format!("node {own} is ready, but partition {id} needs a former member"));
             }
         }
@@ -139,7 +140,7 @@ impl Schedule {
     /// Two members of a group are wiped at once. Both must wait, so that either old volume can save the group.
     async fn wipe_two(&self) -> Checked {
         let (_, group) = self.until("a leader", async || self.owner(self.0.below(KEYS))).await?;
-        let mut places = group.redirect().members.places;
+        let mut places = group.redirect().members.addresses;
         places.swap_remove(self.0.below(3) as usize);
         let holds =
             |machine: &usize| places.iter().any(|place| self.0.process(*machine).id() == Ok(place.node));

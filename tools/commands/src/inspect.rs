@@ -204,7 +204,7 @@ fn shown(shard: &Path, found: &Inspection, arguments: &InspectArguments) -> Stri
         ));
         let segments = found.segments.iter();
         lines.extend(segments.map(|(file, sequence)| format!("    segment {sequence} in {file}")));
-        if let Some(cut) = &log.cut {
+        if let Some(cut) = &log.torn_tail {
             let (file, offset) = (&cut.file, cut.offset);
             lines.push(format!(
                 "    unacknowledged tail from {file} at offset {offset}, truncated at the next start"
@@ -280,7 +280,7 @@ fn as_json(shard: &Path, found: &Inspection, arguments: &InspectArguments) -> Va
             "frames": log.frames,
             "entries": log.entries,
             "bytes": log.bytes,
-            "cut": log.cut.as_ref().map(|cut| json!({ "file": cut.file.to_string(), "offset": cut.offset })),
+            "cut": log.torn_tail.as_ref().map(|cut| json!({ "file": cut.file.to_string(), "offset": cut.offset })),
         })
     });
     json!({

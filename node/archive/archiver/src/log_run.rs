@@ -340,21 +340,21 @@ mod tests {
     const OF: (PartitionId, Generation) = (PartitionId(7), Generation(1));
 
     /// Adds an entry after a position. Returns its position if the run accepts it.
-    fn add(log_run: &mut LogRun, before: Position, note: &[u8], keeps: bool) -> Option<Position> {
+    fn add(log_run: &mut LogRun, before: Position, metadata: &[u8], keeps: bool) -> Option<Position> {
         let header = RecordHeader {
             partition: OF.0,
             generation: OF.1,
             kind: RecordKind::Entry,
             lasting: false,
             has_kind: false,
-            again: false,
+            is_rewrite: false,
             ballot: Ballot::default(),
             slot: before.slot.next(),
             chosen: Slot(0),
             timestamp: Timestamp(1),
         };
-        let mut payload = vec![0; payload_bytes(&[], note)];
-        write_payload(&mut payload, &[], note);
+        let mut payload = vec![0; payload_bytes(&[], metadata)];
+        write_payload(&mut payload, &[], metadata);
         let checksum = stored_checksum(&header, before.checksum, &payload);
         let record = RecordView { header, checksum, payload: &payload };
         log_run.take(header.slot.0, &record, keeps).then_some(Position { slot: header.slot, checksum })

@@ -106,22 +106,22 @@ mod tests {
     use evenkeel_model::{Ballot, Generation, PartitionId, Slot, Timestamp};
     use evenkeel_storage::wal::record::{RecordHeader, RecordKind, payload_bytes, write_payload};
 
-    fn add(buffer: &mut RecordBuffer, pool: &mut BufferPool, note_bytes: usize) -> usize {
+    fn add(buffer: &mut RecordBuffer, pool: &mut BufferPool, metadata_bytes: usize) -> usize {
         let header = RecordHeader {
             partition: PartitionId(7),
             generation: Generation(1),
             kind: RecordKind::Entry,
             lasting: false,
             has_kind: false,
-            again: false,
+            is_rewrite: false,
             ballot: Ballot::default(),
             slot: Slot(1),
             chosen: Slot(0),
             timestamp: Timestamp(1),
         };
-        let note = vec![1; note_bytes];
-        let mut payload = vec![0; payload_bytes(&[], &note)];
-        write_payload(&mut payload, &[], &note);
+        let metadata = vec![1; metadata_bytes];
+        let mut payload = vec![0; payload_bytes(&[], &metadata)];
+        write_payload(&mut payload, &[], &metadata);
         let record = RecordView { header, checksum: 0, payload: &payload };
         buffer.reserve(&record, pool);
         buffer.push(&record)

@@ -143,7 +143,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
 
     /// Rebuilds the content at a consistency point and returns its size.
     async fn check(self: &Rc<Self>, agreed: Agreement) -> Result<u64, RebuildError> {
-        let Agreement { partition: id, generation, mark, copies } = agreed;
+        let Agreement { partition: id, generation, point: mark, copies } = agreed;
         let Some(partition) = self.context.led_here(id, generation) else { return Ok(0) };
         let is_sent = self
             .context

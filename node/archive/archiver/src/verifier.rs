@@ -37,16 +37,16 @@ impl<D: Disk, R: Runtime> ArchiveVerifier<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Verifier for ArchiveVerifier<D, R> {
-    fn hash_at<'a>(&'a self, row: &'a PartitionRow, mark: Slot) -> Answer<'a, Option<u128>> {
+    fn hash_at<'a>(&'a self, row: &'a PartitionRow, point: Slot) -> Answer<'a, Option<u128>> {
         Box::pin(async move {
             let archiver = self.archiver()?;
             let partition = archiver.context.shard.serving(row.id, row.generation)?;
             let known = async {
-                let sent = archiver.waiters.until_archived(&partition, mark);
+                let sent = archiver.waiters.until_archived(&partition, point);
                 archiver.context.runtime.within(UPLOAD_TIMEOUT, sent).await?;
                 let rebuilt = self
                     .store_proxy
-                    .hash(archiver.context.wanted(row, RebuildLimit::Slot(mark)))
+                    .hash(archiver.context.wanted(row, RebuildLimit::Slot(point)))
                     .await
                     .ok()?;
                 let is_trusted = rebuilt.is_verified

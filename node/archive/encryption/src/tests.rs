@@ -77,7 +77,7 @@ impl Fixture {
             kind: RecordKind::Entry,
             lasting: false,
             has_kind: false,
-            again: false,
+            is_rewrite: false,
             ballot: Ballot::default(),
             slot,
             chosen: slot,

@@ -32,7 +32,7 @@ pub async fn children(
 
 /// The child partitions' rows, if this is a split entry.
 pub(crate) fn children_in(entry: &RecordView<'_>) -> Option<[PartitionRow; 2]> {
-    children_of(entry.header.has_kind, PayloadView::read(entry.payload).ok()?.note())
+    children_of(entry.header.has_kind, PayloadView::read(entry.payload).ok()?.metadata())
 }
 
 impl<O: Objects> Archive<'_, O> {

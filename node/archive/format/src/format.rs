@@ -188,7 +188,7 @@ fn open_as(kind: ObjectKind, folder: Folder, object: &Bytes) -> Result<Bytes, Fo
 pub fn add_record(records: &mut Vec<u8>, record: &RecordView<'_>) {
     let RecordView { header, checksum, payload } = *record;
     let payload = &*evenkeel_model::log::record::canonical(payload);
-    let header = RecordHeader { ballot: Ballot::default(), chosen: header.slot, again: false, ..header };
+    let header = RecordHeader { ballot: Ballot::default(), chosen: header.slot, is_rewrite: false, ..header };
     let (from, bytes) = (records.len(), record_bytes(payload.len()));
     records.resize(from + bytes, 0);
     write_record(&mut records[from..], &header, checksum, payload.len(), |room| {
@@ -258,8 +258,8 @@ pub async fn encode_log_in(
 
 /// Whether this is the split entry that ends the partition's log.
 fn ends_log(partition: PartitionId, entry: &RecordView<'_>) -> bool {
-    let note = PayloadView::read(entry.payload).map(|payload| payload.note()).unwrap_or_default();
-    children_of(entry.header.has_kind, note).is_some_and(|[left, _]| left.parent == Some(partition))
+    let metadata = PayloadView::read(entry.payload).map(|payload| payload.metadata()).unwrap_or_default();
+    children_of(entry.header.has_kind, metadata).is_some_and(|[left, _]| left.parent == Some(partition))
 }
 
 /// Entries from an archive.

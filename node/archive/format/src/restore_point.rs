@@ -66,7 +66,7 @@ impl RestorePoint {
             RebuildLimit::Slot(slot) => slot < at.slot,
             RebuildLimit::Time(time) => {
                 self.is_passed |= time < header.timestamp;
-                if let Some(decided) = decided_in(header.has_kind, payload.note()) {
+                if let Some(decided) = decided_in(header.has_kind, payload.metadata()) {
                     self.pass_rows(payload);
                     if self.is_passed && (Timestamp(1)..=time).contains(&decided) {
                         self.time = self.time.max(decided);
@@ -133,21 +133,21 @@ mod tests {
     }
 
     /// Advances over an entry with this slot and time.
-    fn pass(cut: &mut RestorePoint, at: u64, operations: &[Operation], note: &[u8]) -> EntryPortion {
+    fn pass(cut: &mut RestorePoint, at: u64, operations: &[Operation], metadata: &[u8]) -> EntryPortion {
         let header = RecordHeader {
             partition: PartitionId(1),
             generation: Generation(1),
             kind: RecordKind::Entry,
             lasting: true,
-            has_kind: !note.is_empty(),
-            again: false,
+            has_kind: !metadata.is_empty(),
+            is_rewrite: false,
             ballot: Ballot::default(),
             slot: Slot(at),
             chosen: Slot(0),
             timestamp: Timestamp(at),
         };
-        let mut payload = vec![0; payload_bytes(operations, note)];
-        write_payload(&mut payload, operations, note);
+        let mut payload = vec![0; payload_bytes(operations, metadata)];
+        write_payload(&mut payload, operations, metadata);
         let place = Position { slot: Slot(at), checksum: at.into() };
         cut.pass(place, &header, &PayloadView::read(&payload).unwrap())
     }

@@ -15,8 +15,8 @@ const MEMBERSHIP_HEADER_BYTES: usize = 8;
 const MEMBER_BYTES: usize = 12;
 
 /// The catalogue rows of the left and right child partitions, if the entry is a split.
-pub fn children_of(has_kind: bool, note: &[u8]) -> Option<[PartitionRow; 2]> {
-    let mut rest = note.strip_prefix(&SPLIT).filter(|_| has_kind)?.get(MEMBERSHIP_HEADER_BYTES..)?;
+pub fn children_of(has_kind: bool, metadata: &[u8]) -> Option<[PartitionRow; 2]> {
+    let mut rest = metadata.strip_prefix(&SPLIT).filter(|_| has_kind)?.get(MEMBERSHIP_HEADER_BYTES..)?;
     take_array(&mut rest, MEMBER_BYTES)?;
     let mut row = || {
         let item = ItemView::check(take_array(&mut rest, 1)?).ok()?;
@@ -27,8 +27,8 @@ pub fn children_of(has_kind: bool, note: &[u8]) -> Option<[PartitionRow; 2]> {
 }
 
 /// If the entry changes transaction state: the decision time of the transaction it commits, or 0 if it commits none.
-pub fn decided_in(has_kind: bool, note: &[u8]) -> Option<Timestamp> {
-    let decided = match note.strip_prefix(&TRANSACTIONS).filter(|_| has_kind)? {
+pub fn decided_in(has_kind: bool, metadata: &[u8]) -> Option<Timestamp> {
+    let decided = match metadata.strip_prefix(&TRANSACTIONS).filter(|_| has_kind)? {
         [_, _, _, _, 0 | 1, decided @ ..] => decided,
         // The reserved bytes come first.
         [_, _, _, _, 2 | 3, rest @ ..] => rest.get(size_of::<u64>()..)?,

@@ -3,14 +3,14 @@
 //! ```text
 //! offset  bytes  field
 //!      0      4  number of operations
-//!      4      4  bytes of the note
+//!      4      4  bytes of the metadata
 //!      8         operations:
 //!                   1  kind           1 put, 2 delete, 3 put that shares an image
 //!                   1  source         of kind 3: the index of an earlier put. Else 0
 //!                   2  key bytes
 //!                   4  image bytes    0 for a delete
 //!                      key, then image
-//!                then the note
+//!                then the metadata
 //! ```
 //!
 //! A change record or an index row often ends with the attributes of its item. Kind 3 omits them: its image continues
@@ -40,7 +40,7 @@ const CANDIDATES_MAX: usize = 4;
 pub struct Payload<'a> {
     pub operations: &'a [Operation],
     /// The entry metadata.
-    pub note: &'a [u8],
+    pub metadata: &'a [u8],
     /// Whether the reader supports shared images.
     pub shares_images: bool,
 }
@@ -58,7 +58,7 @@ impl<'a> Payload<'a> {
         let bytes = |one: EncodedOperation<'_>| {
             OPERATION_HEADER_BYTES + one.key.len() + one.image.map_or(0, <[u8]>::len)
         };
-        OPERATIONS_HEADER_BYTES + self.encoded().map(bytes).sum::<usize>() + self.note.len()
+        OPERATIONS_HEADER_BYTES + self.encoded().map(bytes).sum::<usize>() + self.metadata.len()
     }
 
     /// Fills `out`, which must have exactly that size.
@@ -74,7 +74,7 @@ impl<'a> Payload<'a> {
     #[inline]
     pub fn emit(self, mut sink: impl FnMut(&[u8])) {
         let length = |of: usize| u32::try_from(of).expect("an entry fits into a frame").to_le_bytes();
-        sink([length(self.operations.len()), length(self.note.len())].as_flattened());
+        sink([length(self.operations.len()), length(self.metadata.len())].as_flattened());
         for EncodedOperation { key, image, source } in self.encoded() {
             let kind = image.map_or(DELETE, |_| source.map_or(PUT, |_| SHARING_PUT));
             let [low, high] = u16::try_from(key.len()).expect("the engine rejects longer keys").to_le_bytes();
@@ -83,7 +83,7 @@ impl<'a> Payload<'a> {
             sink(key);
             sink(image);
         }
-        sink(self.note);
+        sink(self.metadata);
     }
 
     #[inline]
@@ -122,14 +122,14 @@ fn attributes(operation: &Operation) -> Option<&[u8]> {
 
 /// Bytes of the canonical payload of an entry.
 #[inline]
-pub fn payload_bytes(operations: &[Operation], note: &[u8]) -> usize {
-    Payload { operations, note, shares_images: false }.bytes()
+pub fn payload_bytes(operations: &[Operation], metadata: &[u8]) -> usize {
+    Payload { operations, metadata, shares_images: false }.bytes()
 }
 
 /// Writes the canonical payload into `bytes`, which must be exactly as long as [`payload_bytes`] says.
 #[inline]
-pub fn write_payload(bytes: &mut [u8], operations: &[Operation], note: &[u8]) {
-    Payload { operations, note, shares_images: false }.write(bytes);
+pub fn write_payload(bytes: &mut [u8], operations: &[Operation], metadata: &[u8]) {
+    Payload { operations, metadata, shares_images: false }.write(bytes);
 }
 
 /// A payload with its shared images written out. An invalid one is returned unchanged.
@@ -137,18 +137,18 @@ pub fn canonical(payload: &[u8]) -> Cow<'_, [u8]> {
     let shares_images = payload_parts(payload).is_ok_and(|(count, _, mut rest)| {
         (0..count).map_while(|_| take_operation(&mut rest).ok()).any(|operation| operation.source.is_some())
     });
-    let Some(Ok((operations, note))) = shares_images.then(|| read_payload(payload)) else {
+    let Some(Ok((operations, metadata))) = shares_images.then(|| read_payload(payload)) else {
         return Cow::Borrowed(payload);
     };
-    let mut bytes = vec![0; payload_bytes(&operations, note)];
-    write_payload(&mut bytes, &operations, note);
+    let mut bytes = vec![0; payload_bytes(&operations, metadata)];
+    write_payload(&mut bytes, &operations, metadata);
     Cow::Owned(bytes)
 }
 
 /// Decodes the operations and metadata of an entry's payload.
 pub fn read_payload(payload: &[u8]) -> Result<(Vec<Operation>, &[u8]), RecordFault> {
     let mut operations = Vec::with_capacity(payload_parts(payload)?.0);
-    read_operations(payload, &mut operations).map(|note| (operations, note))
+    read_operations(payload, &mut operations).map(|metadata| (operations, metadata))
 }
 
 /// Like [`read_payload`], into the caller's empty list.
@@ -156,7 +156,7 @@ pub fn read_operations<'a>(
     payload: &'a [u8],
     operations: &mut (impl Extend<Operation> + AsRef<[Operation]>),
 ) -> Result<&'a [u8], RecordFault> {
-    let (count, note_bytes, mut rest) = payload_parts(payload)?;
+    let (count, metadata_bytes, mut rest) = payload_parts(payload)?;
     for _ in 0..count {
         let EncodedOperation { key, image, source } = take_operation(&mut rest)?;
         let key = Rc::from(key);
@@ -171,7 +171,7 @@ pub fn read_operations<'a>(
         };
         operations.extend([operation]);
     }
-    if rest.len() != note_bytes {
+    if rest.len() != metadata_bytes {
         return Err(RecordFault { what: "bytes after the operations", found: rest.len() as u64 });
     }
     Ok(rest)
@@ -183,12 +183,12 @@ pub(crate) fn payload_parts(payload: &[u8]) -> Result<(usize, usize, &[u8]), Rec
     if payload.len() < OPERATIONS_HEADER_BYTES {
         return Err(RecordFault { what: "entry length", found: payload.len() as u64 });
     }
-    let (count, note_bytes) = (u32_at(payload, 0) as usize, u32_at(payload, 4) as usize);
+    let (count, metadata_bytes) = (u32_at(payload, 0) as usize, u32_at(payload, 4) as usize);
     let rest = &payload[OPERATIONS_HEADER_BYTES..];
     if count > rest.len() / OPERATION_HEADER_BYTES {
         return Err(RecordFault { what: "operation count", found: count as u64 });
     }
-    Ok((count, note_bytes, rest))
+    Ok((count, metadata_bytes, rest))
 }
 
 /// Takes an operation from the front.
@@ -231,7 +231,7 @@ mod tests {
     }
 
     fn encode(operations: &[Operation], shares_images: bool) -> Vec<u8> {
-        let payload = Payload { operations, note: b"note", shares_images };
+        let payload = Payload { operations, metadata: b"note", shares_images };
         let mut bytes = vec![0; payload.bytes()];
         payload.write(&mut bytes);
         bytes

@@ -6,7 +6,7 @@
 //!      8      4  generation
 //!     12      1  kind                 1 entry, 2 partition created, 3 partition dropped, 4 promise,
 //!                                     5 accepted again, 7 begin, 8 split, 9 log created, 10 taken over
-//!     13      1  flags                bit 0: the entry's note is the partition's state from here on;
+//!     13      1  flags                bit 0: the entry's metadata is the partition's state from here on;
 //!                                    bit 1: the entry is written once more, so that its first record need not
 //!                                    be kept
 //!     14      2  lag                  of 1 and 5: how far behind its slot the log was known to be chosen;
@@ -79,7 +79,7 @@ pub struct RecordHeader {
     /// Whether the entry metadata starts with its kind and version.
     pub has_kind: bool,
     /// Whether this record rewrites an already logged entry.
-    pub again: bool,
+    pub is_rewrite: bool,
     /// The ballot of an entry or a promise.
     pub ballot: Ballot,
     /// The slot of an entry; if the partition is dropped or split, its last slot.
@@ -114,10 +114,15 @@ pub const fn record_bytes(payload_bytes: usize) -> usize {
 }
 
 /// The checksum that chains an entry to the one before it.
-pub fn entry_checksum(header: &RecordHeader, previous: u128, operations: &[Operation], note: &[u8]) -> u128 {
+pub fn entry_checksum(
+    header: &RecordHeader,
+    previous: u128,
+    operations: &[Operation],
+    metadata: &[u8],
+) -> u128 {
     let mut hasher = Xxh3Default::new();
     hasher.update(&chained_fields(header, previous));
-    Payload { operations, note, shares_images: false }.emit(|part| hasher.update(part));
+    Payload { operations, metadata, shares_images: false }.emit(|part| hasher.update(part));
     hasher.digest128()
 }
 
@@ -162,7 +167,7 @@ pub fn write_record(
     head[0..8].copy_from_slice(&header.partition.0.to_le_bytes());
     head[8..12].copy_from_slice(&header.generation.0.to_le_bytes());
     head[12] = header.kind as u8;
-    head[13] = metadata_flags(header) | u8::from(header.again) << 1;
+    head[13] = metadata_flags(header) | u8::from(header.is_rewrite) << 1;
     head[14..16].copy_from_slice(&lag(header).to_le_bytes());
     head[16..24].copy_from_slice(&header.ballot.round.to_le_bytes());
     head[24..28].copy_from_slice(&header.ballot.replica.to_le_bytes());
@@ -218,7 +223,7 @@ pub fn read_record(bytes: &[u8]) -> Result<(RecordView<'_>, usize), RecordFault>
         generation: Generation(u32_at(bytes, 8)),
         kind,
         lasting: flags & 1 != 0,
-        again: flags & 2 != 0,
+        is_rewrite: flags & 2 != 0,
         has_kind: flags & 4 != 0,
         ballot: Ballot { round: u64_at(bytes, 16), replica: u32_at(bytes, 24) },
         slot,
@@ -242,7 +247,7 @@ mod tests {
             kind,
             lasting: false,
             has_kind: false,
-            again: false,
+            is_rewrite: false,
             ballot: Ballot { round: 0x2122232425262728, replica: 0x31323334 },
             slot: Slot(0x4142434445464748),
             chosen: if kind == RecordKind::Entry { Slot(0x4142434445464743) } else { Slot(0) },
@@ -257,14 +262,14 @@ mod tests {
         ]
     }
 
-    const NOTE: &[u8] = b"note";
+    const METADATA: &[u8] = b"note";
 
     fn written(header: &RecordHeader, previous: u128, operations: &[Operation]) -> Vec<u8> {
-        let payload_bytes = payload_bytes(operations, NOTE);
+        let payload_bytes = payload_bytes(operations, METADATA);
         let mut bytes = vec![0xEE; record_bytes(payload_bytes)];
-        let checksum = entry_checksum(header, previous, operations, NOTE);
+        let checksum = entry_checksum(header, previous, operations, METADATA);
         write_record(&mut bytes, header, checksum, payload_bytes, |payload| {
-            write_payload(payload, operations, NOTE)
+            write_payload(payload, operations, METADATA)
         });
         bytes
     }
@@ -291,14 +296,15 @@ mod tests {
         assert_eq!(taken, bytes.len());
         assert_eq!(record.header, header(RecordKind::Entry));
         assert_eq!(record.checksum, stored_checksum(&record.header, 7, record.payload));
-        assert_eq!(read_payload(record.payload), Ok((operations(), NOTE)));
+        assert_eq!(read_payload(record.payload), Ok((operations(), METADATA)));
     }
 
     #[test]
     fn the_entry_checksum_covers_everything_but_the_ballot_and_what_was_chosen() {
         let base = stored_checksum(&header(RecordKind::Entry), 7, b"payload");
         let other = Ballot { round: 1, replica: 1 };
-        let same = RecordHeader { ballot: other, chosen: Slot(0), again: true, ..header(RecordKind::Entry) };
+        let same =
+            RecordHeader { ballot: other, chosen: Slot(0), is_rewrite: true, ..header(RecordKind::Entry) };
         assert_eq!(stored_checksum(&same, 7, b"payload"), base);
         let entry = header(RecordKind::Entry);
         for (what, sum) in [
@@ -368,7 +374,7 @@ mod tests {
             let bytes = written(&header(RecordKind::Entry), 3, &operations);
             let (record, taken) = read_record(&bytes).unwrap();
             prop_assert_eq!(taken, bytes.len());
-            prop_assert_eq!(read_payload(record.payload).unwrap(), (operations, NOTE));
+            prop_assert_eq!(read_payload(record.payload).unwrap(), (operations, METADATA));
         }
     }
 }

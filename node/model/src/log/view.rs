@@ -7,7 +7,7 @@ use super::record::{RecordFault, payload_parts, take_operation};
 pub struct PayloadView<'a> {
     /// The encoded operations, already validated.
     operations: &'a [u8],
-    note: &'a [u8],
+    metadata: &'a [u8],
 }
 
 impl<'a> PayloadView<'a> {
@@ -16,22 +16,22 @@ impl<'a> PayloadView<'a> {
     /// # Errors
     /// The first unsupported field, which a newer version must have written.
     pub fn read(payload: &'a [u8]) -> Result<Self, RecordFault> {
-        let (count, note_bytes, behind) = payload_parts(payload)?;
+        let (count, metadata_bytes, behind) = payload_parts(payload)?;
         let mut rest = behind;
         for _ in 0..count {
             if let Some(source) = take_operation(&mut rest)?.source {
                 return Err(RecordFault { what: "image source", found: source.into() });
             }
         }
-        if rest.len() != note_bytes {
+        if rest.len() != metadata_bytes {
             return Err(RecordFault { what: "bytes after the operations", found: rest.len() as u64 });
         }
-        Ok(PayloadView { operations: &behind[..behind.len() - note_bytes], note: rest })
+        Ok(PayloadView { operations: &behind[..behind.len() - metadata_bytes], metadata: rest })
     }
 
     /// The entry metadata, interpreted by the partition layer.
-    pub fn note(&self) -> &'a [u8] {
-        self.note
+    pub fn metadata(&self) -> &'a [u8] {
+        self.metadata
     }
 
     /// The changes in their order: each key, and its image unless the item is deleted.
@@ -72,14 +72,14 @@ mod tests {
         let mut payload = vec![0; payload_bytes(&operations, b"note")];
         write_payload(&mut payload, &operations, b"note");
         let view = PayloadView::read(&payload).unwrap();
-        assert_eq!((owned(&view), view.note()), (operations.to_vec(), &b"note"[..]));
+        assert_eq!((owned(&view), view.metadata()), (operations.to_vec(), &b"note"[..]));
     }
 
     proptest! {
         #[test]
         fn any_bytes_are_read_as_the_engine_reads_them(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
             let view = PayloadView::read(&bytes);
-            let read = view.map(|view| (owned(&view), view.note()));
+            let read = view.map(|view| (owned(&view), view.metadata()));
             prop_assert_eq!(read, read_payload(&bytes));
         }
     }

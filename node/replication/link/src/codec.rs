@@ -74,7 +74,7 @@ fn frame_bytes(message: &GroupMessage) -> Option<usize> {
     };
     let of_entry = |entry: &Entry| {
         let operations: usize = entry.operations.iter().map(operation).map(of_operation).sum();
-        size_of::<wire::ArchivedEntry<'_>>() + entry.note.len() + operations
+        size_of::<wire::ArchivedEntry<'_>>() + entry.metadata.len() + operations
     };
     let fixed = evenkeel_wire::HEADER_BYTES + size_of::<wire::ArchivedGroup<'_>>();
     votes.is_empty().then(|| fixed + entries.iter().map(of_entry).sum::<usize>())
@@ -150,10 +150,10 @@ pub fn encode_support(
 }
 
 pub fn encode_wal_report(report: WalReport) -> Bytes {
-    let end = |LogEnd { run, frame }| wire::LogEnd { run, frame };
+    let end = |LogEnd { session, frame }| wire::LogEnd { run: session, frame };
     let report = match report {
-        WalReport::Question { run } => wire::WalReport::Question(run),
-        WalReport::Answer { run, known } => wire::WalReport::Answer(run, known.map(end)),
+        WalReport::Question { session } => wire::WalReport::Question(session),
+        WalReport::Answer { session, known } => wire::WalReport::Answer(session, known.map(end)),
         WalReport::Report(known) => wire::WalReport::Report(end(known)),
     };
     encode(&report, 0, 0)
@@ -166,7 +166,7 @@ pub fn encode_disk_space(report: DiskReport) -> Bytes {
         Fullness::RejectsUpstream => 2,
         Fullness::RejectsStreamKeys => 3,
     };
-    encode(&wire::DiskSpace { fullness, room_bytes: report.room_bytes }, 0, 0)
+    encode(&wire::DiskSpace { fullness, room_bytes: report.available_bytes }, 0, 0)
 }
 
 fn read_disk_space(report: &wire::ArchivedDiskSpace) -> DiskReport {
@@ -176,15 +176,15 @@ fn read_disk_space(report: &wire::ArchivedDiskSpace) -> DiskReport {
         2 => Fullness::RejectsUpstream,
         _ => Fullness::RejectsStreamKeys,
     };
-    DiskReport { fullness, room_bytes: report.room_bytes.as_ref().map(|&bytes| bytes.into()) }
+    DiskReport { fullness, available_bytes: report.room_bytes.as_ref().map(|&bytes| bytes.into()) }
 }
 
 fn read_wal_report(report: &wire::ArchivedWalReport) -> WalReport {
-    let end = |end: &wire::ArchivedLogEnd| LogEnd { run: end.run.into(), frame: end.frame.into() };
+    let end = |end: &wire::ArchivedLogEnd| LogEnd { session: end.run.into(), frame: end.frame.into() };
     match report {
-        wire::ArchivedWalReport::Question(run) => WalReport::Question { run: (*run).into() },
-        wire::ArchivedWalReport::Answer(run, known) => {
-            WalReport::Answer { run: (*run).into(), known: known.as_ref().map(end) }
+        wire::ArchivedWalReport::Question(session) => WalReport::Question { session: (*session).into() },
+        wire::ArchivedWalReport::Answer(session, known) => {
+            WalReport::Answer { session: (*session).into(), known: known.as_ref().map(end) }
         }
         wire::ArchivedWalReport::Report(known) => WalReport::Report(end(known)),
     }
@@ -240,7 +240,7 @@ fn entry(entry: &Entry) -> wire::Entry<'_> {
         chosen: entry.chosen,
         operations: u32::try_from(entry.operations.len()).expect("an entry has less than 2^32 operations"),
         meta_flags: metadata_flags(entry),
-        note: &entry.note,
+        note: &entry.metadata,
     }
 }
 
@@ -357,7 +357,7 @@ fn read_entries(agreement: &wire::ArchivedConsensusMessage<'_>) -> Result<Vec<En
             ballot: (&entry.ballot).into(),
             timestamp: (&entry.timestamp).into(),
             operations: own.map(read_operation).collect::<Result<_, _>>()?,
-            note: MetadataBytes::from_slice(&entry.note),
+            metadata: MetadataBytes::from_slice(&entry.note),
             lasting: entry.meta_flags & wire::IS_STATE != 0,
             has_kind: entry.meta_flags & wire::HAS_KIND != 0,
             chosen: (&entry.chosen).into(),

@@ -46,7 +46,7 @@ pub fn entry(slot: u64, operations: Vec<Operation>) -> Entry {
         ballot: BALLOT,
         timestamp: Timestamp(123 + slot),
         operations: operations.into(),
-        note: vec![slot as u8; 3].into(),
+        metadata: vec![slot as u8; 3].into(),
         lasting: slot == 6,
         has_kind: slot == 5,
         chosen: Slot(slot - 1),
@@ -97,7 +97,7 @@ fn bodies() -> Vec<Body> {
         last,
     };
     let page = PageReference { extent: Extent { first_block: 99, blocks: 4 }, checksum: 7 << 50 };
-    let mark = ConsistencyPoint { slot: Slot(44), content_hash: 5 << 100 };
+    let point = ConsistencyPoint { slot: Slot(44), content_hash: 5 << 100 };
     let root = RootReference {
         page,
         height: 2,
@@ -129,9 +129,9 @@ fn bodies() -> Vec<Body> {
         Body::Piece(piece(Some(end))),
         Body::Damaged,
         Body::Differs,
-        Body::MarkWanted { keep: true },
-        Body::Marked(ConsistencyDigest { mark, root: None, passed: Slot(99) }),
-        Body::Marked(ConsistencyDigest { mark, root: Some(root), passed: mark.slot }),
+        Body::DigestRequest { keep: true },
+        Body::Digest(ConsistencyDigest { point, root: None, passed: Slot(99) }),
+        Body::Digest(ConsistencyDigest { point, root: Some(root), passed: point.slot }),
         Body::PageWanted { page, kind: PageKind::Inner },
         Body::PageWanted { page, kind: PageKind::Leaf },
         Body::Page(Rc::from(vec![3; 20_000])),
@@ -157,7 +157,7 @@ fn every_group_message_round_trips() {
     let delta =
         Some(evenkeel_partition::PieceDelta { since, unchanged: vec![1, u32::MAX], content_hash: 1 << 100 });
     let piece = SnapshotPiece { base: anchor(9), number: 3, items: vec![put(b"a", 40)], delta, last: None };
-    let rooms = [None, Some(0), Some(1 << 33)].map(|bytes| Body::Room { bytes });
+    let rooms = [None, Some(0), Some(1 << 33)].map(|bytes| Body::Space { bytes });
     for body in bodies().into_iter().chain([Body::DeltaRequest { since }, Body::Piece(piece)]).chain(rooms) {
         let message = group(body);
         let frame = frame::open(encode_group(&message)).unwrap();
@@ -168,11 +168,11 @@ fn every_group_message_round_trips() {
 
 #[test]
 fn wal_reports_round_trip() {
-    let end = LogEnd { run: 1 << 60, frame: 9 };
+    let end = LogEnd { session: 1 << 60, frame: 9 };
     for report in [
-        WalReport::Question { run: 7 },
-        WalReport::Answer { run: 7, known: None },
-        WalReport::Answer { run: 7, known: Some(end) },
+        WalReport::Question { session: 7 },
+        WalReport::Answer { session: 7, known: None },
+        WalReport::Answer { session: 7, known: Some(end) },
         WalReport::Report(end),
     ] {
         let frame = frame::open(encode_wal_report(report)).unwrap();
@@ -183,14 +183,14 @@ fn wal_reports_round_trip() {
 
 #[test]
 fn disk_reports_round_trip() {
-    for (fullness, room_bytes) in [
+    for (fullness, available_bytes) in [
         (Fullness::HasSpace, None),
         (Fullness::HasSpace, Some(1 << 33)),
         (Fullness::Full, Some(4096)),
         (Fullness::RejectsUpstream, Some(0)),
         (Fullness::RejectsStreamKeys, Some(0)),
     ] {
-        let sent = DiskReport { fullness, room_bytes };
+        let sent = DiskReport { fullness, available_bytes };
         let found = decode_message(&frame::open(encode_disk_space(sent)).unwrap()).unwrap();
         assert!(matches!(found, CoreMessage::DiskSpace(report) if report == sent), "{found:?}");
     }

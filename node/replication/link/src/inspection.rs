@@ -79,10 +79,10 @@ pub fn finding(body: &Body) -> Finding {
     match body {
         Body::Damaged => Finding::Damaged,
         Body::Differs => Finding::Differs,
-        Body::MarkWanted { keep } => Finding::MarkWanted { keep: *keep },
-        Body::Marked(ConsistencyDigest { mark, root, passed }) => Finding::Marked {
-            slot: mark.slot,
-            content_hash: mark.content_hash,
+        Body::DigestRequest { keep } => Finding::MarkWanted { keep: *keep },
+        Body::Digest(ConsistencyDigest { point, root, passed }) => Finding::Marked {
+            slot: point.slot,
+            content_hash: point.content_hash,
             root: root.as_ref().map(tree_root),
             passed: *passed,
         },
@@ -90,7 +90,7 @@ pub fn finding(body: &Body) -> Finding {
             Finding::PageWanted { page: tree_page(page), is_leaf: *kind == PageKind::Leaf }
         }
         Body::Page(bytes) => Finding::Page(bytes.to_vec()),
-        Body::Room { bytes } => Finding::Room(*bytes),
+        Body::Space { bytes } => Finding::Room(*bytes),
         Body::Held { upto } => Finding::Held(*upto),
         &Body::Crowded { behind, bytes, bytes_max } => Finding::Crowded { behind, bytes, bytes_max },
         Body::Consensus { .. } | Body::PieceRequest { .. } | Body::DeltaRequest { .. } | Body::Piece(_) => {
@@ -104,21 +104,21 @@ pub fn read(finding: &ArchivedFinding) -> Option<Body> {
     Some(match finding {
         ArchivedFinding::Damaged => Body::Damaged,
         ArchivedFinding::Differs => Body::Differs,
-        ArchivedFinding::MarkWanted { keep } => Body::MarkWanted { keep: *keep },
+        ArchivedFinding::MarkWanted { keep } => Body::DigestRequest { keep: *keep },
         ArchivedFinding::Marked { slot, content_hash, root, passed } => {
-            let mark = ConsistencyPoint { slot: slot.into(), content_hash: (*content_hash).into() };
+            let point = ConsistencyPoint { slot: slot.into(), content_hash: (*content_hash).into() };
             let root = match root.as_ref() {
                 Some(root) => Some(read_root(root)?),
                 None => None,
             };
-            Body::Marked(ConsistencyDigest { mark, root, passed: passed.into() })
+            Body::Digest(ConsistencyDigest { point, root, passed: passed.into() })
         }
         ArchivedFinding::PageWanted { page, is_leaf } => {
             let kind = if *is_leaf { PageKind::Leaf } else { PageKind::Inner };
             Body::PageWanted { page: read_page(page)?, kind }
         }
         ArchivedFinding::Page(bytes) => Body::Page(Rc::from(&**bytes)),
-        ArchivedFinding::Room(bytes) => Body::Room { bytes: bytes.as_ref().map(|&bytes| bytes.into()) },
+        ArchivedFinding::Room(bytes) => Body::Space { bytes: bytes.as_ref().map(|&bytes| bytes.into()) },
         ArchivedFinding::Held(upto) => Body::Held { upto: upto.into() },
         ArchivedFinding::Crowded { behind, bytes, bytes_max } => {
             Body::Crowded { behind: behind.into(), bytes: (*bytes).into(), bytes_max: (*bytes_max).into() }

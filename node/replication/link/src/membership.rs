@@ -26,6 +26,6 @@ pub fn decode_members(members: &ArchivedMembers) -> Option<Membership> {
         Configuration::restore(members.version.into(), MemberId(members.id_max.into()), &found)?;
     Some(Membership {
         configuration,
-        places: descriptors.iter().map(|descriptor| descriptor.place).collect(),
+        addresses: descriptors.iter().map(|descriptor| descriptor.place).collect(),
     })
 }

@@ -130,9 +130,9 @@ pub struct Inspection {
 /// A message between cores about their WAL positions.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub enum WalReport {
-    /// Asks what the receiver knows of the sender's WAL, which has this run id.
+    /// Asks what the receiver knows of the sender's WAL, which has this session id.
     Question(u64),
-    /// The request's run id, and the receiver's WAL position as the sender knows it.
+    /// The request's session id, and the receiver's WAL position as the sender knows it.
     Answer(u64, Option<LogEnd>),
     /// The sender's WAL position.
     Report(LogEnd),

@@ -41,7 +41,7 @@ pub(crate) fn bytes_max(message: &GroupMessage) -> Option<usize> {
 }
 
 pub(crate) fn entries_bytes(entries: &[Entry]) -> usize {
-    entries.iter().map(|entry| ENTRY_HEAD_BYTES + payload_bytes(&entry.operations, &entry.note)).sum()
+    entries.iter().map(|entry| ENTRY_HEAD_BYTES + payload_bytes(&entry.operations, &entry.metadata)).sum()
 }
 
 /// Appends a message for which [`bytes_max`] has a size.
@@ -95,7 +95,7 @@ fn write_anchor(out: &mut BytesMut, anchor: Anchor) {
 }
 
 fn write_entry(out: &mut BytesMut, entry: &Entry) {
-    let payload = Payload { operations: &entry.operations, note: &entry.note, shares_images: true };
+    let payload = Payload { operations: &entry.operations, metadata: &entry.metadata, shares_images: true };
     out.put_u64_le(entry.timestamp.0);
     out.put_u8(metadata_flags(entry));
     out.put_u32_le(payload.bytes() as u32);
@@ -154,9 +154,10 @@ fn read_entry(rest: &mut &[u8], slot: Slot, ballot: Ballot, chosen: Slot) -> Res
     let bytes = rest.try_get_u32_le()? as usize;
     let payload = rest.split_off(..bytes).ok_or(CodecError::Record("length"))?;
     let mut operations = Operations::new();
-    let note = read_operations(payload, &mut operations).map_err(|fault| CodecError::Record(fault.what))?;
+    let metadata =
+        read_operations(payload, &mut operations).map_err(|fault| CodecError::Record(fault.what))?;
     operations.iter().try_for_each(check_operation)?;
-    let (note, lasting, has_kind) =
-        (MetadataBytes::from_slice(note), flags & IS_STATE != 0, flags & HAS_KIND != 0);
-    Ok(Entry { slot, ballot, timestamp, operations, note, lasting, has_kind, chosen: chosen.min(slot) })
+    let (metadata, lasting, has_kind) =
+        (MetadataBytes::from_slice(metadata), flags & IS_STATE != 0, flags & HAS_KIND != 0);
+    Ok(Entry { slot, ballot, timestamp, operations, metadata, lasting, has_kind, chosen: chosen.min(slot) })
 }

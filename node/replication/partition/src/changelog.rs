@@ -162,14 +162,14 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
                 outbox.reads_features(address)
             }
         };
-        self.partition.redirect().members.places.iter().all(reads)
+        self.partition.redirect().members.addresses.iter().all(reads)
     }
 
     /// Whether this core and most members are known to have adopted WAL version 5, and no member is known not to have.
     pub fn has_version_5(self) -> bool {
         let own = self.hub().config.place;
         let outbox = &self.hub().config.outbox;
-        let addresses = self.partition.redirect().members.places;
+        let addresses = self.partition.redirect().members.addresses;
         let has = |address: ShardAddr| address == own || outbox.reads_deltas(address);
         self.engine().log_version() >= 5
             && 2 * addresses.iter().filter(|&&address| has(address)).count() > addresses.len()

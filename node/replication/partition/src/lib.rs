@@ -82,7 +82,7 @@ pub use shard::Shard;
 pub use shard::broken::BrokenReplica;
 pub use shard::failures::FailingMember;
 pub use shard::load::DiskUse;
-pub use shard::recovery::shrink_noted;
+pub use shard::recovery::shrink_recent;
 pub use snapshot::limits::TransferCounts;
 pub use split::parent::Splitter;
 pub use split::row_of;

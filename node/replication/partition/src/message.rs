@@ -56,7 +56,7 @@ pub trait Outbox {
         true
     }
 
-    /// Whether a core is known to support [`Body::Room`]. Others would close the link.
+    /// Whether a core is known to support [`Body::Space`]. Others would close the link.
     fn reads_room(&self, _to: ShardAddr) -> bool {
         true
     }
@@ -147,12 +147,12 @@ pub enum Body {
     Damaged,
     /// Requests the receiver's digest at its last consistency point, and sets whether it retains the trees of later
     /// ones.
-    MarkWanted {
+    DigestRequest {
         /// Whether trees are to be kept.
         keep: bool,
     },
     /// The sender's digest at its last consistency point.
-    Marked(ConsistencyDigest),
+    Digest(ConsistencyDigest),
     /// Requests a page of a retained tree.
     PageWanted {
         page: PageReference,
@@ -177,7 +177,7 @@ pub enum Body {
         bytes_max: u64,
     },
     /// The sender, a follower, reports its memtable space.
-    Room {
+    Space {
         /// How many more bytes it can take; `None` if it has plenty again.
         bytes: Option<u64>,
     },
@@ -187,7 +187,7 @@ pub enum Body {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConsistencyDigest {
     /// The consistency point and content hash.
-    pub mark: ConsistencyPoint,
+    pub point: ConsistencyPoint,
     /// Its tree, if that is kept and not empty.
     pub root: Option<RootReference>,
     /// No other consistency point up to this slot can become its latest.

@@ -186,7 +186,7 @@ pub const COSTLY_STEPS_NOT_SPACED: Mutant = Mutant("partition: costly items hold
 /// A replica that is cut off or has a full disk serves frozen reads without limit.
 pub const STALENESS_NOT_REPORTED: Mutant = Mutant("partition: a stale replica does not say so");
 /// A leader paces its writers only by its own memtables.
-pub const FOLLOWER_ROOM_IGNORED: Mutant = Mutant("partition: a leader ignores its followers' room");
+pub const FOLLOWER_SPACE_IGNORED: Mutant = Mutant("partition: a leader ignores its followers' room");
 /// A leader admits puts that only its own disk can take, as up to release 0.3.0.
 pub const FULL_FOLLOWERS_IGNORED: Mutant = Mutant("partition: a leader ignores its followers' full disks");
 /// A leader paces its writers for a follower that its quorum does not need.

@@ -80,7 +80,7 @@ pub struct State {
     /// The greatest timestamp in its log.
     pub timestamp: Timestamp,
     /// The last consistency point at which a flush has ended here since startup.
-    pub mark: Option<ConsistencyPoint>,
+    pub point: Option<ConsistencyPoint>,
 }
 
 /// One replica of a partition. Its methods may run concurrently on one core.
@@ -140,7 +140,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             hub.lineage.borrow_mut().add(parent, row.id);
         }
         if !sole && !group.is_log_replica() {
-            engine.keep(row.id, hub.config.tail_bytes_max);
+            engine.set_entry_cache_bytes(row.id, hub.config.tail_bytes_max);
         }
         let system = SystemRange::of(&row.lower);
         let partition = Rc::new_cyclic(|this| Partition {
@@ -240,7 +240,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// This member's current role.
     pub fn role(&self) -> ReplicaRole {
-        self.group.borrow().replica.standing()
+        self.group.borrow().replica.role()
     }
 
     pub fn member(&self) -> MemberId {
@@ -320,7 +320,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub fn redirect(&self) -> Redirect {
         let group = self.group.borrow();
         let environment = self.environment(&group.addresses);
-        let leader = match group.replica.standing() {
+        let leader = match group.replica.role() {
             // Its children serve its keys now.
             _ if self.lifecycle.is_split() => None,
             // A leader without a heartbeat for a lease duration is probably gone.
@@ -386,14 +386,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             applied: self.applied(),
             end: group.replica.end().slot,
             timestamp: self.last_timestamp(),
-            mark: self.engine.trees().last_mark(self.row.id),
+            point: self.engine.trees().last_consistency_point(self.row.id),
         }
     }
 
     /// Stops all writes after the engine has dropped its records. In-flight writes have an unknown outcome.
     pub(crate) fn retire(&self) {
         self.lifecycle.drain();
-        let sole = self.redirect().members.places.len() == 1;
+        let sole = self.redirect().members.addresses.len() == 1;
         if !sole {
             self.lifecycle.halt(WriteError::Unknown);
         }

@@ -70,7 +70,7 @@ pub(crate) struct Group {
     pub leader_reports: reachability::LeaderReports,
     /// Messages that wait for space in the engine. Their retry task owns them.
     parked: Weak<RefCell<VecDeque<parking::Append>>>,
-    room: flow_control::RoomReports,
+    space_reports: flow_control::SpaceReports,
     /// Something has been proposed and not sent.
     is_unsent: bool,
     /// Messages that wait for a write.
@@ -116,7 +116,7 @@ impl Group {
             votes: Vec::new(),
             reading: log_reader::LogReadState::default(),
             parked: Weak::new(),
-            room: Default::default(),
+            space_reports: Default::default(),
             is_unsent: false,
             leader_reports: Default::default(),
             held: VecDeque::new(),
@@ -145,7 +145,7 @@ impl Group {
 
     /// Frees memory that an idle group does not need.
     fn enter_idle(&mut self) {
-        self.replica.rest();
+        self.replica.shrink();
         self.out = Output::default();
         self.loads = VecDeque::new();
         self.incoming = Vec::new();
@@ -177,7 +177,7 @@ impl Group {
     }
 
     pub fn leads(&self) -> bool {
-        self.replica.standing() == ReplicaRole::Leader
+        self.replica.role() == ReplicaRole::Leader
     }
 
     /// The non-item state as of the last applied entry, encoded as for a snapshot. Only log replicas and mutants omit
@@ -442,7 +442,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             self.partition.scrub().on_point(group, point, slot);
         }
         self.partition.lifecycle.set_applied(slot);
-        let most = self.engine().remember(self.id(), group.meta.sessions.bytes() as u64);
+        let most = self.engine().charge_state_bytes(self.id(), group.meta.sessions.bytes() as u64);
         group.meta.sessions.limit(usize::try_from(most).unwrap_or(usize::MAX));
         if self.mutant_enabled(mutants::EVICTED_TOKENS_DROPPED) {
             group.meta.sessions.shrink_evicted(0);
@@ -608,7 +608,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         group.announcements = group.announcements.saturating_sub(1);
         if group.announcements == 0 && !self.query_chosen(&mut group) {
             group.enter_idle();
-            self.engine().rest(self.id());
+            self.engine().shrink_idle(self.id());
         }
         group.announcements > 0
     }

@@ -54,7 +54,7 @@ const DIFFERENCES_MAX: usize = 100;
 pub struct Difference {
     pub partition: PartitionId,
     /// The consistency point.
-    pub mark: Slot,
+    pub point: Slot,
     /// The members that were compared, the leader first.
     pub members: [MemberId; 2],
     /// Key ranges that cover all differences.
@@ -68,7 +68,7 @@ pub struct Comparison {
     pub number: u64,
     pub is_over: bool,
     /// The consistency point being compared, once there is one.
-    pub mark: Slot,
+    pub point: Slot,
     /// The content hashes reported so far.
     pub sums: Vec<(MemberId, u128)>,
     pub member_count: usize,
@@ -175,11 +175,14 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     /// This member's digest at its last consistency point, with the tree if retained.
     fn last_digest(self) -> ConsistencyDigest {
         let id = self.id();
-        let point = self.engine().trees().last_mark(id).unwrap_or_default();
-        let kept = self.engine().trees().marked_tree(id).filter(|tree| tree.mark == point);
-        let passed =
-            if self.engine().trees().may_reach_mark(id) { point.slot } else { self.partition.applied() };
-        ConsistencyDigest { mark: point, root: kept.and_then(|tree| tree.root), passed }
+        let point = self.engine().trees().last_consistency_point(id).unwrap_or_default();
+        let kept = self.engine().trees().consistency_tree(id).filter(|tree| tree.point == point);
+        let passed = if self.engine().trees().may_reach_consistency_point(id) {
+            point.slot
+        } else {
+            self.partition.applied()
+        };
+        ConsistencyDigest { point, root: kept.and_then(|tree| tree.root), passed }
     }
 
     /// Sends that digest to the comparing leader.
@@ -192,7 +195,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         self.partition.replication().send_body(
             &self.partition.group.borrow(),
             to,
-            Body::Marked(self.last_digest()),
+            Body::Digest(self.last_digest()),
         );
     }
 
@@ -213,7 +216,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
 
     /// Retains the trees of consistency points for a limited time.
     fn pin_trees(self) {
-        self.engine().trees().pin_marks(self.id());
+        self.engine().trees().pin_consistency_trees(self.id());
         let mut comparing = self.comparing.borrow_mut();
         comparing.kept_until_ns = self.hub().runtime.now_ns().saturating_add(PIN_TIMEOUT_NS);
         if !std::mem::replace(&mut comparing.is_timed, true) {
@@ -225,12 +228,12 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
 
     fn unpin_trees(self) {
         self.comparing.borrow_mut().kept_until_ns = 0;
-        self.engine().trees().unpin_marks(self.id());
+        self.engine().trees().unpin_consistency_trees(self.id());
     }
 
     /// Sends a page of a tree that is kept.
     pub(crate) fn send_page(self, to: MemberId, page: PageReference, kind: PageKind) {
-        let Some(tree) = self.engine().trees().marked_tree(self.id()) else { return };
+        let Some(tree) = self.engine().trees().consistency_tree(self.id()) else { return };
         self.pin_trees();
         let this = self.partition.this();
         self.partition.spawn(async move {
@@ -319,7 +322,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             let members = group.replica.configuration().ids().iter();
             let own = group.replica.member().id;
             members.filter(|&&id| id != own).for_each(|&id| {
-                this.replication().send_body(&group, id, Body::MarkWanted { keep: false });
+                this.replication().send_body(&group, id, Body::DigestRequest { keep: false });
             });
             drop(group);
             this.scrub().unpin_trees();
@@ -349,7 +352,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             let group = this.group.borrow();
             let own = group.replica.member().id;
             for id in this.scrub().compared_members(&group).into_iter().filter(|&id| id != own) {
-                this.replication().send_body(&group, id, Body::MarkWanted { keep: true });
+                this.replication().send_body(&group, id, Body::DigestRequest { keep: true });
             }
         }
         drop(this);
@@ -371,19 +374,19 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             let members = this.scrub().compared_members(&this.group.borrow());
             let mut digests = std::mem::take(&mut this.scrub().comparing.borrow_mut().digests);
             digests.push((own, this.scrub().last_digest()));
-            if digests.iter().any(|(_, digest)| digest.mark.slot != point && digest.passed >= point) {
+            if digests.iter().any(|(_, digest)| digest.point.slot != point && digest.passed >= point) {
                 return Ok(None);
             }
-            for (member, digest) in digests.into_iter().filter(|(_, digest)| digest.mark.slot == point) {
+            for (member, digest) in digests.into_iter().filter(|(_, digest)| digest.point.slot == point) {
                 sums.retain(|(known, _)| *known != member);
                 sums.push((member, digest));
             }
             sums.retain(|(member, _)| members.contains(member));
             {
                 let last = &mut this.scrub().comparing.borrow_mut().last;
-                last.mark = point;
+                last.point = point;
                 last.member_count = members.len();
-                last.sums = sums.iter().map(|(id, digest)| (*id, digest.mark.content_hash)).collect();
+                last.sums = sums.iter().map(|(id, digest)| (*id, digest.point.content_hash)).collect();
             }
             if sums.len() == members.len() {
                 return Ok(Some(sums));
@@ -395,7 +398,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
                 let keep = this.scrub().comparing.borrow().kept_until_ns > 0;
                 let group = this.group.borrow();
                 for id in members.iter().filter(|id| sums.iter().all(|(known, _)| known != *id)) {
-                    this.replication().send_body(&group, *id, Body::MarkWanted { keep });
+                    this.replication().send_body(&group, *id, Body::DigestRequest { keep });
                 }
             }
             drop(this);
@@ -409,12 +412,12 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         let this = self.leader()?;
         let own = this.member();
         let partition = this.row.id;
-        let tree = this.engine.trees().marked_tree(partition).filter(|tree| tree.mark.slot == point);
+        let tree = this.engine.trees().consistency_tree(partition).filter(|tree| tree.point.slot == point);
         let tree = tree.ok_or("the snapshot at the consistency point is no longer available")?;
         drop(this);
-        for (member, digest) in sums.iter().filter(|(_, digest)| digest.mark != tree.mark) {
+        for (member, digest) in sums.iter().filter(|(_, digest)| digest.point != tree.point) {
             let ranges = self.ranges(&tree, *member, digest).await?;
-            let difference = Difference { partition, mark: point, members: [own, *member], ranges };
+            let difference = Difference { partition, point, members: [own, *member], ranges };
             let this = self.leader()?;
             let mut reported = this.hub.scrub.differences.borrow_mut();
             if reported.len() < DIFFERENCES_MAX {
@@ -427,7 +430,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             None => self.majority_digest(sums)?,
         };
         let this = self.leader()?;
-        let wrong = sums.iter().filter(|(_, digest)| digest.mark != right).map(|(member, _)| *member);
+        let wrong = sums.iter().filter(|(_, digest)| digest.point != right).map(|(member, _)| *member);
         let wrong: Vec<MemberId> = wrong.collect();
         this.scrub().comparing.borrow_mut().last.copying.clone_from(&wrong);
         for &member in wrong.iter().filter(|&&member| member != own) {
@@ -454,7 +457,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             (this.hub.config.verifier.clone()?, this.row.clone())
         };
         let known = self.runtime.within(VERIFIER_TIMEOUT, verifier.hash_at(&row, point)).await.flatten()?;
-        sums.iter().map(|(_, digest)| digest.mark).find(|point| point.content_hash == known)
+        sums.iter().map(|(_, digest)| digest.point).find(|point| point.content_hash == known)
     }
 
     /// The digest shared by a majority of all members, counting those not compared.
@@ -464,14 +467,14 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     ) -> Result<ConsistencyPoint, ScrubError> {
         let total = self.leader()?.group.borrow().replica.configuration().ids().len();
         let count =
-            |point: &ConsistencyPoint| sums.iter().filter(|(_, digest)| digest.mark == *point).count();
-        let most = sums.iter().map(|(_, digest)| digest.mark).find(|point| count(point) > total / 2);
+            |point: &ConsistencyPoint| sums.iter().filter(|(_, digest)| digest.point == *point).count();
+        let most = sums.iter().map(|(_, digest)| digest.point).find(|point| count(point) > total / 2);
         Ok(most.ok_or("no majority of replicas agrees on the data: automatic repair skipped")?)
     }
 
     /// Whether all digests are equal. Records an agreement for the verifier.
     fn agree(&self, sums: &[(MemberId, ConsistencyDigest)]) -> bool {
-        let is_one = sums.windows(2).all(|pair| pair[0].1.mark == pair[1].1.mark);
+        let is_one = sums.windows(2).all(|pair| pair[0].1.point == pair[1].1.point);
         if is_one
             && let (Some(this), Some((_, digest))) = (self.partition.upgrade(), sums.first())
             && this.hub.config.verifier.is_some()
@@ -481,7 +484,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             this.hub.scrub.agreed.add(Agreement {
                 partition,
                 generation,
-                mark: digest.mark,
+                point: digest.point,
                 copies: sums.len(),
             });
         }
@@ -494,7 +497,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         member: MemberId,
         digest: &ConsistencyDigest,
     ) -> Result<Vec<KeyRange>, ScrubError> {
-        if digest.root.is_none() && digest.mark.content_hash != 0 {
+        if digest.root.is_none() && digest.point.content_hash != 0 {
             return Err(format!("replica {member} no longer has its snapshot"));
         }
         let other = Side { pages: &RemotePages { comparer: self, member }, root: digest.root };

@@ -98,7 +98,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         // With an empty WAL in its first epoch, the core has never granted a lease.
         let unclean = recovery.frames > 0 || config.epoch > 0;
         let incarnation = epoch::enter(&engine, &runtime, config.epoch, recovery.incarnation);
-        let witness = Witness::new(engine.run(), !unclean, &engine.memo());
+        let witness = Witness::new(engine.session(), !unclean, &engine.memo());
         let hub = Rc::new(Hub::new(runtime.clone(), config, incarnation, unclean, witness));
         let journal = Journal::new();
         let waits = Rc::clone(&hub.waits);

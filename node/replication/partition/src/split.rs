@@ -72,7 +72,7 @@ impl Split {
         };
         let children = [child()?, child()?];
         // Their initial members are the same, renumbered from 1.
-        let numbers = || (1..).take(members.places.len()).map(MemberId);
+        let numbers = || (1..).take(members.addresses.len()).map(MemberId);
         let is_founded =
             |child: &ChildPartition| child.row.founders.iter().map(|initial| initial.member).eq(numbers());
         children.iter().all(is_founded).then_some(Split { members, children })

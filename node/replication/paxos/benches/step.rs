@@ -143,7 +143,7 @@ fn main() {
     let mut out = Output::default();
     group.replicas[0].step(Time(1), Input::Campaign, &group.env, &mut out);
     group.settle(0, &out);
-    assert_eq!(group.replicas[0].standing(), ReplicaRole::Leader);
+    assert_eq!(group.replicas[0].role(), ReplicaRole::Leader);
     (1..10_000u128).for_each(|checksum| group.write(checksum));
 
     const WRITES: u64 = 1_000_000;
@@ -176,8 +176,8 @@ fn main() {
     println!("may_read: {:.1} ns", start.elapsed().as_nanos() as f64 / WRITES as f64);
 
     for replica in &mut group.replicas {
-        replica.rest();
-        println!("idle: {} bytes, {:?}", replica.memory_bytes(), replica.standing());
+        replica.shrink();
+        println!("idle: {} bytes, {:?}", replica.memory_bytes(), replica.role());
         assert!(replica.memory_bytes() < 1024, "an idle group is under 1 KiB");
     }
     println!("entry: {} bytes, replica: {} bytes", size_of::<Vote>(), size_of::<Replica>());

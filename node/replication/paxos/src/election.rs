@@ -268,7 +268,7 @@ impl Replica {
             .wrapping_mul(0xBF58_476D_1CE4_E5B9);
         // Without a known leader, another member's election may be under way.
         let path_ns =
-            if self.standing() == ReplicaRole::Follower(None) { 2 * step.env.round_trip_ns() } else { 0 };
+            if self.role() == ReplicaRole::Follower(None) { 2 * step.env.round_trip_ns() } else { 0 };
         path_ns + wait_ns + rank as u64 * (wait_ns / 2) + (mixed >> 33) % wait_ns.max(1)
     }
 

@@ -12,7 +12,7 @@ pub struct Replication {
     /// The member has acknowledged the log up to here as durable.
     pub matched: Slot,
     /// A retransmission starts after this slot.
-    pub known: Slot,
+    pub resend_after: Slot,
     /// Entries have been sent up to here.
     pub sent: Slot,
     /// Entries were resent after a timeout, and it has acknowledged none since.
@@ -25,7 +25,7 @@ impl Replica {
         let Role::Leading(leading) = &self.role else { return None };
         leading.peer(id).map(|peer| Replication {
             matched: peer.matched,
-            known: peer.resend_after,
+            resend_after: peer.resend_after,
             sent: peer.sent,
             is_stalled: peer.is_stalled(),
         })

@@ -341,7 +341,7 @@ impl Replica {
     }
 
     pub(crate) fn refusal(&self) -> ProposeError {
-        match self.standing() {
+        match self.role() {
             ReplicaRole::Follower(leader) => ProposeError::NotLeader(leader),
             ReplicaRole::Candidate | ReplicaRole::Leader => ProposeError::NotLeader(None),
         }

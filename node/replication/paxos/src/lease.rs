@@ -25,7 +25,7 @@ impl Replica {
     /// If this member follows the leader that it is bound to: until when their cores support each other. That time may
     /// be past. Until then this member helps elect no other leader.
     pub fn bound_until(&self, env: &impl Environment) -> Option<Time> {
-        let ReplicaRole::Follower(Some(leader)) = self.standing() else { return None };
+        let ReplicaRole::Follower(Some(leader)) = self.role() else { return None };
         let given = env.given(leader);
         let is_bound =
             self.bound.ballot == self.promised && self.bound.epoch == given.epoch && given.epoch != 0;

@@ -340,7 +340,7 @@ impl Replica {
     }
 
     /// Its present role.
-    pub fn standing(&self) -> ReplicaRole {
+    pub fn role(&self) -> ReplicaRole {
         match &self.role {
             Role::Following(following) => ReplicaRole::Follower(following.leader(self.promised)),
             Role::Campaigning(_) => ReplicaRole::Candidate,
@@ -350,7 +350,7 @@ impl Replica {
 
     /// The query a follower sends its leader about entries not yet known to be chosen.
     pub fn chosen_query(&self) -> Option<(MemberId, Message)> {
-        let ReplicaRole::Follower(Some(leader)) = self.standing() else { return None };
+        let ReplicaRole::Follower(Some(leader)) = self.role() else { return None };
         let chosen = self.log.chosen().slot;
         if chosen == self.log.end().slot {
             return None;
@@ -359,7 +359,7 @@ impl Replica {
     }
 
     /// Frees an idle group's spare memory.
-    pub fn rest(&mut self) {
+    pub fn shrink(&mut self) {
         self.log.shrink();
         if let Role::Leading(leading) = &mut self.role {
             leading.shrink();

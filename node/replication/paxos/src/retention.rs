@@ -10,7 +10,7 @@ use evenkeel_model::Slot;
 impl Replica {
     /// The slot up to which the chosen log is durable on all storage replicas, including any that join later. `None`
     /// unless this member leads a group with a log replica.
-    pub fn durable_on_full(&self) -> Option<Slot> {
+    pub fn durable_on_storage_replicas(&self) -> Option<Slot> {
         let Role::Leading(leading) = &self.role else { return None };
         let members = self.log.configuration();
         if members.members().all(|member| member.kind == MemberKind::Storage) {

@@ -152,7 +152,7 @@ fn message(replica: &mut Replica, now: u64, env: &TestEnvironment, from: u32, me
 #[test]
 fn a_write_is_chosen_by_three_and_an_idle_group_sends_nothing_and_stays_small() {
     let mut group = Group::with_leader();
-    assert_eq!(group.replicas[0].standing(), ReplicaRole::Leader);
+    assert_eq!(group.replicas[0].role(), ReplicaRole::Leader);
     for slot in 2..100 {
         assert_eq!(group.propose(0), Ok(Slot(slot)));
     }
@@ -170,10 +170,10 @@ fn a_write_is_chosen_by_three_and_an_idle_group_sends_nothing_and_stays_small() 
         }
     }
     for replica in &mut group.replicas {
-        replica.rest();
+        replica.shrink();
         assert_eq!(replica.wake(), None, "an idle group needs no timer");
         assert!(replica.memory_bytes() < 1024, "{} bytes", replica.memory_bytes());
-        println!("idle {:?}: {} bytes", replica.standing(), replica.memory_bytes());
+        println!("idle {:?}: {} bytes", replica.role(), replica.memory_bytes());
     }
 }
 
@@ -275,8 +275,8 @@ fn a_relinquished_group_is_led_by_the_one_it_was_handed_to() {
     let mut group = Group::with_leader();
     group.propose(0).unwrap();
     group.input(0, Input::Transfer { to: Some(MemberId(3)) });
-    assert_eq!(group.replicas[2].standing(), ReplicaRole::Leader);
-    assert_eq!(group.replicas[0].standing(), ReplicaRole::Follower(Some(MemberId(3))));
+    assert_eq!(group.replicas[2].role(), ReplicaRole::Leader);
+    assert_eq!(group.replicas[0].role(), ReplicaRole::Follower(Some(MemberId(3))));
     assert_eq!(group.propose(0), Err(ProposeError::NotLeader(Some(MemberId(3)))));
     assert_eq!(group.propose(2), Ok(Slot(4)));
     assert!(group.replicas[2].may_read(group.now, &group.env));
@@ -287,11 +287,11 @@ fn a_leader_without_a_quorums_support_steps_down() {
     let mut group = Group::with_leader();
     group.env.live.set(false);
     group.input(0, Input::Liveness);
-    assert_eq!(group.replicas[0].standing(), ReplicaRole::Leader);
+    assert_eq!(group.replicas[0].role(), ReplicaRole::Leader);
     assert!(!group.replicas[0].may_read(group.now, &group.env));
     group.now = group.now.after(Settings::default().quorum_wait_ns);
     group.input(0, Input::Tick);
-    assert_ne!(group.replicas[0].standing(), ReplicaRole::Leader);
+    assert_ne!(group.replicas[0].role(), ReplicaRole::Leader);
 }
 
 #[test]
@@ -360,8 +360,8 @@ fn with_log_replica() -> Group {
 fn a_leader_tracks_the_slot_durable_on_two_storage_replicas() {
     let mut group = with_log_replica();
     group.propose(0).unwrap();
-    let held = |group: &Group| group.replicas[0].durable_on_full();
-    assert_eq!((held(&group), group.replicas[1].durable_on_full()), (Some(Slot(2)), None));
+    let held = |group: &Group| group.replicas[0].durable_on_storage_replicas();
+    assert_eq!((held(&group), group.replicas[1].durable_on_storage_replicas()), (Some(Slot(2)), None));
     assert!(group.replicas[0].leads_log_replica(MemberId(3)));
 
     let mut out = Output::default();
@@ -372,7 +372,7 @@ fn a_leader_tracks_the_slot_durable_on_two_storage_replicas() {
     assert_eq!((group.replicas[0].chosen().slot, held(&group)), (Slot(3), Some(Slot(2))));
 
     let full = Group::with_leader();
-    assert_eq!(full.replicas[0].durable_on_full(), None, "no request without a log replica");
+    assert_eq!(full.replicas[0].durable_on_storage_replicas(), None, "no request without a log replica");
 }
 
 #[test]
@@ -489,7 +489,7 @@ fn no_leader_appends_after_the_end_of_a_log() {
     );
 
     group.input(0, Input::Transfer { to: Some(MemberId(3)) });
-    assert_eq!(group.replicas[2].standing(), ReplicaRole::Leader);
+    assert_eq!(group.replicas[2].role(), ReplicaRole::Leader);
     assert_eq!((group.propose(2), group.replicas[2].end().slot), (Err(ProposeError::SwapPending), Slot(2)));
 }
 
@@ -520,7 +520,7 @@ fn the_only_member_of_a_group_promises_nothing_and_does_not_stop_leading() {
     assert_eq!(one.replicas[0].promised(), Ballot::default());
     one.input(0, Input::Campaign);
     one.input(0, Input::Transfer { to: None });
-    assert_eq!(one.replicas[0].standing(), ReplicaRole::Leader);
+    assert_eq!(one.replicas[0].role(), ReplicaRole::Leader);
 }
 
 /// A follower that is told "I reach the leader" again and again.
@@ -539,7 +539,7 @@ fn blocked(trap: Option<Mutation>) -> (usize, bool) {
         let reply = Message::ProbeReply { ballot, leader: ballot };
         let out = message(&mut replica, now, &env, 3, reply);
         reports += out.actions.iter().filter(|action| matches!(action, Action::Blocked { .. })).count();
-        if replica.standing() == ReplicaRole::Candidate {
+        if replica.role() == ReplicaRole::Candidate {
             return (reports, true);
         }
     }
@@ -587,7 +587,7 @@ fn started_after_swap(answers: Option<u32>) -> (Vec<MemberId>, bool) {
         Action::Send { to, message: Message::Probe { .. }, .. } => Some(*to),
         _ => None,
     };
-    (out.actions.iter().filter_map(is_asked).take(3).collect(), replica.standing() == ReplicaRole::Candidate)
+    (out.actions.iter().filter_map(is_asked).take(3).collect(), replica.role() == ReplicaRole::Candidate)
 }
 
 #[test]
@@ -736,5 +736,5 @@ fn a_member_in_contact_with_the_leader_does_not_campaign() {
         let reply = Message::ProbeReply { ballot: replica.promised(), leader: ballot };
         message(&mut replica, now, &env, 2, reply);
     }
-    assert_eq!(replica.standing(), ReplicaRole::Follower(Some(MemberId(1))));
+    assert_eq!(replica.role(), ReplicaRole::Follower(Some(MemberId(1))));
 }

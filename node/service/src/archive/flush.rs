@@ -65,7 +65,7 @@ async fn flush_partition<D: Disk, R: Runtime>(
     let request = ArchiveUpTo { partition: row.id, generation: row.generation, time };
     let is_here = || context.shard.serving(row.id, row.generation).is_some() && !partition.is_removed();
     let has_quorum = || {
-        let places = partition.redirect().members.places;
+        let places = partition.redirect().members.addresses;
         2 * places.iter().filter(|at| at.node == own || !context.shard.is_silent(at.node)).count()
             > places.len()
     };

@@ -29,7 +29,7 @@ fn compared(comparison: Comparison) -> CompareResponse {
     CompareResponse {
         number: comparison.number,
         is_over: comparison.is_over,
-        mark: comparison.mark,
+        mark: comparison.point,
         merged_count: count(comparison.sums.len()),
         member_count: count(comparison.member_count),
         differences: comparison.differences.into_iter().map(differing).collect(),

@@ -38,7 +38,7 @@ pub(super) async fn accept_loss<D: Disk, R: Runtime>(host: &ControlHost<D, R>, f
     let request = decode::<AcceptLoss>(frame)?;
     let id = PartitionId::from(&request.partition);
     let is_replicated =
-        |one: &Rc<Partition<D, R>>| one.row().id == id && one.redirect().members.places.len() > 1;
+        |one: &Rc<Partition<D, R>>| one.row().id == id && one.redirect().members.addresses.len() > 1;
     if let Some(last) = host.context.shard.partitions().into_iter().find(is_replicated) {
         Box::pin(check_others_lost(&host.context, &last)).await?;
         let slot = Box::pin(host.context.shard.resume_alone(id, last.row().generation)).await?;

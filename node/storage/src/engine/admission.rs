@@ -3,7 +3,7 @@
 //! Each of the three has a reserve. How much of it an entry may use depends on its [`Purpose`] and its [`Source`], so
 //! that what frees space is rejected last. The last part of each reserve is the catalogue's.
 
-use super::headroom::Headroom;
+use super::margin::Margin;
 use super::records::can_move;
 use super::{Engine, Entry, Operation};
 use crate::{
@@ -58,11 +58,11 @@ pub struct DiskReport {
     pub fullness: Fullness,
     /// The bytes of admitted data that it can still take, with a part of its reserve. `None` if that is more than a leader
     /// has in flight.
-    pub room_bytes: Option<u64>,
+    pub available_bytes: Option<u64>,
 }
 
 impl DiskReport {
-    pub const PLENTY: DiskReport = DiskReport { fullness: Fullness::HasSpace, room_bytes: None };
+    pub const PLENTY: DiskReport = DiskReport { fullness: Fullness::HasSpace, available_bytes: None };
 }
 
 /// The properties of an entry that decide its limits.
@@ -200,25 +200,25 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// How full this shard is.
     pub fn disk_report(&self) -> DiskReport {
-        let headroom = self.inner.state.headroom();
-        let room = headroom.memtable_room(UPSTREAM_SIXTEENTHS);
+        let margin = self.inner.state.margin();
+        let space = margin.memtable_space(UPSTREAM_SIXTEENTHS);
         // A leader with a similar budget never has more pending.
         let pending_max = self.inner.state.partitions.borrow().bytes_max() / PENDING_MEMORY_PART;
         // Rounded down, so that few appends change the figure.
-        let rounded = room.checked_ilog2().map_or(0, |bits| 1 << bits);
-        let is_short = headroom.is_kept() && room < pending_max;
-        DiskReport { fullness: self.fullness(&headroom), room_bytes: is_short.then_some(rounded) }
+        let rounded = space.checked_ilog2().map_or(0, |bits| 1 << bits);
+        let is_short = margin.is_kept() && space < pending_max;
+        DiskReport { fullness: self.fullness(&margin), available_bytes: is_short.then_some(rounded) }
     }
 
-    fn fullness(&self, headroom: &Headroom) -> Fullness {
+    fn fullness(&self, margin: &Margin) -> Fullness {
         if !self.is_disk_full() {
             return Fullness::HasSpace;
         }
-        if !headroom.is_kept() {
+        if !margin.is_kept() {
             Fullness::Full
-        } else if !self.inner.state.headroom_for_deletes(headroom).fits(0, STREAM_KEYS_SIXTEENTHS) {
+        } else if !self.inner.state.margin_for_deletes(margin).fits(0, STREAM_KEYS_SIXTEENTHS) {
             Fullness::RejectsStreamKeys
-        } else if !headroom.fits(0, UPSTREAM_SIXTEENTHS) {
+        } else if !margin.fits(0, UPSTREAM_SIXTEENTHS) {
             Fullness::RejectsUpstream
         } else {
             Fullness::Full
@@ -287,10 +287,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         // A log replica flushes no items.
         let has_items = partition.is_some_and(|partition| !partition.content.is_log_replica());
         let log = self.inner.state.log.borrow();
-        let mut headroom = self.inner.reclaimer.watch();
+        let mut margin = self.inner.reclaimer.watch();
         if source == Source::Leader {
             // The entry may be the commit for which the space is reserved.
-            headroom = headroom.without_reservations();
+            margin = margin.without_reservations();
         }
         let mut lowest_class = Class::Catalogue;
         let mut wal_bytes = 0;
@@ -298,7 +298,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         for entry in entries {
             let claim = Claim::new(&partitions, id, source, Purpose::of(entry));
             let class = claim.wal_class();
-            let bytes = record_bytes(payload_bytes(&entry.operations, &entry.note));
+            let bytes = record_bytes(payload_bytes(&entry.operations, &entry.metadata));
             let logged = log.admit(class, bytes);
             // A permanent rejection comes first, or the caller would wait for space that cannot help.
             if let Err(too_large @ Refused::TooLarge { .. }) = logged {
@@ -306,8 +306,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             }
             if has_items {
                 memtable_bytes += entry.operations.iter().map(cost).sum::<u64>();
-                self.check_page_file(claim, &headroom, memtable_bytes)
-                    .and_then(|()| self.check_long_run(claim, &headroom, entry))
+                self.check_page_file(claim, &margin, memtable_bytes)
+                    .and_then(|()| self.check_long_extent(claim, &margin, entry))
                     .and_then(|()| self.check_memtables(claim, entry, memtable_bytes))
                     .map_err(|refused| claim.explain(refused))?;
             }
@@ -322,27 +322,27 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// Checks that `bytes` more in the memtables can be flushed later.
-    fn check_page_file(&self, claim: Claim, headroom: &Headroom, bytes: u64) -> Result<(), Refused> {
+    fn check_page_file(&self, claim: Claim, margin: &Margin, bytes: u64) -> Result<(), Refused> {
         let Some(sixteenths) = claim.kept_sixteenths() else { return Ok(()) };
         let state = &self.inner.state;
         let can_flush = !self.inner.schedule.is_out_of_space();
-        if !headroom.is_kept() {
+        if !margin.is_kept() {
             // Without a reserve, the rest of the memtables has to take what was admitted elsewhere.
             return if claim.is_new_data() && !can_flush { Err(Refused::DiskFull) } else { Ok(()) };
         }
         if claim.purpose.adds_data() {
-            let mut fits = headroom.fits(bytes, sixteenths);
+            let mut fits = margin.fits(bytes, sixteenths);
             if claim.is_new_data() {
                 state.was_full.update(|was_full| was_full || !fits);
-                fits = fits && !state.is_page_file_full(headroom);
+                fits = fits && !state.is_page_file_full(margin);
             }
             return if fits { Ok(()) } else { Err(Refused::DiskFull) };
         }
-        let headroom = state.headroom_for_deletes(headroom);
-        if headroom.fits(bytes, sixteenths) {
+        let margin = state.margin_for_deletes(margin);
+        if margin.fits(bytes, sixteenths) {
             return Ok(());
         }
-        if !can_flush || !headroom.after_flush().fits(bytes, sixteenths) {
+        if !can_flush || !margin.after_flush().fits(bytes, sixteenths) {
             return Err(Refused::DiskFull);
         }
         // Tombstones take far less than their flush space, so the delete only has to wait for their flush.
@@ -351,10 +351,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         Err(Refused::MemtableFull { used, max: used })
     }
 
-    /// Checks that the free space has runs that are long enough for the leaf of the entry's largest item.
-    fn check_long_run(&self, claim: Claim, headroom: &Headroom, entry: &Entry) -> Result<(), Refused> {
-        let is_checked = headroom.is_kept()
-            && headroom.is_capped()
+    /// Checks that the free space has extents that are long enough for the leaf of the entry's largest item.
+    fn check_long_extent(&self, claim: Claim, margin: &Margin, entry: &Entry) -> Result<(), Refused> {
+        let is_checked = margin.is_kept()
+            && margin.is_capped()
             && claim.purpose.adds_data()
             && claim.kept_sixteenths().is_some();
         if !is_checked {
@@ -363,9 +363,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let state = &self.inner.state;
         let item_bytes = largest_put_bytes(entry);
         if claim.source != Source::Proposal {
-            state.await_runs_for(headroom, item_bytes);
+            state.await_extents_for(margin, item_bytes);
         }
-        if state.has_runs_for(headroom, item_bytes, 0) { Ok(()) } else { Err(Refused::DiskFull) }
+        if state.has_extents_for(margin, item_bytes, 0) { Ok(()) } else { Err(Refused::DiskFull) }
     }
 
     /// `bytes` includes the entries before this one that are admitted with it.

@@ -205,13 +205,13 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Sets how many bytes of applied entries a partition caches for follower catch-up. When memtables need the memory,
     /// partitions with the smallest limit are evicted first, oldest entries first.
-    pub fn keep(&self, id: PartitionId, bytes_max: u64) {
+    pub fn set_entry_cache_bytes(&self, id: PartitionId, bytes_max: u64) {
         self.inner.state.partitions.borrow_mut().counted(id, |partition| partition.tail.keep(bytes_max));
     }
 
     /// Charges `bytes` of the caller's per-partition state to the memtable budget. Returns how many bytes it may use,
     /// which are fewer on a full disk.
-    pub fn remember(&self, id: PartitionId, bytes: u64) -> u64 {
+    pub fn charge_state_bytes(&self, id: PartitionId, bytes: u64) -> u64 {
         let state = &self.inner.state;
         state.partitions.borrow_mut().remember(id, bytes).min(state.state_bytes_max.get())
     }
@@ -222,9 +222,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// Frees an idle partition's spare memory.
-    pub fn rest(&self, id: PartitionId) {
+    pub fn shrink_idle(&self, id: PartitionId) {
         if let Some(partition) = self.inner.state.partitions.borrow_mut().get_mut(id) {
-            partition.rest();
+            partition.shrink();
         }
     }
 

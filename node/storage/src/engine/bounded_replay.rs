@@ -32,7 +32,7 @@ pub(super) struct BoundedReplay<D: Disk, R: Runtime> {
     pages: Pages<D, R>,
     runtime: R,
     limits: Limits,
-    shrink_noted: fn(&mut Entry),
+    shrink_recent: fn(&mut Entry),
     /// The memtable bytes above which the next flush starts.
     threshold_bytes: u64,
     /// The rows that a flush directly after their creation would have written, by incarnation.
@@ -60,7 +60,7 @@ impl<D: Disk, R: Runtime> BoundedReplay<D, R> {
             pages: pages.clone(),
             runtime: runtime.clone(),
             limits: config.pages.limits,
-            shrink_noted: config.shrink_noted,
+            shrink_recent: config.shrink_recent,
             initial_rows: BTreeMap::new(),
             trees: BTreeMap::new(),
             failed: BTreeSet::new(),
@@ -73,7 +73,7 @@ impl<D: Disk, R: Runtime> BoundedReplay<D, R> {
     pub fn finish(mut self, recovery: &mut Recovery) -> (Partitions, Vec<FinishedBatch<D, R>>) {
         recovery.flushed_bytes = self.flushed_bytes;
         recovery.memtable_bytes_peak = self.peak_bytes;
-        self.pages.set_headroom(0);
+        self.pages.set_margin(0);
         let mut batches = Vec::new();
         if self.trees.is_empty() {
             return (self.partitions, batches);
@@ -112,7 +112,7 @@ impl<D: Disk, R: Runtime> BoundedReplay<D, R> {
 
     async fn flush_largest(&mut self, log_version: u16) {
         let budget = self.partitions.bytes_max();
-        self.pages.set_headroom((2 * self.pages.manifest_blocks() + COMMIT_BLOCKS) * BLOCK_BYTES as u64);
+        self.pages.set_margin((2 * self.pages.manifest_blocks() + COMMIT_BLOCKS) * BLOCK_BYTES as u64);
         for owner in self.current_owners() {
             if self.partitions.bytes() <= pace::due(budget) || owner.memtable_bytes == 0 {
                 break;
@@ -169,8 +169,8 @@ impl<D: Disk, R: Runtime> BoundedReplay<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Replay for BoundedReplay<D, R> {
-    fn frame(&mut self, run: u64, sequence: u64) {
-        self.partitions.frame(run, sequence);
+    fn frame(&mut self, session: u64, sequence: u64) {
+        self.partitions.frame(session, sequence);
     }
 
     fn record(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault> {
@@ -180,7 +180,7 @@ impl<D: Disk, R: Runtime> Replay for BoundedReplay<D, R> {
             self.record_creation(id, at);
         }
         if let Some(partition) = self.partitions.get_mut(id) {
-            partition.found.shrink_recent(self.shrink_noted);
+            partition.found.shrink_recent(self.shrink_recent);
         }
         Ok(())
     }

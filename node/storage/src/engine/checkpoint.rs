@@ -88,8 +88,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     }
 
     /// Flushes everything applied at the time of the call into the tree, along with the caller's partition state. If a
-    /// consistency point ([mark](crate::TreeWriter::mark)) is pending, flushes only up to it. Durable after the next checkpoint
-    /// commit ([`commit_checkpoint`](crate::Committer::commit_checkpoint)).
+    /// consistency point ([`set_consistency_point`](crate::TreeWriter::set_consistency_point)) is pending, flushes only
+    /// up to it. Durable after the next checkpoint commit ([`commit_checkpoint`](crate::Committer::commit_checkpoint)).
     pub fn checkpoint(
         self: &Rc<Self>,
         id: PartitionId,
@@ -259,8 +259,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             self.pin_if_wanted(id, point, root);
         }
         self.state.count(|counts| {
-            counts.merges += 1;
-            counts.marks += u64::from(point.is_some());
+            counts.flushes += 1;
+            counts.consistency_points += u64::from(point.is_some());
             counts.memtable_bytes += memtable_bytes;
         });
         Ok(memtable)

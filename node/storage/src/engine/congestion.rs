@@ -8,10 +8,10 @@ use crate::wal::log::Class;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 
-/// A follower reports its room once that is below 1/N of the memtable budget.
-const REPORTED_ROOM_PART: u64 = 8;
+/// A follower reports its space once that is below 1/N of the memtable budget.
+const REPORTED_SPACE_PART: u64 = 8;
 /// It rounds up to 1/N of the budget, so that few appends change the figure. The margin of heavy writers covers that.
-const ROOM_STEP_PART: u64 = 4 * PACED_PART;
+const SPACE_STEP_PART: u64 = 4 * PACED_PART;
 
 /// A write's approximate bytes, and how close to the limits it may go.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +42,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let growth = 2 * bytes;
         let awaits_flush = || {
             partitions.is_rationed(id, growth)
-                && (is_heavy && self.is_throttled() || growth >= partitions.room(is_heavy))
+                && (is_heavy && self.is_throttled() || growth >= partitions.available_bytes(is_heavy))
         };
         let is_congested = is_queue_long(1)
             || (is_heavy && is_queue_long(2) || self.has_many_pending()) && has_backlog()
@@ -68,17 +68,21 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// The memtable bytes that a partition's leader may still fill here, after the `queued_bytes` that have arrived
     /// already. `None` if there is plenty, and on a full disk.
     #[inline]
-    pub fn room_for_leader(&self, id: PartitionId, queued_bytes: u64) -> Option<u64> {
+    pub fn available_bytes_for_leader(&self, id: PartitionId, queued_bytes: u64) -> Option<u64> {
         let partitions = self.inner.state.partitions.borrow();
         if !partitions.is_rationed_for_leader(id) {
             return None;
         }
-        let room = if self.is_throttled() { 0 } else { partitions.room(true).saturating_sub(queued_bytes) };
+        let available_bytes = if self.is_throttled() {
+            0
+        } else {
+            partitions.available_bytes(true).saturating_sub(queued_bytes)
+        };
         let max = partitions.bytes_max();
-        if room >= max / REPORTED_ROOM_PART || self.is_waiting_futile() {
+        if available_bytes >= max / REPORTED_SPACE_PART || self.is_waiting_futile() {
             return None;
         }
-        Some(room.next_multiple_of((max / ROOM_STEP_PART).next_power_of_two()))
+        Some(available_bytes.next_multiple_of((max / SPACE_STEP_PART).next_power_of_two()))
     }
 
     /// The bytes that all memtables may take.
@@ -86,18 +90,18 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.inner.state.partitions.borrow().bytes_max()
     }
 
-    /// Resolves once `has_room` holds. It is checked now, and whenever the memtables or the WAL may have more room.
-    pub async fn until_room(&self, has_room: impl FnMut() -> bool) {
-        self.inner.state.waiters.until(has_room).await;
+    /// Resolves once `has_space` holds. It is checked now, and whenever the memtables or the WAL may have more space.
+    pub async fn until_space(&self, has_space: impl FnMut() -> bool) {
+        self.inner.state.waiters.until(has_space).await;
     }
 
-    /// Lets the callers of [`until_room`](Self::until_room) check again, after an event outside the engine.
+    /// Lets the callers of [`until_space`](Self::until_space) check again, after an event outside the engine.
     #[inline]
     pub fn wake_waiters(&self) {
         self.inner.state.waiters.wake();
     }
 
-    /// Lets them check again by this time. Any earlier check cancels the request, so `has_room` must repeat it.
+    /// Lets them check again by this time. Any earlier check cancels the request, so `has_space` must repeat it.
     pub fn wake_waiters_at(&self, at_ns: u64) {
         self.inner.state.waiters.wake_at(at_ns);
     }

@@ -18,7 +18,7 @@ pub(super) type ConsistencyTrees<D, R> = HashMap<PartitionId, Option<Rc<Consiste
 /// A partition's pinned tree at a consistency point.
 pub struct ConsistencyTree<D: Disk, R: Runtime> {
     /// The consistency point and its content hash.
-    pub mark: ConsistencyPoint,
+    pub point: ConsistencyPoint,
     /// The tree, unless it is empty.
     pub root: Option<RootReference>,
     pub(super) pages: Pages<D, R>,

@@ -1,7 +1,7 @@
-//! Makes a long free run in a page file that cannot grow and has only short gaps.
+//! Makes a long free extent in a page file that cannot grow and has only short gaps.
 //!
-//! A partition's state and a large item's leaf are one extent each. The allocator keeps long runs for them, but files
-//! of earlier versions may have none left. The pages of one mostly free window are then moved into other gaps.
+//! A partition's state and a large item's leaf are one extent each. The allocator keeps long extents for them, but
+//! files of earlier versions may have none left. The pages of one mostly free window are then moved into other gaps.
 
 use super::checkpoint::TreeWriter;
 use super::checkpoint::error::CheckpointError;
@@ -45,7 +45,7 @@ impl<D: Disk, R: Runtime> Defragmenter<D, R> {
     fn window_blocks(&self) -> Option<u64> {
         let pages = &self.trees.state.pages;
         let most = pages.usable_bytes() / BLOCK_BYTES as u64 / USABLE_PART;
-        let wanted = pages.wanted_run_blocks().filter(|&blocks| blocks <= most)?;
+        let wanted = pages.wanted_extent_blocks().filter(|&blocks| blocks <= most)?;
         Some((2 * wanted).max(pages.step_blocks() / STEP_PART).min(most))
     }
 
@@ -55,7 +55,7 @@ impl<D: Disk, R: Runtime> Defragmenter<D, R> {
         let pages = &self.trees.state.pages;
         pages.free_released().await;
         let Some(blocks) = self.window_blocks() else { return Ok(()) };
-        pages.clear_wanted_run();
+        pages.clear_wanted_extent();
         let states: Vec<_> =
             state.partitions.borrow().rows().filter_map(|row| Some(row.state?.page.extent)).collect();
         let (window, next_block) = match pages.find_window(blocks, self.next_block.get(), &states) {

@@ -29,26 +29,31 @@ use std::rc::Rc;
 
 impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     /// Pins the tree of each of a partition's future consistency points until the next one. Ends with
-    /// `unpin_marks`.
-    pub fn pin_marks(&self, id: PartitionId) {
+    /// `unpin_consistency_trees`.
+    pub fn pin_consistency_trees(&self, id: PartitionId) {
         self.consistency_trees.borrow_mut().entry(id).or_default();
     }
 
     /// The latest consistency point's tree since pinning was requested.
-    pub fn marked_tree(&self, id: PartitionId) -> Option<Rc<ConsistencyTree<D, R>>> {
+    pub fn consistency_tree(&self, id: PartitionId) -> Option<Rc<ConsistencyTree<D, R>>> {
         self.consistency_trees.borrow().get(&id)?.clone()
     }
 
     /// Stops pinning a partition's consistency point trees.
-    pub fn unpin_marks(&self, id: PartitionId) {
+    pub fn unpin_consistency_trees(&self, id: PartitionId) {
         self.consistency_trees.borrow_mut().remove(&id);
     }
 
     /// Pins the tree just flushed at a consistency point, if requested.
-    pub(super) fn pin_if_wanted(&self, id: PartitionId, mark: ConsistencyPoint, root: Option<RootReference>) {
+    pub(super) fn pin_if_wanted(
+        &self,
+        id: PartitionId,
+        point: ConsistencyPoint,
+        root: Option<RootReference>,
+    ) {
         if let Some(kept) = self.consistency_trees.borrow_mut().get_mut(&id) {
             let pages = self.state.pages.clone();
-            *kept = Some(Rc::new(ConsistencyTree { mark, root, _pin: pages.pin_partition(id), pages }));
+            *kept = Some(Rc::new(ConsistencyTree { point, root, _pin: pages.pin_partition(id), pages }));
         }
     }
 
@@ -57,21 +62,21 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     ///
     /// # Errors
     /// The point is skipped: an earlier one is not flushed yet, the partition is sealed or awaits its physical split
-    /// ([cut](crate::TreeWriter::cut)), or too many memtable snapshots are pinned.
-    pub fn mark(&self, id: PartitionId, state: &[u8]) -> Result<(), CheckpointError> {
-        let marked = self.freeze_at_point(id, state);
-        match &marked {
+    /// ([`split_tree`](crate::TreeWriter::split_tree)), or too many memtable snapshots are pinned.
+    pub fn set_consistency_point(&self, id: PartitionId, state: &[u8]) -> Result<(), CheckpointError> {
+        let result = self.freeze_at_point(id, state);
+        match &result {
             Ok(()) => self.schedule.add_pending_point(id),
-            Err(_) => self.skip_mark(),
+            Err(_) => self.skip_consistency_point(),
         }
         self.schedule.wake_flusher();
-        marked
+        result
     }
 
     fn freeze_at_point(&self, id: PartitionId, state: &[u8]) -> Result<(), CheckpointError> {
         let mut partitions = self.state.partitions.borrow_mut();
         let mut log = self.state.log.borrow_mut();
-        let marked = partitions.counted(id, |partition| {
+        let result = partitions.counted(id, |partition| {
             let status = &partition.status;
             if partition.content.has_pending_point() || status.is_sealed() || status.part_of().is_some() {
                 return Err(CheckpointError::InProgress { id });
@@ -80,21 +85,21 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             partition.content.set_pending_point(Frozen { is_consistency_point: true, ..frozen });
             Ok(())
         });
-        marked.unwrap_or(Err(CheckpointError::Gone { id }))
+        result.unwrap_or(Err(CheckpointError::Gone { id }))
     }
 
     /// Counts a consistency point that the caller skipped.
-    pub fn skip_mark(&self) {
-        self.state.count(|counts| counts.marks_passed += 1);
+    pub fn skip_consistency_point(&self) {
+        self.state.count(|counts| counts.consistency_points_skipped += 1);
     }
 
     /// The partition's last flushed consistency point since startup.
-    pub fn last_mark(&self, id: PartitionId) -> Option<ConsistencyPoint> {
+    pub fn last_consistency_point(&self, id: PartitionId) -> Option<ConsistencyPoint> {
         self.state.partitions.borrow().get(id)?.content.last_point()
     }
 
     /// Whether a flush that may end at a consistency point is due or in progress.
-    pub fn may_reach_mark(&self, id: PartitionId) -> bool {
+    pub fn may_reach_consistency_point(&self, id: PartitionId) -> bool {
         let partitions = self.state.partitions.borrow();
         let may = |content: &Content| content.has_pending_point() || content.is_flushing();
         partitions.get(id).is_some_and(|partition| may(&partition.content))
@@ -108,7 +113,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         partition: &mut Partition,
         state: &[u8],
     ) -> Result<Frozen, CheckpointError> {
-        let Some(mut marked) = partition.content.take_pending_point() else {
+        let Some(mut pending) = partition.content.take_pending_point() else {
             let runtime = &self.state.runtime;
             let superseded = if runtime.mutant_enabled(mutants::SUPERSEDED_RECORDS_REPLAYED) {
                 Some(partition.row(id, log.ring.current(), log.newest_frame()).log.frame)
@@ -124,10 +129,10 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             }
             return Ok(frozen);
         };
-        if self.state.runtime.mutant_enabled(mutants::MARK_OVERRUN) {
-            marked.memtable = partition.content.pin(partition.tail.applied().slot)?;
+        if self.state.runtime.mutant_enabled(mutants::CONSISTENCY_POINT_OVERRUN) {
+            pending.memtable = partition.content.pin(partition.tail.applied().slot)?;
         }
-        Ok(marked)
+        Ok(pending)
     }
 }
 

@@ -112,7 +112,7 @@ pub async fn inspect<D: Disk, R: Runtime>(
         cluster: config.cluster,
         node: config.node,
         shard: config.shard,
-        run: runtime.random(),
+        session: runtime.random(),
         cipher: pages.cipher().cloned(),
     };
     let log = match recover(&disk, &runtime, &identity, found.segment_bytes, &mut partitions).await {

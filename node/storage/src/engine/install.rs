@@ -47,7 +47,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     ///
     /// # Errors
     /// The partition is unknown, or the page file is full or has failed. [`CheckpointError::InProgress`] if an earlier
-    /// partition with this id awaits its physical split ([cut](crate::TreeWriter::cut)). Nothing has changed.
+    /// partition with this id awaits its physical split ([`split_tree`](crate::TreeWriter::split_tree)). Nothing has
+    /// changed.
     pub async fn prepare(
         self: &Rc<Self>,
         id: PartitionId,
@@ -68,7 +69,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             self.state.release_state(&mut batch, old);
         }
         // As in a flush. Otherwise not even an empty snapshot could replace the tree that fills the disk.
-        batch.use_headroom();
+        batch.use_margin();
         let state = write_state(&mut batch, state).await?;
         let finished = batch.finish().await?;
         Ok(PreparedSnapshot { root, state, finished, in_flight })

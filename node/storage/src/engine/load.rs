@@ -119,7 +119,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         self.load_content_with(id, 0, next).await
     }
 
-    /// The same, but the first [`allowance_bytes`](Self::snapshot_allowance) may come from the headroom.
+    /// The same, but the first [`allowance_bytes`](Self::snapshot_allowance) may come from the margin.
     pub async fn load_content_with(
         &self,
         id: PartitionId,
@@ -127,7 +127,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         next: impl AsyncFnMut() -> Option<KeyAndImage>,
     ) -> Result<Content<D, R>, LoadError> {
         let mut batch = self.state.pages.batch();
-        batch.use_headroom_for(allowance_bytes);
+        batch.use_margin_for(allowance_bytes);
         self.build(id, batch, next).await
     }
 

@@ -7,25 +7,25 @@ use evenkeel_host::{Disk, Runtime};
 use std::rc::Rc;
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// The WAL position for peers to remember. `None` until a checkpoint has recorded this run, since a later recovery
-    /// might not know the run otherwise.
+    /// The WAL position for peers to remember. `None` until a checkpoint has recorded this session, since a later
+    /// recovery might not know the session otherwise.
     pub fn log_end(&self) -> Option<LogEnd> {
         if self.flush_counts().checkpoints == 0 {
             return None;
         }
         let frame = self.inner.state.log.borrow().commits.durable();
-        Some(LogEnd { run: self.run(), frame })
+        Some(LogEnd { session: self.session(), frame })
     }
 
-    /// This run's id, chosen randomly at startup and stored in each WAL frame.
-    pub fn run(&self) -> u64 {
-        self.inner.state.log.borrow().run()
+    /// This session's id, chosen randomly at startup and stored in each WAL frame.
+    pub fn session(&self) -> u64 {
+        self.inner.state.log.borrow().session()
     }
 
     /// Whether the WAL reaches a position that a peer [remembers](Self::log_end). If not, the disk was rolled back and
     /// everything acknowledged since is lost.
     pub fn has_reached(&self, known: LogEnd) -> bool {
-        if known.run == self.run() {
+        if known.session == self.session() {
             known.frame <= self.inner.state.log.borrow().commits.durable()
         } else {
             self.inner.state.partitions.borrow().history.holds(known)

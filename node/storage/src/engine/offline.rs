@@ -28,7 +28,7 @@ pub struct OfflineShard<D: Disk, R: Runtime> {
     /// The cluster that wrote the files.
     pub cluster: ClusterId,
     /// The node and shard that wrote them.
-    pub place: ShardAddr,
+    pub addr: ShardAddr,
     pages: Pages<D, R>,
     partitions: Partitions,
 }
@@ -93,7 +93,7 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
         let node = config.node;
         let shard = config.shard;
         let identity =
-            Identity { cluster, node, shard, run: runtime.random(), cipher: pages.cipher().cloned() };
+            Identity { cluster, node, shard, session: runtime.random(), cipher: pages.cipher().cloned() };
         let segment_bytes = segment_bytes(disk).await?;
         let log_frame = opened.manifest.log_frame;
         let mut replay = ObservedReplay { partitions: &mut partitions, observer };
@@ -104,7 +104,7 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
         };
         check_junction(&log, opened.sequence, log_frame)?;
         let recovery = describe(&log, &mut partitions)?;
-        Ok((OfflineShard { cluster, place: ShardAddr { node, shard }, pages, partitions }, recovery))
+        Ok((OfflineShard { cluster, addr: ShardAddr { node, shard }, pages, partitions }, recovery))
     }
 
     /// The estimated size of a replica; `None` for a log replica.
@@ -159,8 +159,8 @@ struct ObservedReplay<'a, 'b> {
 }
 
 impl Replay for ObservedReplay<'_, '_> {
-    fn frame(&mut self, run: u64, sequence: u64) {
-        self.partitions.frame(run, sequence);
+    fn frame(&mut self, session: u64, sequence: u64) {
+        self.partitions.frame(session, sequence);
     }
 
     fn record(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault> {

@@ -28,7 +28,7 @@ use std::{
     rc::Rc,
 };
 
-/// Space for the first frame of a run, the frame that covers it, and one that releases segments.
+/// Space for the first frame of a session, the frame that covers it, and one that releases segments.
 const RESUME_BYTES_MIN: u64 = 3 * BLOCK_BYTES as u64;
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
@@ -60,12 +60,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             });
         }
         // A random id tells this run's frames from those that an earlier run left at the same offsets.
-        let run = if runtime.mutant_enabled(mutants::RUN_LEFT_OUT) { 0 } else { runtime.random() };
+        let session = if runtime.mutant_enabled(mutants::RUN_LEFT_OUT) { 0 } else { runtime.random() };
         let (pages, opened) =
             Pages::open_with(disk.clone(), runtime.clone(), config.pages(), config.wal.keys.clone()).await?;
         pages.check_file_system().await;
         let EngineConfig { cluster, node, shard, held_log_bytes, .. } = config;
-        let identity = Identity { cluster, node, shard, run, cipher: pages.cipher().cloned() };
+        let identity = Identity { cluster, node, shard, session, cipher: pages.cipher().cloned() };
         let replayed = replay_wal(&pages, &runtime, &identity, &config, &opened, is_salvage).await;
         if replayed.is_err() {
             // A flush may have left the file growing, and salvage opens it again.
@@ -80,7 +80,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         // Tables deleted before the upgrade have left an unknown amount.
         let is_upgrade = checkpoint > 0 && manifest.bookmarks.is_none();
         pages.set_unreturned_blocks(bookmarks.unreturned_blocks.max(is_upgrade.into()));
-        replay.partitions.history.pass(run, found.last + 1);
+        replay.partitions.history.pass(session, found.last + 1);
         if is_salvage {
             // Before any segment is reused: the gap is the only other evidence that replicas have forgotten votes.
             checkpoint = persist_damage(&pages, manifest, checkpoint, &mut replay.partitions).await?;
@@ -152,7 +152,7 @@ async fn replay_wal<D: Disk, R: Runtime>(
 ) -> Result<(BoundedReplay<D, R>, RecoveredWal, Recovery), OpenError> {
     let manifest = &opened.manifest;
     let begin_replay = async || {
-        let mut partitions = Partitions::new(config.table_bytes_max, config.notes_ns);
+        let mut partitions = Partitions::new(config.memtable_bytes_max, config.metadata_ns);
         partitions.is_salvage = is_salvage;
         partitions.may_lack_replicas = manifest.may_lack_replicas;
         partitions.history = manifest.history.clone();
@@ -242,7 +242,7 @@ pub(super) fn describe(found: &RecoveredWal, partitions: &mut Partitions) -> Res
         frames: found.frames,
         entries: partitions.entries_replayed,
         bytes: found.bytes,
-        cut: found.torn_tail.clone(),
+        torn_tail: found.torn_tail.clone(),
         incarnation: found.segment_next,
         gaps: found.gaps.clone(),
         may_lack_replicas: partitions.may_lack_replicas,

@@ -139,7 +139,7 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
             let partitions = self.state.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
             if !self.state.runtime.mutant_enabled(mutants::CLIP_FORGOTTEN) {
-                rest.clip_to(partition.content.memtable().clip());
+                rest.clip_to(partition.content.memtable().bounds());
             }
             Ok::<_, ReadError>(self.pin_tree(id, partition).map(|tree| self.leaves(&tree, is_scan)))
         };
@@ -297,7 +297,7 @@ impl<D: Disk, R: Runtime> Pinned<D, R> {
 
     async fn read_page(&self, lower: &[u8], memory_bytes: usize) -> Result<Page, ReadError> {
         let mut rest = RemainingRange { lower: lower.to_vec(), upper: None, reverse: false, leaf: None };
-        rest.clip_to(self.memtable.clip());
+        rest.clip_to(self.memtable.bounds());
         let mut page = PageBuilder::new(usize::MAX, u64::MAX, memory_bytes);
         let mut leaves = self.tree.as_deref().map(|tree| self.reader.leaves(tree, false));
         loop {
@@ -374,8 +374,8 @@ impl DeletedStart {
 
 impl RemainingRange {
     /// Restricts the range to this partition's keys.
-    fn clip_to(&mut self, clip: &KeyBounds) {
-        clip.narrow(&mut self.lower, &mut self.upper);
+    fn clip_to(&mut self, bounds: &KeyBounds) {
+        bounds.narrow(&mut self.lower, &mut self.upper);
     }
 
     fn within<'a>(&'a self, leaf: &'a Leaf) -> Part<'a> {

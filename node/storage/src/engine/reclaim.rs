@@ -5,14 +5,14 @@
 //! ```
 //!
 //! Deleted and overwritten items stay in a base until the runs that hide them are folded. Folds normally advance with
-//! flushes, which a full disk stops. A step here folds a range that fits into the [reserve](super::headroom), and its
+//! flushes, which a full disk stops. A step here folds a range that fits into the [reserve](super::margin), and its
 //! commit frees the space for the next.
 
 use super::checkpoint::TreeWriter;
 use super::checkpoint::error::CheckpointError;
 use super::defragment::Defragmenter;
 use super::fold_advisor::FoldAdvisor;
-use super::headroom::Headroom;
+use super::margin::Margin;
 use crate::background::IoClass;
 use crate::limits::{
     NEARLY_FULL_FLUSH_INTERVAL_NS, PAUSE_NS_PER_WASTED_BYTE, RECLAIM_PAUSE_NS_MAX, SPACE_POLL_INTERVAL,
@@ -86,7 +86,7 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
     pub async fn step(self: &Rc<Self>) -> Result<(), CheckpointError> {
         if !self.watch().is_capped() {
             self.pass.borrow_mut().take_if(|pass| pass.is_for_space);
-            self.trees.state.pages.clear_wanted_run();
+            self.trees.state.pages.clear_wanted_extent();
             return self.advance_pass().await;
         }
         let defragmented = if self.defragmenter.is_due() { self.defragmenter.step().await } else { Ok(()) };
@@ -126,10 +126,10 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
         folded.map(drop)
     }
 
-    /// Updates the headroom, and starts polling if the shard keeps any or cannot grow.
-    pub(super) fn watch(self: &Rc<Self>) -> Headroom {
-        let headroom = self.trees.state.update_headroom();
-        let is_watched = headroom.is_kept() || headroom.is_capped() || self.trees.schedule.is_out_of_space();
+    /// Updates the margin, and starts polling if the shard keeps any or cannot grow.
+    pub(super) fn watch(self: &Rc<Self>) -> Margin {
+        let margin = self.trees.state.update_margin();
+        let is_watched = margin.is_kept() || margin.is_capped() || self.trees.schedule.is_out_of_space();
         if is_watched && !self.is_polling.get() {
             self.is_polling.set(true);
             // A sleeping task must not keep the engine open.
@@ -146,7 +146,7 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
                     if this.trees.schedule.is_closed() {
                         return;
                     }
-                    if this.trees.state.update_headroom().is_capped() {
+                    if this.trees.state.update_margin().is_capped() {
                         this.poll_space().await;
                     }
                     this.retry_failed_flush();
@@ -154,7 +154,7 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
                 }
             });
         }
-        headroom
+        margin
     }
 
     /// The disk counts as full until a flush succeeds, and on an idle shard nothing else would make one due.
@@ -176,18 +176,18 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
         let pages = &state.pages;
         // A snapshot may have ended, or the disk may have been enlarged. No rejected put would notice either.
         pages.free_released().await;
-        let headroom = state.headroom();
-        let is_short = state.lacks_long_runs(&headroom) || headroom.is_short();
-        let is_low = is_short || headroom.free() < pages.step_blocks() * BLOCK_BYTES as u64 / 2;
-        if is_low && pages.try_grow().await.is_ok() && !state.headroom().is_capped() {
+        let margin = state.margin();
+        let is_short = state.lacks_long_extents(&margin) || margin.is_short();
+        let is_low = is_short || margin.free() < pages.step_blocks() * BLOCK_BYTES as u64 / 2;
+        if is_low && pages.try_grow().await.is_ok() && !state.margin().is_capped() {
             return;
         }
         let rejected = state.refusals.borrow().disk_full;
         let has_rejected = self.rejected.replace(rejected) < rejected;
         let now_ns = state.runtime.now_ns();
-        let is_nearly_full = headroom.is_nearly_full(pages.used().used_blocks * BLOCK_BYTES as u64);
+        let is_nearly_full = margin.is_nearly_full(pages.used().used_blocks * BLOCK_BYTES as u64);
         let is_due = is_nearly_full && now_ns >= self.flush_at_ns.get();
-        if headroom.is_kept() && (is_short || has_rejected || is_due || self.has_many_deletes().await) {
+        if margin.is_kept() && (is_short || has_rejected || is_due || self.has_many_deletes().await) {
             // Deletes take little memory, so nothing else would make their flush due.
             self.trees.schedule.request_space_flush();
             self.flush_at_ns.set(now_ns + NEARLY_FULL_FLUSH_INTERVAL_NS);
@@ -219,15 +219,15 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
     /// Makes a step due, if one is worth taking.
     async fn request_step(&self) {
         let state = &self.trees.state;
-        let headroom = self.trees.state.headroom();
+        let margin = self.trees.state.margin();
         // A fold for reads may take space, and must not delay one that frees some.
-        let is_short = headroom.is_capped() && headroom.is_short();
+        let is_short = margin.is_capped() && margin.is_short();
         self.pass
             .borrow_mut()
             .take_if(|pass| self.foldable_root(pass.id).is_none() || is_short && !pass.is_for_space);
         if self.pass.borrow().is_none() {
             self.end_pauses();
-            let for_space = if headroom.is_capped() { self.choose().await } else { None };
+            let for_space = if margin.is_capped() { self.choose().await } else { None };
             let for_reads =
                 || self.advisor.borrow_mut().search(state, |id| !is_short && self.may_start(id).is_some());
             if let Some(id) = for_space.or_else(for_reads) {
@@ -267,7 +267,7 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
     /// The partition whose fold frees the most for what it writes.
     async fn choose(&self) -> Option<PartitionId> {
         let state = &self.trees.state;
-        let headroom = state.headroom();
+        let margin = state.margin();
         let slicer = state.pages.slicer();
         let mut best: Option<(f64, PartitionId)> = None;
         let mut last = None;
@@ -285,7 +285,7 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
             };
             // Once deletes use their half of the reserve, even tombstones that the estimate misses must go.
             let is_worthwhile = deleted_bytes > base_bytes / DELETED_PART
-                || headroom.is_short() && (hidden_bytes > 0 || headroom.spare() == 0);
+                || margin.is_short() && (hidden_bytes > 0 || margin.spare() == 0);
             let yield_ratio = hidden_bytes as f64 / base_bytes.max(1) as f64;
             if is_worthwhile && best.is_none_or(|(best, _)| yield_ratio > best) {
                 best = Some((yield_ratio, id));
@@ -314,14 +314,14 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
             return Ok(Progress::Done);
         };
         let root = rewrite.root;
-        let headroom = state.headroom();
+        let margin = state.margin();
         let step_bytes = state.pages.step_blocks() * BLOCK_BYTES as u64;
-        let budget = ((headroom.free() / BUDGET_PART).min(step_bytes / 2) >> pass.halvings).max(1);
+        let budget = ((margin.free() / BUDGET_PART).min(step_bytes / 2) >> pass.halvings).max(1);
         let fold = async { rewrite.flush(budget).fold_from(root, pass.next_key.clone()).await };
         let folded = crate::attributed(id, state.pages.background().run_as(IoClass::Fold, fold)).await;
         let (root, next_key) = folded.inspect_err(|error| rewrite.on_error(error))?;
         // Scattered new items split the leaves of the base, which can take more than their runs did.
-        if !rewrite.install(root, headroom.spare()).await? {
+        if !rewrite.install(root, margin.spare()).await? {
             pass.pause_ns = RECLAIM_PAUSE_NS_MAX.min(pass.pause_ns + budget * PAUSE_NS_PER_WASTED_BYTE);
         }
         let Some(next_key) = next_key else { return Ok(Progress::Done) };

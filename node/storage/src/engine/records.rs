@@ -38,7 +38,7 @@ pub(super) fn rewrite_pending<D: Disk>(
         partition.tail.pending().map(|(entry, checksum, _)| (entry.clone(), checksum)).collect();
     let mut locations = Vec::with_capacity(pending.len());
     for (entry, checksum) in &pending {
-        let header = RecordHeader { again: true, ..entry.header(id, partition.status.generation()) };
+        let header = RecordHeader { is_rewrite: true, ..entry.header(id, partition.status.generation()) };
         let (frame, segment) = write_entry(log, &header, *checksum, entry)?;
         pin(log, partition, segment, entry.slot);
         locations.push((entry.slot, RecordLocation { segment, frame }));
@@ -86,7 +86,7 @@ pub(crate) fn write_entry<D: Disk>(
     entry: &Entry,
 ) -> Result<(u64, u32), Refused> {
     let shares_images = log.version() >= crate::COMPACT_CHANGES_FROM;
-    let payload = Payload { operations: &entry.operations, note: &entry.note, shares_images };
+    let payload = Payload { operations: &entry.operations, metadata: &entry.metadata, shares_images };
     write(log, header, checksum, payload.bytes(), |bytes| payload.write(bytes))
 }
 
@@ -123,7 +123,7 @@ pub(crate) fn control_record(
         kind,
         lasting: false,
         has_kind: false,
-        again: false,
+        is_rewrite: false,
         ballot: Ballot::default(),
         slot,
         chosen: Slot(0),

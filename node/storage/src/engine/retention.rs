@@ -21,7 +21,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Memory used by a log replica's retained entries, and its soft limit. Small entries are charged far more than
     /// their size, because consensus must report each to its peers after a restart.
-    pub fn waiting(&self, id: PartitionId) -> (u64, u64) {
+    pub fn log_replica_bytes(&self, id: PartitionId) -> (u64, u64) {
         let partitions = self.inner.state.partitions.borrow();
         let log_max = self.inner.state.log.borrow().config().wal_bytes_max;
         let bytes = partitions.get(id).map_or(0, |partition| partition.content.waiting_bytes());

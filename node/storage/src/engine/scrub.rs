@@ -222,7 +222,7 @@ struct ScrubbedTree<D: Disk, R: Runtime> {
     _pin: Pin<D, R>,
     epoch: ContentVersion,
     root: RootReference,
-    clip: KeyBounds,
+    bounds: KeyBounds,
 }
 
 /// One walk over everything. Its steps return `None` when the walk must end.
@@ -314,7 +314,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         loop {
             if is_new {
                 let mut end = None;
-                tree.clip.narrow(&mut from, &mut end);
+                tree.bounds.narrow(&mut from, &mut end);
                 walk.move_to(&tree.root, from.clone(), end);
             }
             self.check_stretch(id, tree.epoch, &mut walk, &from).await?;
@@ -322,7 +322,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
             from = next.to_vec();
             self.advance(ScrubPosition::Tree(id, from.clone()));
             let Some(current) = self.pin_tree(id) else { return Some(()) };
-            is_new = current.root != tree.root || current.clip != tree.clip;
+            is_new = current.root != tree.root || current.bounds != tree.bounds;
             tree = current;
         }
     }
@@ -334,7 +334,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
             _pin: self.scrubber.state.pin_pages(id, partition),
             epoch: ContentVersion::of(id, partition),
             root: partition.content.tree()?,
-            clip: partition.content.memtable().clip().clone(),
+            bounds: partition.content.memtable().bounds().clone(),
         })
     }
 

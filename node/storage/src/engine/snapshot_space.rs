@@ -1,7 +1,7 @@
 //! Finds space for a snapshot in a page file that cannot grow.
 //!
 //! A replica's old tree stays until the install. A snapshot that is no larger may borrow from the
-//! [headroom](super::headroom), because the install repays it. Otherwise a replica that is full could never learn that
+//! [margin](super::margin), because the install repays it. Otherwise a replica that is full could never learn that
 //! its items were deleted.
 
 use super::checkpoint::TreeWriter;
@@ -18,15 +18,15 @@ const BORROWED_PART: u64 = 2;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl<D: Disk, R: Runtime> TreeWriter<D, R> {
-    /// The bytes that a partition's snapshot may take although the headroom is then short.
+    /// The bytes that a partition's snapshot may take although the margin is then short.
     pub async fn snapshot_allowance(&self, id: PartitionId) -> u64 {
-        if !self.state.headroom().is_capped() {
+        if !self.state.margin().is_capped() {
             return 0;
         }
         // The catalogue is needed to delete tables, so it may also grow.
         let repaid_bytes = if id == PartitionId::CATALOGUE { u64::MAX } else { self.tree_bytes(id).await };
         self.state.pages.free_released().await;
-        repaid_bytes.min(self.state.headroom().beyond_flushes() / BORROWED_PART)
+        repaid_bytes.min(self.state.margin().beyond_flushes() / BORROWED_PART)
     }
 
     /// The bytes that dropping a partition's tree would free; 0 if it is shared or corrupt. Reads its inner pages.
@@ -40,10 +40,10 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         batch.released_bytes()
     }
 
-    /// The free bytes beyond the headroom, which any snapshot may take.
+    /// The free bytes beyond the margin, which any snapshot may take.
     pub fn surplus_bytes(&self) -> u64 {
-        let headroom = self.state.headroom();
-        headroom.free().saturating_sub(headroom.bytes())
+        let margin = self.state.margin();
+        margin.free().saturating_sub(margin.bytes())
     }
 
     /// Releases the pages of dropped trees, and waits a limited time until `bytes` are free.
@@ -54,7 +54,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let until_ns = self.state.runtime.now_ns() + RELEASE_TIMEOUT.as_nanos() as u64;
         loop {
             self.state.pages.free_released().await;
-            if self.state.headroom().beyond_flushes() >= bytes || self.state.runtime.now_ns() >= until_ns {
+            if self.state.margin().beyond_flushes() >= bytes || self.state.runtime.now_ns() >= until_ns {
                 return;
             }
             self.state.runtime.sleep(FLUSH_POLL_INTERVAL).await;

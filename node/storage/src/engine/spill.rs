@@ -30,12 +30,12 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let mut bytes = Vec::new();
         for (entry, checksum) in entries {
             let start = bytes.len();
-            let length = payload_bytes(&entry.operations, &entry.note);
+            let length = payload_bytes(&entry.operations, &entry.metadata);
             bytes.resize(start + record_bytes(length), 0);
             // The caller knows the partition; these two fields are never read.
             let header = entry.header(PartitionId(0), Generation(0));
             write_record(&mut bytes[start..], &header, *checksum, length, |payload| {
-                write_payload(payload, &entry.operations, &entry.note)
+                write_payload(payload, &entry.operations, &entry.metadata)
             });
         }
         let mut batch = self.state.pages.batch();

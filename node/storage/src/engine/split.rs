@@ -8,8 +8,8 @@
 //! last entry. Nothing is copied and no request waits. Replay repeats the split from its record, so any WAL prefix
 //! yields either the parent or both children.
 //!
-//! On disk the parent remains until the physical split ([cut](crate::TreeWriter::cut)). Until then the children have no
-//! checkpoints and skip consistency points.
+//! On disk the parent remains until the physical split ([`split_tree`](crate::TreeWriter::split_tree)). Until then the
+//! children have no checkpoints and skip consistency points.
 
 use super::Engine;
 use super::records::{HERE, control_record, write};
@@ -71,7 +71,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         partitions.split(id, end, RecordLocation { segment, frame }, key, &children);
         let durable = log.commits.wait(frame);
         drop((partitions, log));
-        self.inner.trees.unpin_marks(id);
+        self.inner.trees.unpin_consistency_trees(id);
         if !self.inner.state.runtime.mutant_enabled(mutants::PIN_LOST_IN_SPLIT) {
             self.inner.state.pages.widen_pins(id);
         }

@@ -20,15 +20,15 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
 
     /// The key that halves a partition's size; `None` if there is no interior one. Ignores the memtable unless it holds
     /// most of the data.
-    pub async fn middle(&self, id: PartitionId) -> Result<Option<Vec<u8>>, ReadError> {
-        let (tree, clip, bytes) = {
+    pub async fn split_key(&self, id: PartitionId) -> Result<Option<Vec<u8>>, ReadError> {
+        let (tree, bounds, bytes) = {
             let partitions = self.state.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
             let content = &partition.content;
-            (self.pin_tree(id, partition), content.memtable().clip().clone(), content.counts().bytes)
+            (self.pin_tree(id, partition), content.memtable().bounds().clone(), content.counts().bytes)
         };
         if let Some(tree) = tree.filter(|tree| tree.root.item_bytes >= bytes / 2) {
-            let found = tree::middle(&self.state.pages, &tree.root, &clip).await;
+            let found = tree::split_key(&self.state.pages, &tree.root, &bounds).await;
             let found = found.inspect_err(|error| self.damage.on_error(tree.epoch, error))?;
             if found.is_some() || !tree.root.has_runs() {
                 return Ok(found);
@@ -38,14 +38,14 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
     }
 
     /// The size in bytes of the items between two keys, ignoring the memtable.
-    pub async fn measure(&self, id: PartitionId, lower: &[u8], upper: &[u8]) -> Result<u64, ReadError> {
+    pub async fn range_bytes(&self, id: PartitionId, lower: &[u8], upper: &[u8]) -> Result<u64, ReadError> {
         let tree = {
             let partitions = self.state.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
             self.pin_tree(id, partition)
         };
         let Some(tree) = tree else { return Ok(0) };
-        let measured = tree::measure(&self.state.pages, &tree.root, lower, upper).await;
+        let measured = tree::range_bytes(&self.state.pages, &tree.root, lower, upper).await;
         Ok(measured.inspect_err(|error| self.damage.on_error(tree.epoch, error))?)
     }
 

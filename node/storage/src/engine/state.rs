@@ -30,7 +30,7 @@ pub(crate) struct Refusals {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FlushCounts {
     /// Flushes whose tree was installed.
-    pub merges: u64,
+    pub flushes: u64,
     /// Memtable bytes flushed.
     pub memtable_bytes: u64,
     /// Checkpoints committed.
@@ -38,9 +38,9 @@ pub struct FlushCounts {
     /// Failed flushes and commits; they are retried.
     pub failed: u64,
     /// Flushes that ended at a consistency point.
-    pub marks: u64,
+    pub consistency_points: u64,
     /// Skipped consistency points: no flush has ended or will end there.
-    pub marks_passed: u64,
+    pub consistency_points_skipped: u64,
     /// Inner pages that were unreadable when their tree was freed. The pages below them leak.
     pub unreleased: u64,
 }
@@ -72,7 +72,7 @@ pub(crate) struct EngineState<D: Disk, R: Runtime> {
     pub waiters: Rc<Waiters<R>>,
     pub refusals: RefCell<Refusals>,
     pub flush_counts: Cell<FlushCounts>,
-    /// The page file lacked its headroom when that was last checked.
+    /// The page file lacked its margin when that was last checked.
     pub was_full: Cell<bool>,
     /// The largest item that was admitted elsewhere and for which the long free runs are short; 0 if there is none.
     pub awaited_item_bytes: Cell<usize>,

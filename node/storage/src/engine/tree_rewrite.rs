@@ -17,7 +17,7 @@ use std::rc::Rc;
 /// Lowest urgency of a rewrite on a full disk, as [`Pacer`] defines it: it pauses for half of the time.
 const PRESSURE_MIN: f64 = 2.0 / 3.0;
 
-/// A rewrite in progress. It may use the page file's headroom, and blocks the partition's flushes.
+/// A rewrite in progress. It may use the page file's margin, and blocks the partition's flushes.
 pub(super) struct TreeRewrite<D: Disk, R: Runtime> {
     /// The tree that is rewritten.
     pub root: RootReference,
@@ -52,8 +52,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let state = Rc::clone(&self.state);
         let mut batch = self.state.pages.batch();
         batch.set_owner(id);
-        batch.use_headroom();
-        let least = if state.headroom().is_capped() { PRESSURE_MIN } else { 0.0 };
+        batch.use_margin();
+        let least = if state.margin().is_capped() { PRESSURE_MIN } else { 0.0 };
         let pace = self.state.pace(move || state.pressure().max(least));
         Some(TreeRewrite { root, of, batch, pace, _pin: self.state.pages.pin_partition(id), in_flight })
     }

@@ -59,9 +59,10 @@ struct Part {
 }
 
 impl<D: Disk, R: Runtime> TreeWriter<D, R> {
-    /// The partitions ready for a physical split ([cut](Self::cut)), oldest split first. While there are any,
-    /// [checkpoints are due](crate::Schedule::checkpoints_due). One with unreadable pages is skipped for a few seconds.
-    pub fn unsplit(&self) -> Vec<PendingTreeSplit> {
+    /// The partitions ready for a physical split ([`split_tree`](Self::split_tree)), oldest split first. While there
+    /// are any, [checkpoints are due](crate::Schedule::checkpoints_due). One with unreadable pages is skipped for a few
+    /// seconds.
+    pub fn pending_tree_splits(&self) -> Vec<PendingTreeSplit> {
         self.state.partitions.borrow_mut().report_pending_splits(self.state.runtime.now_ns())
     }
 
@@ -75,7 +76,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     ///
     /// # Panics
     /// If there is not one state per child.
-    pub fn cut(
+    pub fn split_tree(
         self: &Rc<Self>,
         parent: PartitionId,
         states: &[Rc<[u8]>],
@@ -162,8 +163,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let state = Rc::clone(&self.state);
         let pace = self.state.pace(move || state.pressure());
         let ranges: Vec<_> =
-            splitting.parts.iter().map(|part| (part.of.id, part.frozen.memtable.clip().clone())).collect();
-        let cut = tree::cut(pages, &mut batch, limits, splitting.tree, &ranges).await;
+            splitting.parts.iter().map(|part| (part.of.id, part.frozen.memtable.bounds().clone())).collect();
+        let cut = tree::split_tree(pages, &mut batch, limits, splitting.tree, &ranges).await;
         let pieces = cut.inspect_err(|error| {
             splitting.parts.iter().for_each(|part| self.damage.on_error(part.of, error))
         })?;
@@ -172,7 +173,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         }
         let bytes = splitting.parts.iter().map(|part| part.frozen.memtable_bytes).sum();
         let progress = FlushProgress::begin(&self.state, splitting.items, bytes);
-        for (part, piece) in splitting.parts.iter_mut().zip(pieces.of_parts) {
+        for (part, piece) in splitting.parts.iter_mut().zip(pieces.of_children) {
             if attributed(part.of.id, self.spill_if_quarantined(&mut batch, part.of, &mut part.frozen, &pace))
                 .await?
             {
@@ -182,8 +183,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             let of = part.of;
             let Frozen { memtable, checkpoint, state, .. } = &mut part.frozen;
             let flush = self.tree_flush(of.id, &mut batch, &pace, budget);
-            let passed = || progress.pass();
-            let flushed = attributed(of.id, flush.run(piece, memtable, &passed)).await;
+            let on_change_flushed = || progress.pass();
+            let flushed = attributed(of.id, flush.run(piece, memtable, &on_change_flushed)).await;
             checkpoint.root = flushed.inspect_err(|error| self.damage.on_error(of, error))?;
             checkpoint.state = write_state(&mut batch, state).await?;
         }
@@ -227,7 +228,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
                 assert!(is_there, "a part that was split meanwhile has children");
             }
             self.state.count(|counts| {
-                counts.merges += 1;
+                counts.flushes += 1;
                 counts.memtable_bytes += memtable_bytes;
             });
             flushed.push(memtable);

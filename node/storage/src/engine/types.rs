@@ -26,14 +26,14 @@ pub struct EngineConfig {
     pub shard: ShardId,
     pub wal: WalConfig,
     /// Memory budget of all memtables. It also covers entries cached for follower catch-up and the caller's state
-    /// charged through [remember](crate::Engine::remember).
-    pub table_bytes_max: u64,
+    /// charged through [`charge_state_bytes`](crate::Engine::charge_state_bytes).
+    pub memtable_bytes_max: u64,
     /// The page file and its cache.
     pub pages: PageSettings,
     /// How long recovery retains applied entries with metadata for the caller, by entry timestamps.
-    pub notes_ns: u64,
+    pub metadata_ns: u64,
     /// Removes the operations that the caller will not need from such an entry. They would outlive a flush.
-    pub shrink_noted: fn(&mut Entry),
+    pub shrink_recent: fn(&mut Entry),
     /// Maximum WAL size retained for a tailing reader (`WalReader::hold_log`), capped at a
     /// quarter of the WAL budget. 0 disables retention.
     pub held_log_bytes: u64,
@@ -52,21 +52,21 @@ pub struct PageSettings {
 
 impl EngineConfig {
     /// A small engine in cluster 1, as tests open it on a disk in memory.
-    pub fn small(addr: ShardAddr, notes_ns: u64) -> EngineConfig {
+    pub fn small(addr: ShardAddr, metadata_ns: u64) -> EngineConfig {
         EngineConfig {
             cluster: ClusterId(1),
             node: addr.node,
             shard: addr.shard,
             wal: WalConfig::new(8 << 20, 64 << 20),
-            table_bytes_max: 1 << 20,
+            memtable_bytes_max: 1 << 20,
             pages: PageSettings {
                 step_bytes: 1 << 20,
                 bytes_max: 1 << 30,
                 cache_bytes: 1 << 20,
                 limits: Limits::SMALL,
             },
-            notes_ns,
-            shrink_noted: |_| (),
+            metadata_ns,
+            shrink_recent: |_| (),
             held_log_bytes: 0,
         }
     }
@@ -91,7 +91,7 @@ pub struct Recovery {
     /// WAL bytes read.
     pub bytes: u64,
     /// The unacknowledged tail that was truncated, if any.
-    pub cut: Option<TornTail>,
+    pub torn_tail: Option<TornTail>,
     /// The incarnation number, higher than that of any earlier start.
     pub incarnation: u32,
     /// Lost ranges of acknowledged frames; empty unless the WAL was [salvaged](crate::Engine::salvage).
@@ -126,7 +126,7 @@ pub struct RecoveredPartition {
     /// The newest applied entry since then for each kind of lasting metadata, in slot order.
     pub lasting: Vec<Entry>,
     /// Recently applied entries since then with other metadata.
-    pub noted: Vec<Entry>,
+    pub recent: Vec<Entry>,
     /// Acknowledged data that was lost. Such a replica must not be trusted or make promises. All remaining entries are
     /// applied.
     pub missing: Option<Missing>,
@@ -217,7 +217,7 @@ pub struct EngineStatistics {
     /// Bytes of entries appended and not yet applied.
     pub pending_bytes: u64,
     /// The memtable budget.
-    pub table_bytes_max: u64,
+    pub memtable_bytes_max: u64,
     /// Memory of applied entries cached for follower catch-up.
     pub recent_bytes: u64,
     /// Entries read back from the WAL for lagging replicas.

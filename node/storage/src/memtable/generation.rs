@@ -60,7 +60,7 @@ impl Generation {
 
     /// Returns the previous entry of the key, if there was one.
     pub(super) fn insert(&mut self, key: Rc<[u8]>, image: MemtableEntry) -> Option<MemtableEntry> {
-        let without_image = held_bytes(&key, None);
+        let without_image = entry_bytes(&key, None);
         self.bytes += without_image + image_bytes(image.as_deref());
         let before = self.items.insert(MemtableKey::from(key), image);
         if let Some(before) = &before {
@@ -72,14 +72,14 @@ impl Generation {
     /// Returns the removed entry of the key, if there was one.
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<MemtableEntry> {
         let before = self.items.remove(&Probe::of(key) as &dyn Keyed)?;
-        self.bytes -= held_bytes(key, before.as_deref());
+        self.bytes -= entry_bytes(key, before.as_deref());
         Some(before)
     }
 
     pub(super) fn pop_first(&mut self) -> Option<(Rc<[u8]>, MemtableEntry)> {
         let (key, image) = self.items.pop_first()?;
         let key = key.into_bytes();
-        self.bytes -= held_bytes(&key, image.as_deref());
+        self.bytes -= entry_bytes(&key, image.as_deref());
         Some((key, image))
     }
 
@@ -129,7 +129,7 @@ impl Generation {
 }
 
 /// Memory used by one memtable entry.
-pub(crate) fn held_bytes(key: &[u8], image: Option<&[u8]>) -> u64 {
+pub(crate) fn entry_bytes(key: &[u8], image: Option<&[u8]>) -> u64 {
     shared_bytes(key) + image_bytes(image) + MEMTABLE_ITEM_OVERHEAD_BYTES
 }
 

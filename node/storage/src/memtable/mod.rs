@@ -18,7 +18,7 @@ mod key;
 mod merge;
 mod skips;
 
-pub(crate) use generation::{MemtableEntry, held_bytes};
+pub(crate) use generation::{MemtableEntry, entry_bytes};
 
 use crate::{engine::Counts, error::TooManyFrozen, key_bounds::KeyBounds, limits::FROZEN_GENERATIONS_MAX};
 use evenkeel_model::Slot;
@@ -42,7 +42,7 @@ pub(crate) struct Memtable {
     /// How many splits the tree has gone through.
     tree_splits: u32,
     /// Keys outside this range in the frozen generations and the tree belong to other partitions.
-    clip: KeyBounds,
+    bounds: KeyBounds,
     skips: Skips,
 }
 
@@ -71,7 +71,7 @@ impl Memtable {
 
     /// Memory that a change of `key` would free. Frozen entries stay.
     pub(crate) fn replaceable_bytes(&self, key: &[u8]) -> u64 {
-        self.active.get(key).map_or(0, |held| held_bytes(key, held.as_deref()))
+        self.active.get(key).map_or(0, |held| entry_bytes(key, held.as_deref()))
     }
 
     /// Whether a delete leaves a tombstone.
@@ -92,12 +92,12 @@ impl Memtable {
     }
 
     /// This memtable's key range.
-    pub(crate) fn clip(&self) -> &KeyBounds {
-        &self.clip
+    pub(crate) fn bounds(&self) -> &KeyBounds {
+        &self.bounds
     }
 
     /// The entries in a range, forwards or backwards, including tombstones. The range must be within the
-    /// [clip](Self::clip).
+    /// [bounds](Self::bounds).
     pub(crate) fn range<'a>(
         &'a self,
         lower: &'a [u8],
@@ -123,7 +123,7 @@ impl Memtable {
             self.freeze();
         }
         let generations = self.frozen.iter().map(|layer| Rc::clone(&layer.generation)).collect();
-        Ok(Pinned { generations, slot, clip: self.clip.clone() })
+        Ok(Pinned { generations, slot, bounds: self.bounds.clone() })
     }
 
     /// Like [`pin`](Self::pin) without a limit, for a memtable that is about to be discarded.
@@ -149,12 +149,12 @@ impl Memtable {
             self.freeze();
         }
         self.frozen.iter_mut().for_each(|layer| layer.splits += 1);
-        self.clip.split(key).map(|clip| Memtable {
+        self.bounds.split(key).map(|bounds| Memtable {
             active: Generation::default(),
             frozen: self.frozen.clone(),
             has_tree: self.has_tree,
             tree_splits: self.tree_splits + 1,
-            clip,
+            bounds,
             skips: Skips::default(),
         })
     }
@@ -201,7 +201,7 @@ impl Memtable {
     pub(crate) fn unshare(&mut self) {
         assert_eq!(self.own_frozen(), self.frozen.len(), "the shared generations have been flushed");
         self.tree_splits = 0;
-        self.clip = KeyBounds::default();
+        self.bounds = KeyBounds::default();
     }
 
     /// Number of items and tombstones.
@@ -253,7 +253,7 @@ impl Memtable {
 pub(crate) struct Pinned {
     generations: Vec<Rc<Generation>>,
     slot: Slot,
-    clip: KeyBounds,
+    bounds: KeyBounds,
 }
 
 impl Pinned {
@@ -263,8 +263,8 @@ impl Pinned {
     }
 
     /// The keys that belong to it.
-    pub(crate) fn clip(&self) -> &KeyBounds {
-        &self.clip
+    pub(crate) fn bounds(&self) -> &KeyBounds {
+        &self.bounds
     }
 
     /// Number of changes. A key with changes in several generations counts once for each.
@@ -306,7 +306,7 @@ impl Pinned {
         lower: &'a [u8],
         upper: Option<&'a [u8]>,
     ) -> impl Iterator<Item = (&'a Rc<[u8]>, &'a MemtableEntry)> {
-        let (lower, upper) = self.clip.within(lower, upper);
+        let (lower, upper) = self.bounds.within(lower, upper);
         let generations = self.generations.iter().rev();
         Merge::new(generations.filter_map(|generation| generation.slice(lower, upper)), false)
     }

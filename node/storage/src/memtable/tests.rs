@@ -81,7 +81,7 @@ fn released_generations_fold_into_one_without_tombstones() {
 fn a_pinned_state_shows_only_what_belongs_to_the_memtable() {
     let mut memtable = Memtable::default();
     ["a", "b", "c", "d"].into_iter().for_each(|key| put(&mut memtable, key, key));
-    memtable.clip = KeyBounds { lower: bytes("b"), upper: Some(bytes("d")) };
+    memtable.bounds = KeyBounds { lower: bytes("b"), upper: Some(bytes("d")) };
     let pinned = memtable.pin(Slot(4)).unwrap();
     let keys = |lower: &str, upper: Option<&str>| {
         let items = items(pinned.range(lower.as_bytes(), upper.map(str::as_bytes)));
@@ -101,7 +101,7 @@ fn split_children_share_old_data_and_change_independently() {
     let early = parent.pin(Slot(100)).unwrap();
     delete(&mut parent, "010");
     let [mut left, mut right] = parent.split(b"050");
-    assert!(left.bytes() + right.bytes() <= bytes_before + held_bytes(b"010", None));
+    assert!(left.bytes() + right.bytes() <= bytes_before + entry_bytes(b"010", None));
     assert_eq!((left.len(), left.counts_over(Counts::default()).items), (50, 49));
     drop(early);
     // Writes are never folded into generations that the sibling can see.
@@ -117,7 +117,7 @@ fn split_children_share_old_data_and_change_independently() {
     // Each child is independent once the shared generations are flushed.
     left.flushed(&pinned[0]);
     left.unshare();
-    assert_eq!((left.len(), left.clip().clone()), (0, KeyBounds::default()));
+    assert_eq!((left.len(), left.bounds().clone()), (0, KeyBounds::default()));
     assert_eq!(right.get(b"070"), Some(&Some(bytes("new"))));
 }
 
@@ -232,7 +232,7 @@ proptest! {
             let taken: u64 = memtable
                 .newest_first()
                 .flat_map(|generation| generation.slice(&[], None).expect("a range"))
-                .map(|(key, held)| held_bytes(key.bytes(), held.as_deref()))
+                .map(|(key, held)| entry_bytes(key.bytes(), held.as_deref()))
                 .sum();
             prop_assert_eq!(memtable.bytes(), taken);
         }

@@ -6,7 +6,7 @@ use crate::{
     engine::{ConsistencyPoint, Counts, Damage, Entry, Frozen, LatestImage, Operation},
     error::TooManyFrozen,
     limits::RECENT_ENTRY_OVERHEAD_BYTES,
-    memtable::{Memtable, Pinned, held_bytes},
+    memtable::{Memtable, Pinned, entry_bytes},
     space::{ManifestRow, RootReference},
 };
 use evenkeel_model::{MemberKind, Slot};
@@ -88,7 +88,7 @@ impl Content {
         let each = |operation: &Operation| match operation {
             Operation::Put { key, image } => {
                 let before = self.pending.cost(key).unwrap_or_else(|| self.memtable.replaceable_bytes(key));
-                held_bytes(key, Some(image)).saturating_sub(before)
+                entry_bytes(key, Some(image)).saturating_sub(before)
             }
             Operation::Delete { .. } => 0,
         };
@@ -270,8 +270,8 @@ impl Content {
         is_new
     }
 
-    pub(super) fn rest(&mut self) {
-        self.pending.rest();
+    pub(super) fn shrink(&mut self) {
+        self.pending.shrink();
     }
 }
 
@@ -291,5 +291,5 @@ fn waiting_bytes(operation: &Operation) -> u64 {
 /// Upper bound on an operation's memtable memory.
 pub(crate) fn cost(operation: &Operation) -> u64 {
     let (key, image) = parts(operation);
-    held_bytes(key, image.map(|image| &image[..]))
+    entry_bytes(key, image.map(|image| &image[..]))
 }

@@ -3,7 +3,7 @@
 use super::content::parts;
 use crate::{
     engine::{Entry, LatestImage},
-    memtable::{Memtable, held_bytes},
+    memtable::{Memtable, entry_bytes},
 };
 use evenkeel_model::Slot;
 use std::{
@@ -55,7 +55,7 @@ impl Pending {
         for operation in &entry.operations {
             let (key, image) = parts(operation);
             let keeps = image.is_some() || memtable.keeps_tombstones();
-            let cost = if keeps { held_bytes(key, image.map(|image| &image[..])) } else { 0 };
+            let cost = if keeps { entry_bytes(key, image.map(|image| &image[..])) } else { 0 };
             let newest =
                 PendingKey { image: image.cloned(), slot: entry.slot, entries: 1, cost, replaces: 0 };
             let slot = self.keys.entry(Rc::clone(key));
@@ -97,7 +97,7 @@ impl Pending {
         self.growth += known.get().growth();
     }
 
-    pub(super) fn rest(&mut self) {
+    pub(super) fn shrink(&mut self) {
         self.keys.shrink_to_fit();
     }
 }

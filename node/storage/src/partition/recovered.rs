@@ -93,7 +93,7 @@ impl RecoveredState {
         if entry.lasting {
             self.lasting.retain(|before| before.kind() != entry.kind());
             self.lasting.push(Entry { operations: Operations::new(), ..entry.clone() });
-        } else if !entry.note.is_empty() {
+        } else if !entry.metadata.is_empty() {
             self.recent.push_back((now_ns, entry.clone()));
             self.unshrunk_count += 1;
         }

@@ -298,7 +298,7 @@ impl Tail {
         self.waypoints.forget(frame);
     }
 
-    pub(super) fn rest(&mut self) {
+    pub(super) fn shrink(&mut self) {
         self.entries.shrink_to_fit();
         self.segments.shrink_to_fit();
         self.waypoints.shrink();
@@ -307,5 +307,5 @@ impl Tail {
 
 /// Bytes of an entry in the log, without its header.
 fn entry_bytes(entry: &Entry) -> u64 {
-    payload_bytes(&entry.operations, &entry.note) as u64
+    payload_bytes(&entry.operations, &entry.metadata) as u64
 }

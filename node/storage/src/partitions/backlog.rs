@@ -88,12 +88,12 @@ impl Partitions {
         let (used, budget) = self.flushable_bytes();
         let frozen = self.flushing.as_ref().map_or(0, |flush| flush.bytes);
         let remaining = self.flushing.as_ref().map_or(0, |flush| flush.remaining_bytes());
-        // If the next flush is larger, it needs more headroom than this one frees.
+        // If the next flush is larger, it needs more free memory than this one frees.
         let next = (used.saturating_sub(frozen) as f64 * self.largest_part) as u64;
         let max = self.bytes_max();
         Some(Backlog {
             budget: max,
-            headroom: (max - self.kept(max)).saturating_sub(self.totals.bytes + max / PACED_PART),
+            free_bytes: (max - self.kept(max)).saturating_sub(self.totals.bytes + max / PACED_PART),
             rise: remaining + next.saturating_sub(frozen),
             weight: pace::pressure(used, budget).min(1.0),
         })
@@ -120,7 +120,7 @@ impl Partitions {
     }
 
     /// The bytes that writers may add to rationed partitions before they must wait for a flush.
-    pub(crate) fn room(&self, is_heavy: bool) -> u64 {
+    pub(crate) fn available_bytes(&self, is_heavy: bool) -> u64 {
         let margin = if is_heavy { self.bytes_max() / PACED_PART } else { 0 };
         self.unreserved_bytes().saturating_sub(self.totals.bytes + margin)
     }

@@ -131,8 +131,8 @@ impl Partitions {
 }
 
 impl Replay for Partitions {
-    fn frame(&mut self, run: u64, sequence: u64) {
-        self.history.pass(run, sequence);
+    fn frame(&mut self, session: u64, sequence: u64) {
+        self.history.pass(session, sequence);
     }
 
     fn record(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault> {
@@ -241,11 +241,13 @@ fn replay_entry(
 ) -> Result<(), ReplayFault> {
     let header = &record.header;
     let RecordHeader { slot, ballot, .. } = *header;
-    if header.again && slot <= partition.tail.applied().slot {
+    if header.is_rewrite && slot <= partition.tail.applied().slot {
         // A later record has already shown that the entry is chosen.
         return Ok(());
     }
-    if header.again && partition.tail.position(slot).is_some_and(|known| known.checksum == record.checksum) {
+    if header.is_rewrite
+        && partition.tail.position(slot).is_some_and(|known| known.checksum == record.checksum)
+    {
         partition.accept(ballot, slot);
         partition.tail.moved(slot, at);
         return Ok(());
@@ -264,7 +266,7 @@ fn replay_entry(
     let mut entry = read_entry(record)?;
     partition.accept(ballot, before.slot);
     partition.append(&mut entry, record.checksum, at);
-    if !header.again {
+    if !header.is_rewrite {
         partition.mark_intact();
     }
     Ok(())
@@ -273,10 +275,10 @@ fn replay_entry(
 /// The entry that a record holds.
 pub(crate) fn read_entry(record: &RecordView<'_>) -> Result<Entry, RecordFault> {
     let RecordHeader { slot, ballot, timestamp, lasting, has_kind, .. } = record.header;
-    let (operations, note) = read_payload(record.payload)?;
+    let (operations, metadata) = read_payload(record.payload)?;
     let operations = Operations::from(operations);
-    let note = MetadataBytes::from_slice(note);
-    Ok(Entry { slot, ballot, timestamp, operations, note, lasting, has_kind, chosen: Slot(0) })
+    let metadata = MetadataBytes::from_slice(metadata);
+    Ok(Entry { slot, ballot, timestamp, operations, metadata, lasting, has_kind, chosen: Slot(0) })
 }
 
 fn out_of_place(partition: &Partition, header: &RecordHeader) -> ReplayFault {

@@ -33,8 +33,8 @@ pub struct Batch<D: Disk, R: Runtime> {
     /// Set by [`finish`](Batch::finish).
     is_finished: bool,
     key_lease: Option<Rc<u32>>,
-    /// Its first so many bytes may come from the file's headroom.
-    headroom_bytes: u64,
+    /// Its first so many bytes may come from the file's margin.
+    margin_bytes: u64,
     /// If it only measures: the blocks that it would have written.
     measured_blocks: Option<u64>,
     /// Bytes of unchanged leaves that a flush may still rewrite because their key is old.
@@ -71,7 +71,7 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
             unsynced_bytes: 0,
             is_finished: false,
             key_lease,
-            headroom_bytes: 0,
+            margin_bytes: 0,
             measured_blocks: None,
             rewrite_bytes: 0,
             moved_pages: ExtentSet::new(),
@@ -82,14 +82,14 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         &self.pages
     }
 
-    /// Lets the batch take the file's headroom.
-    pub(crate) fn use_headroom(&mut self) {
-        self.use_headroom_for(u64::MAX);
+    /// Lets the batch take the file's margin.
+    pub(crate) fn use_margin(&mut self) {
+        self.use_margin_for(u64::MAX);
     }
 
     /// The same for its first `bytes` only.
-    pub(crate) fn use_headroom_for(&mut self, bytes: u64) {
-        self.headroom_bytes = bytes;
+    pub(crate) fn use_margin_for(&mut self, bytes: u64) {
+        self.margin_bytes = bytes;
     }
 
     /// Makes the batch count pages instead of writing them. Their references must not be used.
@@ -133,14 +133,14 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
             return Ok(PageReference { extent: Extent { first_block: *measured, blocks }, checksum: 0 });
         }
         let inner = &self.pages.inner;
-        if self.allocated_bytes() + stored_bytes as u64 > self.headroom_bytes {
-            inner.check_headroom(blocks.into()).await?;
+        if self.allocated_bytes() + stored_bytes as u64 > self.margin_bytes {
+            inner.check_margin(blocks.into()).await?;
         }
         let mut take = |extent: Extent| {
             self.blocks.borrow_mut().allocated.insert(extent.into());
         };
         let extent =
-            inner.allocate(blocks, &mut take).await.inspect_err(|_| self.pages.want_run(stored_bytes))?;
+            inner.allocate(blocks, &mut take).await.inspect_err(|_| self.pages.want_extent(stored_bytes))?;
         let stored = self.burst.push(extent, bytes);
         if let Some(cipher) = &inner.cipher {
             cipher.encrypt_extent(extent, stored);

@@ -99,8 +99,9 @@ impl<D: Disk, R: Runtime> Reservation<D, R> {
         finished: &[FinishedBatch<D, R>],
     ) -> Result<Self, SpaceError> {
         let mut reserved = Reservation { inner: Rc::clone(inner), pieces: Vec::new() };
-        let runs = |one: &FinishedBatch<D, R>| one.allocated.run_count() + one.released.run_count();
-        let more = finished.iter().map(runs).sum::<usize>() + 4 * PIECES_MAX;
+        let extent_count =
+            |one: &FinishedBatch<D, R>| one.allocated.extent_count() + one.released.extent_count();
+        let more = finished.iter().map(extent_count).sum::<usize>() + 4 * PIECES_MAX;
         let mut blocks_max = MANIFEST_PIECE_BLOCKS_MAX;
         loop {
             let needed = {

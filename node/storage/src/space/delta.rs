@@ -170,17 +170,17 @@ impl Delta {
             free.insert(self.previous.blocks_total..self.own.blocks_total);
         }
         let pieces = self.own.pieces.iter().map(|piece| piece.extent.into());
-        for run in self.batches.iter().flat_map(|(allocated, _)| allocated.iter()).chain(pieces) {
-            if !free.contains(&run) {
-                return Err(DecodeError { what: "allocated extent", at: 0, found: run.start });
+        for extent in self.batches.iter().flat_map(|(allocated, _)| allocated.iter()).chain(pieces) {
+            if !free.contains(&extent) {
+                return Err(DecodeError { what: "allocated extent", at: 0, found: extent.start });
             }
-            free.remove(run);
+            free.remove(extent);
         }
-        for run in self.batches.iter().flat_map(|(_, released)| released.iter()) {
-            if free.overlaps(&run) {
-                return Err(DecodeError { what: "released extent", at: 0, found: run.start });
+        for extent in self.batches.iter().flat_map(|(_, released)| released.iter()) {
+            if free.overlaps(&extent) {
+                return Err(DecodeError { what: "released extent", at: 0, found: extent.start });
             }
-            free.insert(run);
+            free.insert(extent);
         }
         Ok(())
     }

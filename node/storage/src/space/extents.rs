@@ -23,10 +23,10 @@ use super::{
 };
 use std::ops::Range;
 
-/// Preferred size of the free run to allocate from, so that bursts are contiguous.
-const RUN_BLOCKS: u64 = 64;
-/// A free run of this length fits any page except the leaf of a large item.
-pub(super) const USABLE_RUN_BLOCKS: u64 = 8;
+/// Preferred size of the free extent to allocate from, so that bursts are contiguous.
+const BURST_EXTENT_BLOCKS: u64 = 64;
+/// A free extent of this length fits any page except the leaf of a large item.
+pub(super) const USABLE_EXTENT_BLOCKS: u64 = 8;
 /// Maximum number of blocks freed in one step, so that no step takes long.
 const RECLAIM_BLOCKS: u64 = 64;
 
@@ -52,10 +52,10 @@ pub struct SpaceUsed {
 pub struct Extents {
     blocks_total: u64,
     free: FreeMap,
-    /// The free run from which blocks are allocated sequentially.
-    run: Range<u64>,
-    /// The longest free runs, up to this many blocks, are used only for what fits nowhere else.
-    pub(super) headroom_blocks: u64,
+    /// The free extent from which blocks are allocated sequentially.
+    current: Range<u64>,
+    /// The longest free extents, up to this many blocks, are used only for what fits nowhere else.
+    pub(super) margin_blocks: u64,
     unpublished: ExtentSet,
     /// The free map to persist: the blocks that the next checkpoint does not reference. Only checkpoint commits change
     /// it, so they can encode it in steps while blocks are allocated, abandoned and reclaimed, and the file grows.
@@ -84,15 +84,18 @@ impl Extents {
     /// An allocator for a file of `blocks_total` blocks at checkpoint `durable`.
     pub fn new(blocks_total: u64, free: ExtentSet, durable: u64) -> Self {
         assert!(blocks_total >= HEAD_BLOCKS, "the head is there");
-        assert!(free.first().is_none_or(|run| run.start >= HEAD_BLOCKS), "the head is never free");
-        assert!(free.last().is_none_or(|run| run.end <= blocks_total), "free blocks are within the file");
+        assert!(free.first().is_none_or(|extent| extent.start >= HEAD_BLOCKS), "the head is never free");
+        assert!(
+            free.last().is_none_or(|extent| extent.end <= blocks_total),
+            "free blocks are within the file"
+        );
         Extents {
             blocks_total,
             unreferenced: free.clone(),
             covered_blocks: blocks_total,
             free: FreeMap::new(free),
-            run: 0..0,
-            headroom_blocks: 0,
+            current: 0..0,
+            margin_blocks: 0,
             unpublished: ExtentSet::new(),
             released: Vec::new(),
             committing: None,
@@ -124,25 +127,25 @@ impl Extents {
         self.durable
     }
 
-    /// Allocates after the previous allocation, else in a run that fits a whole burst and is not headroom, else best
-    /// fit. `None` if no free run is long enough.
+    /// Allocates after the previous allocation, else in an extent that fits a whole burst and is outside the margin,
+    /// else best fit. `None` if no free extent is long enough.
     pub fn allocate(&mut self, blocks: u32) -> Option<Extent> {
         assert!(blocks > 0, "an extent has blocks");
         self.reclaim();
         let needed = u64::from(blocks);
-        while self.run.end - self.run.start < needed {
-            self.end_run();
-            if let Some(run) = self.take_run(needed) {
-                self.run = run;
+        while self.current.end - self.current.start < needed {
+            self.end_extent();
+            if let Some(extent) = self.take_extent(needed) {
+                self.current = extent;
             } else if !self.reclaim() {
                 return None;
             }
         }
-        let first_block = self.run.start;
-        self.run.start += needed;
+        let first_block = self.current.start;
+        self.current.start += needed;
         let extent = Extent { first_block, blocks };
         assert!(
-            first_block >= HEAD_BLOCKS && self.run.start <= self.blocks_total,
+            first_block >= HEAD_BLOCKS && self.current.start <= self.blocks_total,
             "{extent} is out of bounds"
         );
         assert!(!self.is_referenced(extent), "{extent} is both free and in use");
@@ -156,46 +159,47 @@ impl Extents {
         start < self.covered_blocks && !self.unreferenced.contains(&(start..end.min(self.covered_blocks)))
     }
 
-    /// Takes the free run for the next allocations, the first of which has `needed` blocks.
+    /// Takes the free extent for the next allocations, the first of which has `needed` blocks.
     ///
-    /// A partition's state is one extent of up to several MiB. If pages took every long run, each state would make the
-    /// file grow, pages would take the rest of that growth too, and the short gaps would never be filled.
-    fn take_run(&mut self, needed: u64) -> Option<Range<u64>> {
-        let spare = self.free.blocks_in_runs_of(RUN_BLOCKS).saturating_sub(self.headroom_blocks);
-        let for_burst = if spare >= RUN_BLOCKS { self.free.take(needed.max(RUN_BLOCKS)) } else { None };
-        let mut run = for_burst.or_else(|| self.free.take(needed))?;
-        let end = run.start + needed.max(spare);
-        if run.end - run.start >= RUN_BLOCKS && end < run.end {
-            self.free.insert(end..run.end);
-            run.end = end;
+    /// A partition's state is one extent of up to several MiB. If pages took every long extent, each state would make
+    /// the file grow, pages would take the rest of that growth too, and the short gaps would never be filled.
+    fn take_extent(&mut self, needed: u64) -> Option<Range<u64>> {
+        let spare = self.free.blocks_in_extents_of(BURST_EXTENT_BLOCKS).saturating_sub(self.margin_blocks);
+        let for_burst =
+            if spare >= BURST_EXTENT_BLOCKS { self.free.take(needed.max(BURST_EXTENT_BLOCKS)) } else { None };
+        let mut extent = for_burst.or_else(|| self.free.take(needed))?;
+        let end = extent.start + needed.max(spare);
+        if extent.end - extent.start >= BURST_EXTENT_BLOCKS && end < extent.end {
+            self.free.insert(end..extent.end);
+            extent.end = end;
         }
-        Some(run)
+        Some(extent)
     }
 
-    /// Free blocks in runs of at least `blocks`. Above 16 it leaves out some runs of less than twice that length.
-    pub(super) fn blocks_in_runs_of(&self, blocks: u64) -> u64 {
-        let current = self.run.end - self.run.start;
-        self.free.blocks_in_runs_of(blocks) + if current >= blocks { current } else { 0 }
+    /// Free blocks in extents of at least `blocks`. Above 16 it leaves out some extents of less than twice that length.
+    pub(super) fn blocks_in_extents_of(&self, blocks: u64) -> u64 {
+        let current = self.current.end - self.current.start;
+        self.free.blocks_in_extents_of(blocks) + if current >= blocks { current } else { 0 }
     }
 
     /// Free blocks that any ordinary page can use.
     pub(super) fn usable_blocks(&self) -> u64 {
-        self.blocks_in_runs_of(USABLE_RUN_BLOCKS)
+        self.blocks_in_extents_of(USABLE_EXTENT_BLOCKS)
     }
 
     /// All free blocks. It ends sequential allocation.
     pub(super) fn free_set(&mut self) -> &ExtentSet {
-        self.end_run();
+        self.end_extent();
         self.free.set()
     }
 
     /// Allocates all free blocks in `range`.
     pub(super) fn allocate_within(&mut self, range: &Range<u64>) -> ExtentSet {
         let mut allocated = ExtentSet::new();
-        while let Some(run) = self.free_set().last_within(range) {
-            self.free.remove(run.clone());
-            self.unpublished.insert(run.clone());
-            allocated.insert(run);
+        while let Some(extent) = self.free_set().last_within(range) {
+            self.free.remove(extent.clone());
+            self.unpublished.insert(extent.clone());
+            allocated.insert(extent);
         }
         allocated
     }
@@ -204,58 +208,58 @@ impl Extents {
         self.unpublished.overlaps(range)
     }
 
-    fn end_run(&mut self) {
-        if !self.run.is_empty() {
-            self.free.insert(std::mem::take(&mut self.run));
+    fn end_extent(&mut self) {
+        if !self.current.is_empty() {
+            self.free.insert(std::mem::take(&mut self.current));
         }
     }
 
-    /// Reserves up to `blocks` of a long run for the next allocations. They cannot be returned.
-    pub(super) fn reserve_run(&mut self, blocks: u64) {
-        self.end_run();
-        self.run = self.free.take_long(1, blocks).unwrap_or_default();
+    /// Reserves up to `blocks` of a long extent for the next allocations. They cannot be returned.
+    pub(super) fn reserve_extent(&mut self, blocks: u64) {
+        self.end_extent();
+        self.current = self.free.take_long(1, blocks).unwrap_or_default();
     }
 
     /// Marks between `min` and `max` adjacent free blocks as returned.
-    pub(super) fn return_run(&mut self, min: u64, max: u64) -> Option<Range<u64>> {
-        self.free.take_long(min, max).inspect(|run| self.returned_blocks += run.end - run.start)
+    pub(super) fn return_extent(&mut self, min: u64, max: u64) -> Option<Range<u64>> {
+        self.free.take_long(min, max).inspect(|extent| self.returned_blocks += extent.end - extent.start)
     }
 
     /// Marks a free part of `range` as returned.
     pub(super) fn return_within(&mut self, range: &Range<u64>) -> Option<Range<u64>> {
-        let run = self.free.set().last_within(range)?;
-        self.free.remove(run.clone());
-        self.returned_blocks += run.end - run.start;
-        Some(run)
+        let extent = self.free.set().last_within(range)?;
+        self.free.remove(extent.clone());
+        self.returned_blocks += extent.end - extent.start;
+        Some(extent)
     }
 
     /// Marks returned blocks as free again.
-    pub(super) fn regain(&mut self, run: Range<u64>) {
-        assert!(run.end - run.start <= self.returned_blocks, "only returned blocks are regained");
-        self.returned_blocks -= run.end - run.start;
-        self.free.insert(run);
+    pub(super) fn regain(&mut self, extent: Range<u64>) {
+        assert!(extent.end - extent.start <= self.returned_blocks, "only returned blocks are regained");
+        self.returned_blocks -= extent.end - extent.start;
+        self.free.insert(extent);
     }
 
     /// Whether `blocks` can certainly be allocated without reclaiming any.
     pub(super) fn surely_fits(&self, blocks: u32) -> bool {
-        self.run.end - self.run.start >= blocks.into() || self.free.surely_fits(blocks.into())
+        self.current.end - self.current.start >= blocks.into() || self.free.surely_fits(blocks.into())
     }
 
     /// Immediately frees unpublished blocks. No write to them may be in flight.
     pub fn abandon(&mut self, unpublished: &ExtentSet) {
-        for run in unpublished.iter() {
-            self.unpublished.remove(run.clone());
-            self.free.insert(run.clone());
-            self.freed.push(run);
+        for extent in unpublished.iter() {
+            self.unpublished.remove(extent.clone());
+            self.free.insert(extent.clone());
+            self.freed.push(extent);
         }
     }
 
     /// Adds these blocks to the next checkpoint.
     pub fn publish(&mut self, blocks: &ExtentSet) {
         self.cover_growth();
-        for run in blocks.iter() {
-            self.unpublished.remove(run.clone());
-            self.unreferenced.remove(run);
+        for extent in blocks.iter() {
+            self.unpublished.remove(extent.clone());
+            self.unreferenced.remove(extent);
         }
     }
 
@@ -281,9 +285,9 @@ impl Extents {
         let sequence = self.durable + 1 + u64::from(self.committing.is_some());
         let last = self.released.pop_if(|last| last.origin == origin);
         let mut released = last.unwrap_or(Released { origin, sequence, blocks: ExtentSet::new() });
-        for run in blocks.iter() {
-            self.unreferenced.insert(run.clone());
-            released.blocks.insert(run);
+        for extent in blocks.iter() {
+            self.unreferenced.insert(extent.clone());
+            released.blocks.insert(extent);
         }
         self.released.push(released);
     }
@@ -320,19 +324,19 @@ impl Extents {
         let mut left = RECLAIM_BLOCKS;
         while left > 0
             && let Some(released) = self.pins.unreachable()
-            && let Some(mut run) = released.blocks.first()
+            && let Some(mut extent) = released.blocks.first()
         {
-            let blocks = left.min(run.end - run.start);
-            run.end = run.start + blocks;
-            released.blocks.remove(run.clone());
+            let blocks = left.min(extent.end - extent.start);
+            extent.end = extent.start + blocks;
+            released.blocks.remove(extent.clone());
             left -= blocks;
             self.pinned_blocks -= blocks;
             if matches!(released.origin, Origin::Dropped(_)) {
                 self.dropped_blocks -= blocks;
                 self.surplus_blocks += blocks;
             }
-            self.free.insert(run.clone());
-            self.freed.push(run);
+            self.free.insert(extent.clone());
+            self.freed.push(extent);
         }
         left < RECLAIM_BLOCKS
     }
@@ -344,7 +348,7 @@ impl Extents {
 
     /// Numbers of blocks in each state.
     pub fn used(&self) -> SpaceUsed {
-        let free_blocks = self.free.set().blocks() + (self.run.end - self.run.start);
+        let free_blocks = self.free.set().blocks() + (self.current.end - self.current.start);
         let Extents { pending_blocks, pinned_blocks, returned_blocks, .. } = *self;
         let all = self.blocks_total - HEAD_BLOCKS;
         SpaceUsed {
@@ -357,9 +361,9 @@ impl Extents {
         }
     }
 
-    /// Upper bound on the encoded free map, even after `more` further runs are published or released.
+    /// Upper bound on the encoded free map, even after `more` further extents are published or released.
     pub fn encoded_free_bytes_max(&self, more: usize) -> usize {
-        encoded_bytes_max(self.unreferenced.run_count() + 2 + more, self.blocks_total)
+        encoded_bytes_max(self.unreferenced.extent_count() + 2 + more, self.blocks_total)
     }
 
     /// The in-progress checkpoint's free map: all blocks that its manifest does not reference, within the file's length

@@ -15,7 +15,7 @@ use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime};
 use std::{io, ops::Range, rc::Rc, time::Duration};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
-/// Shorter free runs are kept for reuse: each hole costs the file system an extent.
+/// Shorter free extents are kept for reuse: each hole costs the file system an extent.
 const HOLE_BLOCKS_MIN: u64 = 4;
 /// Maximum number of holes punched or filled at once. Together they are at most one growth step.
 const HOLES_PER_STEP: usize = 64;
@@ -44,10 +44,10 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         let holes = self.inner.disk.holes(FileId::Pages).await?;
         let space = &mut *self.inner.space.borrow_mut();
         for bytes in holes {
-            while let Some(run) =
+            while let Some(range) =
                 space.extents.return_within(&(bytes.start / BLOCK..bytes.end.div_ceil(BLOCK)))
             {
-                space.holes.map.insert(run);
+                space.holes.map.insert(range);
             }
         }
         Ok(())
@@ -121,9 +121,9 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             inner.evict_freed();
             inner.runtime.yield_if_due().await;
         }
-        let runs = self.take_surplus();
+        let ranges = self.take_surplus();
         let began_ns = inner.runtime.now_ns();
-        if !runs.is_empty() && self.punch(runs).await {
+        if !ranges.is_empty() && self.punch(ranges).await {
             let took_ns = inner.runtime.now_ns().saturating_sub(began_ns);
             return Some(inner.background.charge_time(IoClass::Punch, took_ns));
         }
@@ -132,8 +132,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         (extents.dropped_blocks > 0).then_some(PINNED_POLL)
     }
 
-    /// Takes the next runs to punch. The headroom and at least one growth step stay free, so that checkpoints work on a
-    /// full disk.
+    /// Takes the next extents to punch. The margin and at least one growth step stay free, so that checkpoints work on
+    /// a full disk.
     fn take_surplus(&self) -> Vec<Range<u64>> {
         let step = self.step_blocks();
         let extents = &mut self.inner.space.borrow_mut().extents;
@@ -142,26 +142,26 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         }
         let SpaceUsed { free_blocks, used_blocks, .. } = extents.used();
         let kept = free_blocks.saturating_sub(extents.surplus_blocks).min(used_blocks / SPARE_PART).max(step);
-        extents.reserve_run(step);
+        extents.reserve_extent(step);
         let mut blocks = free_blocks.saturating_sub(kept).min(step);
-        if extents.headroom_blocks > 0 {
-            blocks = blocks.min(extents.usable_blocks().saturating_sub(extents.headroom_blocks));
+        if extents.margin_blocks > 0 {
+            blocks = blocks.min(extents.usable_blocks().saturating_sub(extents.margin_blocks));
         }
-        let runs = take_runs(blocks, |max| extents.return_run(HOLE_BLOCKS_MIN, max));
+        let ranges = take_ranges(blocks, |max| extents.return_extent(HOLE_BLOCKS_MIN, max));
         let taken = free_blocks - extents.used().free_blocks;
         // It stays above zero until a step finds nothing, so that a restart continues the work.
         extents.surplus_blocks = extents.surplus_blocks.saturating_sub(taken).max(1);
-        runs
+        ranges
     }
 
     /// Returns whether it succeeded. A failure loses nothing, so it does not stop the page file.
-    async fn punch(&self, runs: Vec<Range<u64>>) -> bool {
-        let punched = self.inner.disk.punch_holes(FileId::Pages, &byte_ranges(&runs)).await;
+    async fn punch(&self, ranges: Vec<Range<u64>>) -> bool {
+        let punched = self.inner.disk.punch_holes(FileId::Pages, &byte_ranges(&ranges)).await;
         let space = &mut *self.inner.space.borrow_mut();
-        for run in runs {
+        for range in ranges {
             match &punched {
-                Err(error) if error.source.kind == io::ErrorKind::Unsupported => space.extents.regain(run),
-                _ => space.holes.map.insert(run),
+                Err(error) if error.source.kind == io::ErrorKind::Unsupported => space.extents.regain(range),
+                _ => space.holes.map.insert(range),
             }
         }
         punched.is_ok()
@@ -172,31 +172,32 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Makes some holes of at least `blocks` free again. Returns whether there were any.
     pub(super) async fn fill_holes(self: &Rc<Self>, blocks: u64) -> Result<bool, DiskError> {
         let wanted = blocks.max(self.config.step_bytes / BLOCK);
-        let runs = take_runs(wanted, |max| self.space.borrow_mut().holes.map.take_long(blocks, max));
-        if runs.is_empty() {
+        let ranges = take_ranges(wanted, |max| self.space.borrow_mut().holes.map.take_long(blocks, max));
+        if ranges.is_empty() {
             return Ok(false);
         }
-        let filled = match self.disk.fill_holes(FileId::Pages, &byte_ranges(&runs), &*self.background).await {
+        let filled = match self.disk.fill_holes(FileId::Pages, &byte_ranges(&ranges), &*self.background).await
+        {
             Ok(()) => self.sync().await,
             failed => failed,
         };
         let space = &mut *self.space.borrow_mut();
-        for run in runs {
+        for range in ranges {
             match filled {
-                Ok(()) => space.extents.regain(run),
-                Err(_) => space.holes.map.insert(run),
+                Ok(()) => space.extents.regain(range),
+                Err(_) => space.holes.map.insert(range),
             }
         }
         filled.map(|()| true)
     }
 }
 
-/// Collects one step's runs, of at most `blocks` together. `take` gets the number of blocks left.
-fn take_runs(mut blocks: u64, mut take: impl FnMut(u64) -> Option<Range<u64>>) -> Vec<Range<u64>> {
-    let next = || take(blocks).inspect(|run| blocks -= run.end - run.start);
+/// Collects one step's extents, of at most `blocks` together. `take` gets the number of blocks left.
+fn take_ranges(mut blocks: u64, mut take: impl FnMut(u64) -> Option<Range<u64>>) -> Vec<Range<u64>> {
+    let next = || take(blocks).inspect(|range| blocks -= range.end - range.start);
     std::iter::from_fn(next).take(HOLES_PER_STEP).collect()
 }
 
-fn byte_ranges(runs: &[Range<u64>]) -> Vec<Range<u64>> {
-    runs.iter().map(|run| run.start * BLOCK..run.end * BLOCK).collect()
+fn byte_ranges(ranges: &[Range<u64>]) -> Vec<Range<u64>> {
+    ranges.iter().map(|range| range.start * BLOCK..range.end * BLOCK).collect()
 }

@@ -3,7 +3,7 @@
 //! ```text
 //! offset  bytes  field
 //!      0      4  magic                0x45_4B_43_54, "TCKE" on disk
-//!      4      4  format version       2; 3 if there are losses; 4 with runs and memo, which every start adds; 5 if a
+//!      4      4  format version       2; 3 if there are losses; 4 with sessions and memo, added by every start; 5 if a
 //!                                    partition keeps only its log; 6 with bookmarks; 7 for a delta
 //!      8      8  sequence             of the checkpoint
 //!     16      8  blocks total         length of the page file
@@ -38,14 +38,14 @@
 //!                160   4    bytes; the rest of the blocks is zero
 //!                164   4    oldest key id; 0: plain
 //!                168      meta
-//!                runs and memo, from version 4 on
-//!                  0   4  run count
+//!                sessions and memo, from version 4 on
+//!                  0   4  session count
 //!                  4   4  memo bytes
-//!                  8      runs of the log, oldest first: of each 8 bytes for its number, its first frame and its
-//!                         last one, which is the first one too as long as the run has no end
+//!                  8      sessions of the log, oldest first: of each 8 bytes for its number, its first frame and its
+//!                         last one, which is the first one too as long as the session has no end
 //!                         memo: what the owner of the shard wants to find again
 //!                bookmarks, from version 6 on
-//!                free runs: their number, then of each the distance from the end of the one before
+//!                free extents: their number, then of each the distance from the end of the one before
 //!                and the length, as variable integers of 7 bits a byte
 //!                zeros
 //! ```
@@ -62,7 +62,7 @@ use super::{
     free::ExtentSet,
     superblock::read_reference,
 };
-use crate::history::{History, Run};
+use crate::history::{History, Session};
 use crate::limits::{MEMO_BYTES_MAX, META_BYTES_MAX};
 use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, Slot, Timestamp};
 use std::rc::Rc;
@@ -73,8 +73,8 @@ pub const MANIFEST_MAGIC: u32 = 0x454B_4354;
 pub const MANIFEST_VERSION: u32 = 2;
 /// Adds data loss flags.
 const MANIFEST_VERSION_OF_LOSS: u32 = 3;
-/// Adds the WAL's run history. Every checkpoint since its introduction includes it.
-const MANIFEST_VERSION_OF_RUNS: u32 = 4;
+/// Adds the WAL's session history. Every checkpoint since its introduction includes it.
+const MANIFEST_VERSION_OF_SESSIONS: u32 = 4;
 /// Adds log replicas.
 const MANIFEST_VERSION_OF_LOGS: u32 = 5;
 /// Adds bookmarks.
@@ -171,7 +171,7 @@ pub struct Manifest {
     pub log_frame: u64,
     /// Records were lost, possibly including entire partitions.
     pub may_lack_replicas: bool,
-    /// The runs that have written the WAL.
+    /// The sessions that have written the WAL.
     pub history: History,
     /// The caller's shard-level memo.
     pub memo: Rc<[u8]>,
@@ -245,8 +245,8 @@ impl Manifest {
                 encoded.version = encoded.version.max(row.version());
                 row.encode(encoded.tail());
             }
-            None if encoded.version >= MANIFEST_VERSION_OF_RUNS => {
-                encode_runs(&self.history, &self.memo, encoded.tail());
+            None if encoded.version >= MANIFEST_VERSION_OF_SESSIONS => {
+                encode_sessions(&self.history, &self.memo, encoded.tail());
                 self.bookmarks.iter().for_each(|bookmarks| bookmarks.encode(encoded.tail()));
             }
             None => {}
@@ -272,7 +272,7 @@ impl Manifest {
             return MANIFEST_VERSION_OF_BOOKMARKS;
         }
         if !self.history.0.is_empty() || !self.memo.is_empty() {
-            return MANIFEST_VERSION_OF_RUNS;
+            return MANIFEST_VERSION_OF_SESSIONS;
         }
         if self.may_lack_replicas { MANIFEST_VERSION_OF_LOSS } else { MANIFEST_VERSION }
     }
@@ -324,8 +324,11 @@ impl Manifest {
             }
             partitions.push(partition);
         }
-        let (history, memo) =
-            if version >= MANIFEST_VERSION_OF_RUNS { decode_runs(reader)? } else { Default::default() };
+        let (history, memo) = if version >= MANIFEST_VERSION_OF_SESSIONS {
+            decode_sessions(reader)?
+        } else {
+            Default::default()
+        };
         let bookmarks =
             (version >= MANIFEST_VERSION_OF_BOOKMARKS).then(|| Bookmarks::decode(reader)).transpose()?;
         let may_lack_replicas = flags & FLAG_INCOMPLETE != 0;
@@ -450,31 +453,31 @@ impl ManifestRow {
     }
 }
 
-fn encode_runs(history: &History, memo: &[u8], bytes: &mut Vec<u8>) {
+fn encode_sessions(history: &History, memo: &[u8], bytes: &mut Vec<u8>) {
     let count = u32::try_from(history.0.len()).expect("few runs are remembered");
     let memo_bytes = u32::try_from(memo.len()).expect("memos are limited where they come in");
     bytes.extend(count.to_le_bytes());
     bytes.extend(memo_bytes.to_le_bytes());
-    for Run { id, first, last } in &history.0 {
+    for Session { id, first, last } in &history.0 {
         [id, first, last].into_iter().for_each(|field| bytes.extend(field.to_le_bytes()));
     }
     bytes.extend(memo);
 }
 
-fn decode_runs(reader: &mut Reader<'_>) -> Result<(History, Rc<[u8]>), DecodeError> {
+fn decode_sessions(reader: &mut Reader<'_>) -> Result<(History, Rc<[u8]>), DecodeError> {
     let count = reader.u32("run count")?;
     let memo_bytes = reader.u32("memo bytes")? as usize;
     if memo_bytes > MEMO_BYTES_MAX {
         return Err(reader.fault("memo bytes", memo_bytes as u64));
     }
-    let mut runs = Vec::new();
+    let mut sessions = Vec::new();
     for _ in 0..count {
         let id = reader.u64("run")?;
         let first = reader.u64("first frame")?;
         let last = reader.u64("last frame")?;
-        runs.push(Run { id, first, last });
+        sessions.push(Session { id, first, last });
     }
-    Ok((History(runs), Rc::from(reader.take(memo_bytes, "memo")?)))
+    Ok((History(sessions), Rc::from(reader.take(memo_bytes, "memo")?)))
 }
 
 pub(super) fn encode_page(page: PageReference, bytes: &mut Vec<u8>) {

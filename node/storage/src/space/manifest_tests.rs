@@ -41,7 +41,7 @@ fn partition(id: u64, meta: &[u8], root: bool) -> ManifestRow {
     }
 }
 
-/// An allocator with a commit in progress and three free runs.
+/// An allocator with a commit in progress and three free extents.
 fn extents() -> Extents {
     let mut free = ExtentSet::new();
     for run in [100..110, 300..700, 4000..BLOCKS] {
@@ -136,8 +136,9 @@ fn a_partition_that_keeps_only_its_log_makes_version_5_with_a_flag() {
 #[test]
 fn runs_and_memo_follow_the_partitions_in_version_4() {
     let before = manifest().encode(7, &extents());
-    let runs = vec![Run { id: 0x0102_0304, first: 1, last: 8 }, Run { id: 0x0506_0708, first: 9, last: 9 }];
-    let with_history = Manifest { history: History(runs), memo: Rc::from(*b"memo"), ..manifest() };
+    let sessions =
+        vec![Session { id: 0x0102_0304, first: 1, last: 8 }, Session { id: 0x0506_0708, first: 9, last: 9 }];
+    let with_history = Manifest { history: History(sessions), memo: Rc::from(*b"memo"), ..manifest() };
     let bytes = with_history.encode(7, &extents());
     assert_eq!(Manifest::decode(&bytes, 7, BLOCKS).unwrap().manifest, with_history);
     let golden = "0200000004000000\
@@ -188,7 +189,7 @@ prop_compose! {
         partitions in prop::collection::vec((0u64..3000, prop::collection::vec(any::<u8>(), 0..40), any::<[bool; 3]>()), 0..12),
         log_frame in any::<u64>(),
         may_lack_replicas in any::<bool>(),
-        runs in prop::collection::vec(any::<[u64; 3]>(), 0..4),
+        sessions in prop::collection::vec(any::<[u64; 3]>(), 0..4),
         memo in prop::collection::vec(any::<u8>(), 0..40),
     ) -> Manifest {
         let by_id: std::collections::BTreeMap<_, _> = partitions
@@ -198,8 +199,8 @@ prop_compose! {
                 (id, ManifestRow { is_damaged, kind, ..partition(id, &meta, root) })
             })
             .collect();
-        let runs = runs.into_iter().map(|[id, first, last]| Run { id, first, last }).collect();
-        let history = History(runs);
+        let sessions = sessions.into_iter().map(|[id, first, last]| Session { id, first, last }).collect();
+        let history = History(sessions);
         let memo = Rc::from(memo);
         Manifest { log_frame, may_lack_replicas, history, memo, bookmarks: None, partitions: by_id.into_values().collect() }
     }

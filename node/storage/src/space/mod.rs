@@ -22,9 +22,9 @@ mod commit;
 mod delta;
 pub mod extents;
 mod free;
-mod headroom;
 mod holes;
 pub mod manifest;
+mod margin;
 mod open;
 pub mod pages;
 mod pins;
@@ -51,7 +51,7 @@ use std::{fmt, rc::Rc};
 /// Blocks at the head of the page file that are reserved for the superblock.
 pub const HEAD_BLOCKS: u64 = 64;
 
-/// A run of blocks of the page file.
+/// A contiguous range of blocks of the page file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Extent {
     /// The first block, counted from the beginning of the file.

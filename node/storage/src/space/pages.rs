@@ -129,9 +129,9 @@ pub(super) struct Space {
     has_failed_to_grow: bool,
     /// The file system has reported less than a step of free space, and the file has not grown since.
     pub(super) is_file_system_full: bool,
-    pub(super) is_restoring_headroom: bool,
-    /// The longest extent that has fitted no free run; 0 if there is none.
-    pub(super) wanted_run_blocks: u64,
+    pub(super) is_restoring_margin: bool,
+    /// The longest extent that has fitted no free extent; 0 if there is none.
+    pub(super) wanted_extent_blocks: u64,
     /// Background tasks start no further step.
     pub(super) is_closed: bool,
 }
@@ -162,8 +162,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             syncing: None,
             has_failed_to_grow: false,
             is_file_system_full: false,
-            is_restoring_headroom: false,
-            wanted_run_blocks: 0,
+            is_restoring_margin: false,
+            wanted_extent_blocks: 0,
             is_closed: false,
         };
         let cache = PageCache::new(disk.clone(), config.cache_bytes).with_cipher(cipher.clone());
@@ -527,8 +527,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Removes pages from the cache whose blocks are free.
     pub(super) fn evict_freed(&self) {
-        for run in self.space.borrow_mut().extents.take_freed() {
-            self.cache.forget(run);
+        for extent in self.space.borrow_mut().extents.take_freed() {
+            self.cache.forget(extent);
         }
     }
 
@@ -542,7 +542,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         if wanted {
             self.grow(1);
         }
-        self.restore_headroom();
+        self.restore_margin();
     }
 
     /// Whether more free blocks can probably be had from the file system.
@@ -587,7 +587,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded if self.check().is_ok() => self.full(),
             _ => self.fail(error),
         };
-        // As a last resort, short holes may join free blocks to a run that is long enough.
+        // As a last resort, short holes may join free blocks to an extent that is long enough.
         if self.fill_holes(if can_extend { blocks } else { 1 }).await.map_err(failed)? {
             return Ok(());
         }

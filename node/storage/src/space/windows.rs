@@ -1,15 +1,15 @@
-//! Finds and fences *windows*: ranges of blocks that become one free run once their pages are moved.
+//! Finds and fences *windows*: ranges of blocks that become one free extent once their pages are moved.
 
 use super::{
     Extent, ExtentSet,
-    extents::USABLE_RUN_BLOCKS,
+    extents::USABLE_EXTENT_BLOCKS,
     pages::{Inner, Pages},
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
 use std::{ops::Range, rc::Rc};
 
-/// The free runs that one search looks at.
-const SEARCHED_RUNS: usize = 2048;
+/// The free extents that one search looks at.
+const SEARCHED_EXTENTS: usize = 2048;
 
 /// Keeps the free blocks of a window from being allocated, until it is dropped.
 pub(crate) struct Fence<D: Disk, R: Runtime> {
@@ -18,19 +18,19 @@ pub(crate) struct Fence<D: Disk, R: Runtime> {
 }
 
 impl<D: Disk, R: Runtime> Pages<D, R> {
-    /// Records that the free runs are too short for an extent of `bytes`.
-    pub(crate) fn want_run(&self, bytes: usize) {
-        let wanted = &mut self.inner.space.borrow_mut().wanted_run_blocks;
+    /// Records that the free extents are too short for an extent of `bytes`.
+    pub(crate) fn want_extent(&self, bytes: usize) {
+        let wanted = &mut self.inner.space.borrow_mut().wanted_extent_blocks;
         *wanted = (*wanted).max(bytes.div_ceil(BLOCK_BYTES) as u64);
     }
 
-    /// The longest such extent, unless any usable run would fit it.
-    pub(crate) fn wanted_run_blocks(&self) -> Option<u64> {
-        Some(self.inner.space.borrow().wanted_run_blocks).filter(|&blocks| blocks > USABLE_RUN_BLOCKS)
+    /// The longest such extent, unless any usable extent would fit it.
+    pub(crate) fn wanted_extent_blocks(&self) -> Option<u64> {
+        Some(self.inner.space.borrow().wanted_extent_blocks).filter(|&blocks| blocks > USABLE_EXTENT_BLOCKS)
     }
 
-    pub(crate) fn clear_wanted_run(&self) {
-        self.inner.space.borrow_mut().wanted_run_blocks = 0;
+    pub(crate) fn clear_wanted_extent(&self) {
+        self.inner.space.borrow_mut().wanted_extent_blocks = 0;
     }
 
     /// Searches from block `from` for the window of `blocks` with the fewest pages to move. It is not free already, and has
@@ -43,27 +43,28 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
                 immovable.insert(extent.into());
             }
         }
-        let runs: Vec<_> = space.extents.free_set().iter_from(from).take(SEARCHED_RUNS).collect();
+        let ranges: Vec<_> = space.extents.free_set().iter_from(from).take(SEARCHED_EXTENTS).collect();
         let mut best: Option<(u64, Range<u64>)> = None;
         let mut end = 0;
         let mut free_blocks = 0;
-        for run in &runs {
-            let window = run.start..run.start + blocks;
-            while let Some(next) = runs.get(end).filter(|next| next.start < window.end) {
+        for range in &ranges {
+            let window = range.start..range.start + blocks;
+            while let Some(next) = ranges.get(end).filter(|next| next.start < window.end) {
                 end += 1;
                 free_blocks += next.end - next.start;
             }
-            let inside = free_blocks - runs[end - 1].end.saturating_sub(window.end);
+            let inside = free_blocks - ranges[end - 1].end.saturating_sub(window.end);
             let is_movable = window.end <= space.extents.blocks_total()
                 && !immovable.overlaps(&window)
                 && !space.extents.has_unpublished(&window);
             if is_movable && inside < blocks && best.as_ref().is_none_or(|(most, _)| inside > *most) {
                 best = Some((inside, window));
             }
-            free_blocks -= run.end - run.start;
+            free_blocks -= range.end - range.start;
         }
         // A window that cannot be cleared is not found again at once.
-        let searched_end = if runs.len() == SEARCHED_RUNS { runs[SEARCHED_RUNS - 1].end } else { 0 };
+        let searched_end =
+            if ranges.len() == SEARCHED_EXTENTS { ranges[SEARCHED_EXTENTS - 1].end } else { 0 };
         let window = best.map(|(_, window)| window);
         let next = window.as_ref().map_or(searched_end, |window| window.end);
         (window, next)

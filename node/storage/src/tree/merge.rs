@@ -6,7 +6,7 @@ use super::pages::{TreeError, inner_page, leaf_page};
 use super::read_ahead::ReadAhead;
 use super::subtree::Subtree;
 use crate::{
-    memtable::{self, MemtableEntry, held_bytes},
+    memtable::{self, MemtableEntry, entry_bytes},
     pace::Pacer,
     space::{Access, Batch, PageReference, Pages, RootReference},
     tree::leaf::LeafView,
@@ -22,7 +22,7 @@ const LEAVES_PER_PACE_CHECK: usize = 32;
 const REPACKED_PART: usize = 4;
 
 /// Applies `changes` to the tree at `root` and returns the new tree; `None` if nothing is left. Pages that
-/// are no longer part of it are released. `passed` is called for each change when its leaf is in memory.
+/// are no longer part of it are released. `on_change_flushed` is called for each change when its leaf is in memory.
 pub(crate) async fn merge<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     batch: &mut Batch<D, R>,
@@ -30,12 +30,12 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
     root: Option<RootReference>,
     changes: &memtable::Pinned,
     pace: &Pacer<D, R>,
-    passed: &dyn Fn(),
+    on_change_flushed: &dyn Fn(),
 ) -> Result<Option<RootReference>, TreeError> {
     let key_id = batch.key_id();
     let mut builder = Builder::new(batch, layout);
     let Some(root) = root else {
-        add_all(&mut builder, changes.range(&[], None), pace, passed).await?;
+        add_all(&mut builder, changes.range(&[], None), pace, on_change_flushed).await?;
         return Ok(builder.finish().await?);
     };
     assert!(!root.has_runs(), "changes are merged into one layer, not into a stack");
@@ -82,7 +82,7 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
         } else {
             let page = ahead.leaf(reference).await?;
             let changes = from_fn(|| pending.next_if(|(key, _)| subtree.ends_after(key)));
-            merge_leaf(&mut builder, &page.view()?, changes.inspect(|_| passed()), pace).await?;
+            merge_leaf(&mut builder, &page.view()?, changes.inspect(|_| on_change_flushed()), pace).await?;
         }
         pace.yield_if_due().await;
     }
@@ -117,14 +117,14 @@ async fn add_all<'a, D: Disk, R: Runtime>(
     builder: &mut Builder<'_, D, R>,
     changes: impl Iterator<Item = (&'a Rc<[u8]>, &'a MemtableEntry)>,
     pace: &Pacer<D, R>,
-    passed: &dyn Fn(),
+    on_change_flushed: &dyn Fn(),
 ) -> Result<(), TreeError> {
     let mut bytes = 0;
     let mut last_key = None;
     for (key, entry) in changes {
         assert!(last_key < Some(key), "a memtable yields each key once, in order");
         last_key = Some(key);
-        passed();
+        on_change_flushed();
         if let Some(image) = entry {
             builder.add(key, image).await?;
         }
@@ -137,7 +137,7 @@ async fn add_all<'a, D: Disk, R: Runtime>(
 
 /// Adds a change to the bytes since the last pace check, and resets them if the next is due.
 fn is_check_due(bytes: &mut u64, key: &[u8], entry: &MemtableEntry) -> bool {
-    *bytes += held_bytes(key, entry.as_deref());
+    *bytes += entry_bytes(key, entry.as_deref());
     if *bytes < BYTES_PER_PACE_CHECK {
         return false;
     }

@@ -49,8 +49,8 @@ pub(crate) use read::{RangeHint, release};
 pub(crate) use routes::Condensed;
 pub use runs::RunLimits;
 pub(crate) use runs::{Flush, Garbage, RewriteBudget, garbage, run_count};
-pub(crate) use split::cut;
-pub(crate) use split_key::{measure, middle};
+pub(crate) use split::split_tree;
+pub(crate) use split_key::{range_bytes, split_key};
 
 use crate::{
     key_prefixes::KeyPrefixes,

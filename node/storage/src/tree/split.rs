@@ -18,14 +18,14 @@ use evenkeel_model::PartitionId;
 #[derive(Debug)]
 pub(crate) struct Pieces {
     /// The tree of each partition; `None` for one without items.
-    pub(crate) of_parts: Vec<Option<RootReference>>,
+    pub(crate) of_children: Vec<Option<RootReference>>,
     /// The ranges between them, owned by no partition.
     pub(crate) unowned: Vec<RootReference>,
 }
 
 /// Splits a tree into the ranges of the given partitions, in key order. Releases the pages on the split paths and syncs
 /// their replacements.
-pub(crate) async fn cut<D: Disk, R: Runtime>(
+pub(crate) async fn split_tree<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     batch: &mut Batch<D, R>,
     limits: Limits,
@@ -36,18 +36,19 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(
     let mut pieces = split_layer(pages, batch, limits, stack.base, false, parts).await?;
     let Some(root) = root.filter(RootReference::has_runs) else { return Ok(pieces) };
     batch.release(root.page.extent);
-    let mut stacks: Vec<_> = pieces.of_parts.drain(..).map(|base| Stack { base, runs: Vec::new() }).collect();
+    let mut stacks: Vec<_> =
+        pieces.of_children.drain(..).map(|base| Stack { base, runs: Vec::new() }).collect();
     for run in stack.runs {
-        let Pieces { of_parts, unowned } =
+        let Pieces { of_children, unowned } =
             split_layer(pages, batch, limits, Some(run.root), true, parts).await?;
-        let count = (of_parts.iter().flatten().count() + unowned.len()) as u64;
-        for (stack, piece) in stacks.iter_mut().zip(of_parts) {
+        let count = (of_children.iter().flatten().count() + unowned.len()) as u64;
+        for (stack, piece) in stacks.iter_mut().zip(of_children) {
             stack.runs.extend(piece.map(|root| Run { root, weight: run.weight / count, ..run }));
         }
         pieces.unowned.extend(unowned);
     }
     for (stack, (partition, _)) in stacks.iter().zip(parts) {
-        pieces.of_parts.push(stack.write(batch, *partition).await?);
+        pieces.of_children.push(stack.write(batch, *partition).await?);
     }
     batch.flush().await?;
     Ok(pieces)
@@ -64,21 +65,21 @@ async fn split_layer<D: Disk, R: Runtime>(
 ) -> Result<Pieces, TreeError> {
     let mut rest = root;
     let mut begins = &[][..];
-    let mut pieces = Pieces { of_parts: Vec::with_capacity(parts.len()), unowned: Vec::new() };
-    for (partition, clip) in parts {
+    let mut pieces = Pieces { of_children: Vec::with_capacity(parts.len()), unowned: Vec::new() };
+    for (partition, bounds) in parts {
         let layout = TreeLayout { partition: *partition, limits, is_run };
-        if *clip.lower != *begins {
-            let [between, after] = split(pages, batch, layout, rest, &clip.lower).await?;
+        if *bounds.lower != *begins {
+            let [between, after] = split(pages, batch, layout, rest, &bounds.lower).await?;
             pieces.unowned.extend(between);
             rest = after;
         }
-        let [piece, after] = match &clip.upper {
+        let [piece, after] = match &bounds.upper {
             Some(upper) => split(pages, batch, layout, rest, upper).await?,
             None => [rest, None],
         };
-        pieces.of_parts.push(piece);
+        pieces.of_children.push(piece);
         rest = after;
-        begins = clip.upper.as_deref().unwrap_or_default();
+        begins = bounds.upper.as_deref().unwrap_or_default();
     }
     pieces.unowned.extend(rest);
     Ok(pieces)

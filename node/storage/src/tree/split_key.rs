@@ -13,7 +13,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 
 /// The bytes of items between two keys of a tree. This reads a path for each of them.
-pub(crate) async fn measure<D: Disk, R: Runtime>(
+pub(crate) async fn range_bytes<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     root: &RootReference,
     lower: &[u8],
@@ -25,16 +25,16 @@ pub(crate) async fn measure<D: Disk, R: Runtime>(
 }
 
 /// The key that halves the bytes of a part of a tree. `None` if there is none with something on both sides.
-pub(crate) async fn middle<D: Disk, R: Runtime>(
+pub(crate) async fn split_key<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     root: &RootReference,
-    clip: &KeyBounds,
+    bounds: &KeyBounds,
 ) -> Result<Option<Vec<u8>>, TreeError> {
     // Runs are a small part, and are spread much like the base.
     let Some(root) = &Stack::read(pages, Some(*root)).await?.base else { return Ok(None) };
     let side = Side { pages, root: Some(*root) };
-    let begin = if clip.lower.is_empty() { 0 } else { sums_before(&side, &clip.lower).await?.bytes };
-    let end = match &clip.upper {
+    let begin = if bounds.lower.is_empty() { 0 } else { sums_before(&side, &bounds.lower).await?.bytes };
+    let end = match &bounds.upper {
         Some(upper) => sums_before(&side, upper).await?.bytes,
         None => root.item_bytes,
     };

@@ -261,7 +261,7 @@ fn a_split_gives_each_child_its_items_and_leaks_no_page() {
         let root = world.root;
         let roots = world.runtime.block_on(&world.disk, async {
             let mut batch = pages.batch();
-            let pieces = cut(pages, &mut batch, world.layout.limits, root, &parts).await.unwrap();
+            let pieces = split_tree(pages, &mut batch, world.layout.limits, root, &parts).await.unwrap();
             for piece in &pieces.unowned {
                 assert_eq!(release(pages, &mut batch, piece).await, 0);
             }
@@ -270,14 +270,14 @@ fn a_split_gives_each_child_its_items_and_leaks_no_page() {
                 id: *id,
                 ..manifest(*root).partitions.remove(0)
             };
-            let partitions = parts.iter().zip(&pieces.of_parts).map(row).collect();
+            let partitions = parts.iter().zip(&pieces.of_children).map(row).collect();
             let manifest = Manifest { partitions, ..Manifest::default() };
             pages.commit_checkpoint(&manifest, &mut vec![finished]).await.unwrap();
-            pieces.of_parts
+            pieces.of_children
         });
         let mut blocks = 0;
-        for ((_, clip), root) in parts.iter().zip(roots) {
-            let (lower, upper) = clip.within(&[], None);
+        for ((_, bounds), root) in parts.iter().zip(roots) {
+            let (lower, upper) = bounds.within(&[], None);
             let is_inside = |key: &[u8]| key >= lower && upper.is_none_or(|upper| key < upper);
             let items: Vec<_> = world.model.iter().filter(|(key, _)| is_inside(key)).collect();
             assert_eq!(root.map_or(0, |root| root.item_count), items.len() as u64);

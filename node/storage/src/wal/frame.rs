@@ -4,14 +4,14 @@
 //! offset  bytes  field
 //!      0      4  magic                0x45_4B_57_46, "FWKE" on disk
 //!      4      2  format version       9; 2 to 8 are read too
-//!      6      2  flags                bit 0: first frame of a run; bit 1: the same in the middle of a segment; others 0
+//!      6      2  flags                bit 0: first frame of a session; bit 1: the same within a segment; others 0
 //!      8      4  key id               0: plain; otherwise each block ends in a seal, with this key or a later one
 //!     12      4  shard
 //!     16     16  cluster
-//!     32      8  run                  drawn at random by each start
+//!     32      8  session              drawn at random by each start
 //!     40      4  segment              position of the segment in the log's order, never used twice
 //!     44      4  frame bytes          all of the frame, a multiple of 4096
-//!     48      8  frame sequence       rises by one from frame to frame, over runs too
+//!     48      8  frame sequence       rises by one from frame to frame, over sessions too
 //!     56      8  durable              highest sequence known durable when this frame was built
 //!     64     16  previous checksum    of the frame with the sequence before; 0 before the first
 //!     80      4  records bytes        behind the header; the rest of the frame is zero
@@ -25,9 +25,9 @@
 //!    128         records
 //! ```
 //!
-//! All integers are little-endian. The checksum uses a [`seed`] derived from run and segment, so a stale frame in a
-//! recycled file is never mistaken for a current one. A later version may change everything except magic, version, run,
-//! segment, frame bytes and checksum, which distinguish an unsupported frame from a torn one.
+//! All integers are little-endian. The checksum uses a [`seed`] derived from session and segment, so a stale frame in a
+//! recycled file is never mistaken for a current one. A later version may change everything except magic, version,
+//! session, segment, frame bytes and checksum, which distinguish an unsupported frame from a torn one.
 //!
 //! A WAL keeps its format version until explicitly upgraded, so that the previous release can still open it.
 
@@ -64,9 +64,9 @@ pub const PACKED_ROWS_FROM: u16 = 7;
 pub const COMPACT_ITEMS_FROM: u16 = 8;
 /// The first version with the messages and stored states that let a cluster recover from full disks. Frames are unchanged.
 pub const DISK_SPACE_FROM: u16 = 9;
-/// Flag of the first frame of a run.
-pub const FLAG_RUN_START: u16 = 1;
-/// Flag of the first frame of a run that resumes the segment of the run before.
+/// Flag of the first frame of a session.
+pub const FLAG_SESSION_START: u16 = 1;
+/// Flag of the first frame of a session that resumes the segment of the session before.
 const FLAG_RESUMES: u16 = 2;
 
 pub(crate) const CHECKSUM_AT: usize = 112;
@@ -77,16 +77,16 @@ const _: () = assert!(FRAME_HEADER_BYTES < BLOCK_BYTES && BLOCK_BYTES.is_multipl
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
     pub version: u16,
-    /// First frame of a run: it chains to the last intact frame found by recovery.
-    pub run_start: bool,
-    /// Whether a run starts with this frame in the middle of a segment.
+    /// First frame of a session: it chains to the last intact frame found by recovery.
+    pub session_start: bool,
+    /// Whether a session starts with this frame in the middle of a segment.
     pub resumes: bool,
     /// The oldest data key of its blocks; 0 if they are not encrypted.
     pub key_id: u32,
     pub shard: u32,
     pub cluster: ClusterId,
-    /// The run id, chosen randomly at each start.
-    pub run: u64,
+    /// The session id, chosen randomly at each start.
+    pub session: u64,
     /// The segment sequence.
     pub segment: u32,
     /// Bytes of the frame, padding included.
@@ -124,8 +124,8 @@ pub enum FrameFault {
 }
 
 /// The seed of a frame's checksum.
-pub fn seed(run: u64, segment: u32) -> u64 {
-    run ^ u64::from(segment).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(17)
+pub fn seed(session: u64, segment: u32) -> u64 {
+    session ^ u64::from(segment).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(17)
 }
 
 /// Writes the header into `frame` and returns the frame's checksum. `frame` is exactly as long as the
@@ -145,12 +145,13 @@ pub(crate) fn seal_with(cipher: Option<&Cipher>, header: &FrameHeader, frame: &m
     );
     put(frame, 0, FRAME_MAGIC.to_le_bytes());
     put(frame, 4, header.version.to_le_bytes());
-    let flags = (u16::from(header.run_start) * FLAG_RUN_START) | (u16::from(header.resumes) * FLAG_RESUMES);
+    let flags =
+        (u16::from(header.session_start) * FLAG_SESSION_START) | (u16::from(header.resumes) * FLAG_RESUMES);
     put(frame, 6, flags.to_le_bytes());
     put(frame, 8, header.key_id.to_le_bytes());
     put(frame, 12, header.shard.to_le_bytes());
     put(frame, 16, header.cluster.0.to_le_bytes());
-    put(frame, 32, header.run.to_le_bytes());
+    put(frame, 32, header.session.to_le_bytes());
     put(frame, 40, header.segment.to_le_bytes());
     put(frame, 44, header.frame_bytes.to_le_bytes());
     put(frame, 48, header.sequence.to_le_bytes());
@@ -167,7 +168,7 @@ pub(crate) fn seal_with(cipher: Option<&Cipher>, header: &FrameHeader, frame: &m
     if let Some(cipher) = cipher {
         cipher.encrypt_blocks(header.segment, header.offset.into(), FRAME_HEADER_BYTES, frame);
     }
-    let checksum = xxh3_128_with_seed(frame, seed(header.run, header.segment));
+    let checksum = xxh3_128_with_seed(frame, seed(header.session, header.segment));
     put(frame, CHECKSUM_AT, checksum.to_le_bytes());
     checksum
 }
@@ -192,7 +193,7 @@ pub(crate) fn records<'a>(
 pub struct Claim {
     /// Bytes of the whole frame.
     pub frame_bytes: usize,
-    pub run: u64,
+    pub session: u64,
     pub segment: u32,
     /// The frame sequence.
     pub sequence: u64,
@@ -212,7 +213,7 @@ pub fn claim(block: &[u8], frame_bytes_max: usize) -> Option<Claim> {
         frame_bytes != 0 && frame_bytes.is_multiple_of(BLOCK_BYTES) && frame_bytes <= frame_bytes_max;
     possible.then(|| Claim {
         frame_bytes,
-        run: u64_at(block, 32),
+        session: u64_at(block, 32),
         segment: u32_at(block, 40),
         sequence: u64_at(block, 48),
         durable: u64_at(block, 56),
@@ -227,7 +228,7 @@ pub fn open(frame: &[u8]) -> Result<(FrameHeader, u128), FrameFault> {
         return Err(FrameFault::Absent);
     }
     let expected = u128_at(frame, CHECKSUM_AT);
-    let found = checksum(frame, seed(claimed.run, claimed.segment));
+    let found = checksum(frame, seed(claimed.session, claimed.segment));
     if expected != found {
         return Err(FrameFault::Broken { expected, found });
     }
@@ -239,7 +240,7 @@ pub fn open(frame: &[u8]) -> Result<(FrameHeader, u128), FrameFault> {
         (BlockLayout::of(key_id != 0).content_bytes(frame.len()) - FRAME_HEADER_BYTES) as u64;
     for (what, value, known) in [
         ("format version", u64::from(version), u64::from(version.clamp(FRAME_VERSION_MIN, FRAME_VERSION))),
-        ("flag", u64::from(flags & !(FLAG_RUN_START | FLAG_RESUMES)), 0),
+        ("flag", u64::from(flags & !(FLAG_SESSION_START | FLAG_RESUMES)), 0),
         ("records length", u64::from(records_bytes), u64::from(records_bytes).min(records_bytes_max)),
     ] {
         if value != known {
@@ -248,12 +249,12 @@ pub fn open(frame: &[u8]) -> Result<(FrameHeader, u128), FrameFault> {
     }
     let header = FrameHeader {
         version,
-        run_start: flags & FLAG_RUN_START != 0,
+        session_start: flags & FLAG_SESSION_START != 0,
         resumes: flags & FLAG_RESUMES != 0,
         key_id,
         shard: u32_at(frame, 12),
         cluster: ClusterId(u128_at(frame, 16)),
-        run: claimed.run,
+        session: claimed.session,
         segment: claimed.segment,
         frame_bytes: u32_at(frame, 44),
         sequence: claimed.sequence,
@@ -296,12 +297,12 @@ mod tests {
     fn header(frame_bytes: u32) -> FrameHeader {
         FrameHeader {
             version: FRAME_VERSION,
-            run_start: true,
+            session_start: true,
             resumes: false,
             key_id: 0,
             shard: 0x0102,
             cluster: ClusterId(0x000102030405060708090A0B0C0D0E0F),
-            run: 0x1112131415161718,
+            session: 0x1112131415161718,
             segment: 0x21222324,
             frame_bytes,
             sequence: 0x3132333435363738,
@@ -373,7 +374,7 @@ mod tests {
             let mut frame = vec![0; BLOCK_BYTES];
             seal(&header(4096), &mut frame);
             frame[at] = value;
-            let checksum = checksum(&frame, seed(header(4096).run, header(4096).segment));
+            let checksum = checksum(&frame, seed(header(4096).session, header(4096).segment));
             put(&mut frame, CHECKSUM_AT, checksum.to_le_bytes());
             assert!(
                 matches!(open(&frame), Err(FrameFault::Unsupported { what: found, .. }) if found == what)
@@ -382,9 +383,9 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_of_another_run_or_segment_has_another_checksum() {
+    fn a_frame_of_another_session_or_segment_has_another_checksum() {
         let sums = [(1, 1), (1, 2), (2, 1), (2, 2)]
-            .map(|(run, segment)| checksum(&[0; BLOCK_BYTES], seed(run, segment)));
+            .map(|(session, segment)| checksum(&[0; BLOCK_BYTES], seed(session, segment)));
         for (index, sum) in sums.iter().enumerate() {
             assert!(!sums[..index].contains(sum));
         }

@@ -108,13 +108,13 @@ pub(crate) struct Log<D: Disk> {
     previous: u128,
     /// The `durable` field of the last frame submitted.
     covered: u64,
-    /// The last frame that must be covered: one with records, or the first of the run.
+    /// The last frame that must be covered: one with records, or the first of the session.
     to_cover: u64,
     quiet_since_ns: u64,
     /// Buffer and location of the empty frame, while it is the last frame.
     empty: Option<D::Buffer>,
     empty_location: Option<WriteLocation>,
-    run_started: bool,
+    session_started: bool,
     /// Whether a frame is needed to announce released segments.
     release_wanted: bool,
     /// The last checkpoint known durable.
@@ -163,7 +163,7 @@ impl<D: Disk> Log<D> {
             to_cover: last,
             quiet_since_ns: 0,
             empty_location: None,
-            run_started: false,
+            session_started: false,
             release_wanted: false,
             checkpoint,
             unpins: VecDeque::new(),
@@ -369,7 +369,8 @@ impl<D: Disk> Log<D> {
         Some(self.seal(location, frame.buffer, frame.used, frame.records))
     }
 
-    /// The next empty frame: the first frame of the run, one that covers the last frame, or the last empty frame again.
+    /// The next empty frame: the first frame of the session, one that covers the last frame, or the last empty frame
+    /// again.
     fn next_empty(&mut self, now_ns: u64) -> Option<Write<D::Buffer>> {
         if self.in_flight() > 0 {
             return None;
@@ -377,11 +378,11 @@ impl<D: Disk> Log<D> {
         assert!(self.queue.is_empty(), "records go before an empty frame");
         assert!(self.flights.iter().all(Option::is_none));
         let uncovered = self.covered < self.to_cover;
-        let is_urgent = !self.run_started || self.release_wanted || (self.closing && uncovered);
+        let is_urgent = !self.session_started || self.release_wanted || (self.closing && uncovered);
         if !is_urgent && (self.closing || now_ns < self.idle_at_ns()) {
             return None;
         }
-        if self.run_started && !uncovered && !self.release_wanted {
+        if self.session_started && !uncovered && !self.release_wanted {
             let location = self.empty_location?;
             let buffer = self.empty.take().expect("the empty frame is not being written");
             self.flights[0] = Some(InFlightFrame::Rewrite);
@@ -390,7 +391,7 @@ impl<D: Disk> Log<D> {
         }
         let location = self.ring.allocate(self.sequence_next, BLOCK_BYTES)?;
         self.empty_location = Some(location);
-        if !self.run_started {
+        if !self.session_started {
             self.to_cover = self.sequence_next;
         }
         let buffer = self.empty.take().expect("the empty frame is not being written");
@@ -419,12 +420,12 @@ impl<D: Disk> Log<D> {
         buffer[used..bytes].fill(0);
         let header = FrameHeader {
             version: self.versions.present(),
-            run_start: !self.run_started && location.offset == 0,
-            resumes: !self.run_started && location.offset > 0,
+            session_start: !self.session_started && location.offset == 0,
+            resumes: !self.session_started && location.offset > 0,
             key_id: self.identity.cipher.as_ref().map_or(0, |cipher| cipher.keys.current_id()),
             shard: self.identity.shard.0.into(),
             cluster: self.identity.cluster,
-            run: self.identity.run,
+            session: self.identity.session,
             segment: location.segment,
             frame_bytes: u32::try_from(bytes).expect("frames are at most a few MiB"),
             sequence,
@@ -445,7 +446,7 @@ impl<D: Disk> Log<D> {
         self.records.trim(self.ring.index().first().unwrap_or(0));
         self.previous = frame::seal_with(self.identity.cipher.as_deref(), &header, &mut buffer[..bytes]);
         self.covered = header.durable;
-        self.run_started = true;
+        self.session_started = true;
         self.sequence_next += 1;
         self.flights[lane] = Some(InFlightFrame::Frame { sequence, records });
         self.statistics.frames += 1;
@@ -568,9 +569,9 @@ impl<D: Disk> Log<D> {
         self.sequence_next + self.queue.len() as u64 - 1
     }
 
-    /// This run's random id.
-    pub(crate) fn run(&self) -> u64 {
-        self.identity.run
+    /// This session's random id.
+    pub(crate) fn session(&self) -> u64 {
+        self.identity.session
     }
 
     /// Whether frames wait to be written.

@@ -48,12 +48,12 @@ mod tests {
     fn segment(version: u16) -> Vec<u8> {
         let header = frame::FrameHeader {
             version,
-            run_start: true,
+            session_start: true,
             resumes: false,
             key_id: 0,
             shard: 0,
             cluster: ClusterId(1),
-            run: 2,
+            session: 2,
             segment: 3,
             frame_bytes: 2 * BLOCK_BYTES as u32,
             sequence: 4,

@@ -1,22 +1,22 @@
 //! WAL recovery: replays the records, finds the end, and detects loss of acknowledged data.
 //!
-//! Frames are chained by sequence and previous checksum, across segments and runs (a run lasts from one start to the
-//! next). Replay follows the chain from the oldest live segment. If frame N is next and the chain ends in checksum C,
-//! it takes the first of:
+//! Frames are chained by sequence and previous checksum, across segments and sessions (a session lasts from one start
+//! to the next). Replay follows the chain from the oldest live segment. If frame N is next and the chain ends in
+//! checksum C, it takes the first of:
 //!
-//! 1. the first frame of a *later run* with N and C: an earlier recovery truncated here, so any other frame N was never
-//!    acknowledged;
-//! 2. an intact frame at N's expected offset, with the same segment and the same or a resuming run;
-//! 3. the first frame of a later segment of the same run with N and C.
+//! 1. the first frame of a *later session* with N and C: an earlier recovery truncated here, so any other frame N was
+//!    never acknowledged;
+//! 2. an intact frame at N's expected offset, with the same segment and the same or a resuming session;
+//! 3. the first frame of a later segment of the same session with N and C.
 //!
 //! Otherwise the WAL ends before N, or N is corrupt. N is *corrupt* if any intact frame outside the chain has `durable`
-//! ≥ N, proving that N was acknowledged. A frame of the chain's own run counts at any offset, since a misdirected write
-//! may have put it over N. Stale frames, from a recycled file or an earlier truncation, never qualify: their `durable`
-//! precedes the chain's end.
+//! ≥ N, proving that N was acknowledged. A frame of the chain's own session counts at any offset, since a misdirected
+//! write may have put it over N. Stale frames, from a recycled file or an earlier truncation, never qualify: their
+//! `durable` precedes the chain's end.
 //!
 //! Without such evidence, N and later frames, at most [`WRITES_IN_FLIGHT_MAX`](crate::limits::WRITES_IN_FLIGHT_MAX),
-//! were never acknowledged. They are truncated, and the next run writes N in a new segment. That frame confirms the
-//! truncation; until it is durable, nothing is written after or over the truncated frames. A run that cannot get a
+//! were never acknowledged. They are truncated, and the next session writes N in a new segment. That frame confirms the
+//! truncation; until it is durable, nothing is written after or over the truncated frames. A session that cannot get a
 //! segment *resumes* the last one and overwrites the torn frame.
 //!
 //! Each frame records the oldest live segment. The value only increases and is correct when written, so the newest
@@ -56,7 +56,7 @@ pub(crate) struct RecoveredWal {
     pub(crate) live: Vec<LiveSegment>,
     /// Files that may be overwritten at once.
     pub(crate) free: Vec<FileId>,
-    /// Files that may be overwritten once the first frame of this run is durable.
+    /// Files that may be overwritten once the first frame of this session is durable.
     pub(crate) leaving: Vec<FileId>,
     pub(crate) segment_next: u32,
     /// A file number that is not in use.
@@ -74,17 +74,18 @@ pub(crate) struct RecoveredWal {
     pub(crate) index: FrameIndex,
     /// Lost acknowledged frames; empty unless the WAL was [salvaged](super::salvage).
     pub(crate) gaps: Vec<Gap>,
-    /// The end of the last live segment, if a run may resume there.
+    /// The end of the last live segment, if a session may resume there.
     pub(crate) end: Option<End>,
     /// A file in `leaving` that holds only a frame of the unacknowledged tail.
     pub(crate) torn_file: Option<FileId>,
 }
 
-/// Where a run can resume the last segment.
+/// Where a session can resume the last segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct End {
     pub(crate) offset: u64,
-    /// The resuming run's incarnation: the segment sequence plus the runs that have resumed it, including this one.
+    /// The resuming session's incarnation: the segment sequence plus the sessions that have resumed it, including this
+    /// one.
     pub(crate) incarnation: u32,
 }
 
@@ -127,7 +128,7 @@ pub(crate) struct RecordLocation {
 /// Receives WAL records in order.
 pub(crate) trait Replay {
     /// Called for each frame, before its records.
-    fn frame(&mut self, run: u64, sequence: u64);
+    fn frame(&mut self, session: u64, sequence: u64);
 
     /// Replays one record. Fails if it is unsupported or inconsistent.
     fn record(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault>;
@@ -165,8 +166,8 @@ struct Head {
 #[derive(Clone, Copy, Debug)]
 struct Position {
     head: Head,
-    /// The run of the last frame.
-    run: u64,
+    /// The session of the last frame.
+    session: u64,
     offset: u64,
     /// The next frame's sequence.
     sequence: u64,
@@ -342,7 +343,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         };
         let mut at = Position {
             head: start,
-            run: start.header.run,
+            session: start.header.session,
             offset: 0,
             sequence: start.header.sequence,
             previous: start.header.previous,
@@ -350,9 +351,9 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         found.live.push(start.segment());
         let mut oldest = 0;
         loop {
-            // A later run has priority. A frame at the expected offset may be from a tail that an earlier recovery
+            // A later session has priority. A frame at the expected offset may be from a tail that an earlier recovery
             // discarded, and following it would lose everything that was written since.
-            if let Some(head) = self.next_run(&at) {
+            if let Some(head) = self.next_session(&at) {
                 at.enter(head);
                 found.live.push(head.segment());
             } else if let Some((header, checksum)) = self.next_frame(&at).await? {
@@ -389,7 +390,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         let Some(&newest) = self.heads.last() else { return Ok(None) };
         let mut at = Position {
             head: newest,
-            run: newest.header.run,
+            session: newest.header.session,
             offset: 0,
             sequence: newest.header.sequence,
             previous: newest.header.previous,
@@ -425,15 +426,15 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         })
     }
 
-    /// The newest run that an earlier start began at this point of the chain.
-    fn next_run(&self, at: &Position) -> Option<Head> {
-        self.heads.iter().rev().find(|head| head.header.run_start && self.leads_to(at, head)).copied()
+    /// The newest session that an earlier start began at this point of the chain.
+    fn next_session(&self, at: &Position) -> Option<Head> {
+        self.heads.iter().rev().find(|head| head.header.session_start && self.leads_to(at, head)).copied()
     }
 
-    /// The next segment of the same run.
+    /// The next segment of the same session.
     fn next_segment(&self, at: &Position) -> Option<Head> {
-        let same_run = |head: &&Head| !head.header.run_start && head.header.run == at.run;
-        self.heads.iter().filter(same_run).find(|head| self.leads_to(at, head)).copied()
+        let same_session = |head: &&Head| !head.header.session_start && head.header.session == at.session;
+        self.heads.iter().filter(same_session).find(|head| self.leads_to(at, head)).copied()
     }
 
     /// Whether the chain continues with the segment of `head`.
@@ -454,7 +455,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             return Ok(None);
         }
         let Ok((header, checksum)) = self.frame(at.head.file, at.offset).await? else { return Ok(None) };
-        let belongs = (header.run == at.run || header.resumes)
+        let belongs = (header.session == at.session || header.resumes)
             && header.segment == at.head.header.segment
             && self.follows(at, &header);
         if !belongs {
@@ -471,7 +472,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         header: &FrameHeader,
         replay: &mut impl Replay,
     ) -> Result<(), OpenError> {
-        replay.frame(header.run, header.sequence);
+        replay.frame(header.session, header.sequence);
         self.incarnation = self.incarnation.max(header.segment) + u32::from(header.resumes);
         let offset = u64::from(header.offset);
         let bytes = self.reader.piece(file, offset, header.frame_bytes as usize).await?;
@@ -523,7 +524,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             found,
         };
         // A later start found a chain that this replay has not reached, so frames have been lost since.
-        let newer = |head: &&Head| head.header.run_start && head.header.segment > at.head.header.segment;
+        let newer = |head: &&Head| head.header.session_start && head.header.segment > at.head.header.segment;
         if let Some(head) = self.heads.iter().find(newer) {
             let file = head.file;
             let sequence = head.header.sequence;
@@ -539,7 +540,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             .collect();
         let unread = self.possibly_newer(at, unread).await?;
         let behind = self.scan_past_end(at.sequence, Some(at), &unread).await?;
-        if behind.intact > 0 && self.runtime.mutant_enabled(mutants::CUT_TAKEN_FOR_DAMAGE) {
+        if behind.intact > 0 && self.runtime.mutant_enabled(mutants::TORN_TAIL_TAKEN_FOR_DAMAGE) {
             return Err(corrupt("a cut that is taken for damage".to_owned()));
         }
         let torn_tail = TornTail {
@@ -583,12 +584,12 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
     ) -> Result<u64, OpenError> {
         let step = BLOCK_BYTES as u64;
         let Some(claim) = claim else { return Ok(step) };
-        let same_run = end.is_some_and(|at| claim.run == at.run);
+        let same_session = end.is_some_and(|at| claim.session == at.session);
         let in_place = u64::from(claim.offset) == offset;
         // Writes in flight can complete in any order, so an intact later frame proves nothing by itself. It is evidence
         // only if it was written after the missing one was durable.
-        let is_tail = in_place && same_run && claim.sequence >= sequence;
-        let is_evidence = claim.durable >= sequence && (in_place || same_run);
+        let is_tail = in_place && same_session && claim.sequence >= sequence;
+        let is_evidence = claim.durable >= sequence && (in_place || same_session);
         if !is_tail && !is_evidence {
             return Ok(step);
         }
@@ -599,7 +600,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         let same = header.cluster == self.identity.cluster
             && header.node == self.identity.node
             && header.shard == u32::from(self.identity.shard.0);
-        if same && header.durable >= sequence && !self.runtime.mutant_enabled(mutants::DURABLE_MARK_IGNORED) {
+        if same && header.durable >= sequence && !self.runtime.mutant_enabled(mutants::DURABLE_FRAME_IGNORED)
+        {
             let (broken, broken_at) = end.map_or((file, 0), |at| (at.head.file, at.offset));
             return Err(OpenError::Corrupt {
                 file: broken,
@@ -623,7 +625,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             }
             let head = self.heads.iter().find(|head| head.file == file);
             match head {
-                // Another crash before this run's first frame must find the same tail, and decide in the same way.
+                // Another crash before this session's first frame must find the same tail, and decide in the same way.
                 Some(head) if head.header.segment >= oldest => found.leaving.push(file),
                 _ => found.free.push(file),
             }
@@ -648,13 +650,13 @@ impl Head {
 impl Position {
     fn enter(&mut self, head: Head) {
         self.head = head;
-        self.run = head.header.run;
+        self.session = head.header.session;
         self.offset = 0;
     }
 
     fn pass(&mut self, header: &FrameHeader, checksum: u128) {
         self.offset += u64::from(header.frame_bytes);
-        self.run = header.run;
+        self.session = header.session;
         self.sequence += 1;
         self.previous = checksum;
     }
@@ -667,7 +669,7 @@ pub struct TornTail {
     pub file: FileId,
     /// Its offset in the file.
     pub offset: u64,
-    /// Its sequence; the next run writes this sequence again.
+    /// Its sequence; the next session writes this sequence again.
     pub frame_sequence: u64,
     /// Intact frames after it, also unacknowledged.
     pub frames_intact: u64,
@@ -680,6 +682,6 @@ pub(crate) struct Identity {
     pub(crate) node: NodeId,
     pub(crate) shard: ShardId,
     /// Chosen randomly at each start.
-    pub(crate) run: u64,
+    pub(crate) session: u64,
     pub(crate) cipher: Option<Rc<Cipher>>,
 }

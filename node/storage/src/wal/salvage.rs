@@ -2,14 +2,15 @@
 //!
 //! Whereas [`recovery`](super::recovery) stops at a corrupt frame, salvage first scans every block of every file. Each
 //! segment is assigned the file with most of its frames. Released segments are ignored, which excludes stale frames in
-//! recycled files. The segments are then replayed in order. A frame is void if a later run starts at or before its
+//! recycled files. The segments are then replayed in order. A frame is void if a later session starts at or before its
 //! sequence.
 //!
 //! Frames missing between two others, or up to the highest `durable` of any intact frame, were acknowledged and are
 //! reported as gaps. A corrupt frame loses no records if all relevant header fields still show that it was empty.
 //! Frames missing after everything known durable are a normal torn tail.
 //!
-//! The next run starts above the lost sequences, so none is reused and the gap is found again while its segments exist.
+//! The next session starts above the lost sequences, so none is reused and the gap is found again while its segments
+//! exist.
 
 use super::frame;
 use super::frame::{FRAME_MAGIC, FrameHeader};
@@ -173,7 +174,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             walk.miss(oldest.first.sequence - 1);
         }
         for (index, scan) in log.iter().enumerate() {
-            let later = log[index..].iter().filter(|later| later.first.run != scan.first.run);
+            let later = log[index..].iter().filter(|later| later.first.session != scan.first.session);
             let superseded_from = later.map(|later| later.first.sequence).min().unwrap_or(u64::MAX);
             if !self.replay_frames(scan, superseded_from, durable, &mut walk).await? {
                 break;
@@ -259,8 +260,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
                 walk.miss(header.sequence - 1);
             }
             self.replay_frame(file, &header, walk.replay).await?;
-            // Another run may have resumed the segment.
-            first.run = header.run;
+            // Another session may have resumed the segment.
+            first.session = header.session;
             walk.found.frames += 1;
             walk.found.version = header.version;
             walk.found.bytes += u64::from(header.frame_bytes);
@@ -276,7 +277,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
 /// Whether a corrupt block was the empty frame with this sequence. All relevant header fields must agree.
 fn is_empty_frame(block: &[u8], of: &FrameHeader, offset: u64, sequence: u64) -> bool {
     u32_at(block, 0) == FRAME_MAGIC
-        && (u64_at(block, 32), u32_at(block, 40)) == (of.run, of.segment)
+        && (u64_at(block, 32), u32_at(block, 40)) == (of.session, of.segment)
         && (u32_at(block, 44), u64_at(block, 48)) == (BLOCK_BYTES as u32, sequence)
         && (u32_at(block, 80), u32_at(block, 84)) == (0, 0)
         && u64::from(u32_at(block, 88)) == offset

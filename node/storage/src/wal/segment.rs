@@ -65,13 +65,13 @@ pub(crate) struct SegmentRing {
     released: Vec<FileId>,
     recycled: u64,
     next_file: NextFile,
-    /// Whether this run has had all its spare files at some point.
+    /// Whether this session has had all its spare files at some point.
     was_ready: bool,
     held: Option<RetainedSegments>,
     retains: bool,
     /// The newest segment that must not be retained, or 0.
     unretained: u32,
-    /// Bytes of all frames so far; an estimate for those of earlier runs.
+    /// Bytes of all frames so far; an estimate for those of earlier sessions.
     written: u64,
 }
 

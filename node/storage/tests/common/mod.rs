@@ -56,15 +56,15 @@ pub fn config() -> EngineConfig {
             idle_frame_every: Duration::from_secs(1),
             keys: KEYS.with_borrow(Clone::clone),
         },
-        table_bytes_max: 1 << 30,
+        memtable_bytes_max: 1 << 30,
         pages: PageSettings {
             step_bytes: 66 * 4096,
             bytes_max: 1 << 30,
             cache_bytes: 64 * 1024,
             limits: Limits::SMALL,
         },
-        notes_ns: 1_000,
-        shrink_noted: |_| (),
+        metadata_ns: 1_000,
+        shrink_recent: |_| (),
         held_log_bytes: 0,
     }
 }

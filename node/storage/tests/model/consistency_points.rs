@@ -18,7 +18,7 @@ impl World {
     /// Sets a consistency point at the applied slot.
     pub fn set_consistency_point(&mut self, id: PartitionId) {
         let Some(generation) = self.newest.get(&id).map(|partition| partition.generation) else { return };
-        if self.engine().trees().mark(id, &self.state(id)).is_err() {
+        if self.engine().trees().set_consistency_point(id, &self.state(id)).is_err() {
             self.coverage.points_skipped += 1;
             return;
         }
@@ -33,8 +33,10 @@ impl World {
         let engine = self.engine();
         let ended = |(id, (generation, point)): (&PartitionId, &(_, ConsistencyPoint))| {
             let same_generation = engine.generation(*id) == Some(*generation);
-            let last =
-                engine.trees().last_mark(*id).filter(|last| same_generation && last.slot == point.slot)?;
+            let last = engine
+                .trees()
+                .last_consistency_point(*id)
+                .filter(|last| same_generation && last.slot == point.slot)?;
             Some((*id, *point, last))
         };
         let ended: Vec<_> = self.consistency_points.iter().filter_map(ended).collect();

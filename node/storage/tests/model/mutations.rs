@@ -10,8 +10,8 @@ use evenkeel_host::{BLOCK_BYTES, FileId, Mutant, memory::TestRuntime};
 use evenkeel_model::PartitionId;
 use evenkeel_storage::OpenError;
 use evenkeel_storage::mutants::{
-    ACKNOWLEDGED_UNFLUSHED, CHAIN_IGNORED, CLIP_FORGOTTEN, DURABLE_MARK_IGNORED, FOLD_INTERRUPTED,
-    GAP_IGNORED, INSTALLED_UNCOMMITTED, KEY_NOT_IN_FILTER, MARK_OVERRUN, ONE_PAIR, PAGE_UNCHECKED,
+    ACKNOWLEDGED_UNFLUSHED, CHAIN_IGNORED, CLIP_FORGOTTEN, CONSISTENCY_POINT_OVERRUN, DURABLE_FRAME_IGNORED,
+    FOLD_INTERRUPTED, GAP_IGNORED, INSTALLED_UNCOMMITTED, KEY_NOT_IN_FILTER, ONE_PAIR, PAGE_UNCHECKED,
     REMOVAL_OMITTED, REPLAY_STARTS_LATE, RUN_LEFT_OUT, RUNS_REORDERED, SPLIT_RECORD_IGNORED,
     SUPERBLOCK_FIRST, TOMBSTONE_DROPPED,
 };
@@ -28,10 +28,10 @@ const NO_CREATION: &str = "expected the creation of partition";
 /// Each mutant, a part of the message of its violation, and the operation that its runs favour.
 static MUTANTS: [([Mutant; 1], &str, Option<Step>); 15] = [
     ([ACKNOWLEDGED_UNFLUSHED], NO_PREFIX, None),
-    ([DURABLE_MARK_IGNORED], SILENT_LOSS, None),
+    ([DURABLE_FRAME_IGNORED], SILENT_LOSS, None),
     ([SUPERBLOCK_FIRST], "expected a manifest chunk", None),
     ([PAGE_UNCHECKED], SILENT_LOSS, None),
-    ([MARK_OVERRUN], "after a merge, and was", Some(flush_past_a_consistency_point)),
+    ([CONSISTENCY_POINT_OVERRUN], "after a merge, and was", Some(flush_past_a_consistency_point)),
     ([INSTALLED_UNCOMMITTED], NO_PREFIX, Some(World::install)),
     ([GAP_IGNORED], "is taken for whole", None),
     ([CLIP_FORGOTTEN], "is not what was appended", Some(split_and_read)),

@@ -41,7 +41,7 @@ impl World {
         };
         self.coverage.splits += 1;
         self.coverage.splits_of_children +=
-            u64::from(engine.trees().unsplit().iter().any(|unsplit| unsplit.parts.len() > 2));
+            u64::from(engine.trees().pending_tree_splits().iter().any(|unsplit| unsplit.parts.len() > 2));
         self.applied.remove(&parent);
         self.applied.extend(children.each_ref().map(|(id, child)| (*id, child.last_slot)));
         // Until the physical split, their counts are estimates.
@@ -52,9 +52,9 @@ impl World {
 
     /// Starts all pending physical splits in the background.
     pub fn split_trees(&mut self) {
-        for PendingTreeSplit { parent, parts } in self.engine().trees().unsplit() {
+        for PendingTreeSplit { parent, parts } in self.engine().trees().pending_tree_splits() {
             let states: Vec<Rc<[u8]>> = parts.into_iter().map(|part| Rc::from(self.state(part))).collect();
-            let splitting = self.engine().trees().cut(parent, &states);
+            let splitting = self.engine().trees().split_tree(parent, &states);
             let cuts = Rc::clone(&self.cuts);
             let fault_profile = self.fault_profile;
             self.runtime.spawn(async move {

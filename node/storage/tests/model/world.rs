@@ -94,7 +94,7 @@ fn configured(random: &mut Random) -> EngineConfig {
     config.wal.wal_bytes_max = 7 * config.wal.segment_bytes;
     config.pages.cache_bytes = 16 * 1024;
     config.wal.writes_in_flight_max = if random.once_in(8) { 1 } else { 2 };
-    config.table_bytes_max = if random.once_in(3) { 12_000 } else { 200_000 };
+    config.memtable_bytes_max = if random.once_in(3) { 12_000 } else { 200_000 };
     config
 }
 
@@ -188,10 +188,10 @@ impl World {
             }
         };
         self.checkpointed.extend(&recovery.flushed_partitions);
-        self.coverage.cuts += u64::from(recovery.cut.is_some());
+        self.coverage.cuts += u64::from(recovery.torn_tail.is_some());
         self.coverage.cuts_with_whole_frames +=
-            u64::from(recovery.cut.as_ref().is_some_and(|cut| cut.frames_intact > 0));
-        self.coverage.splits_found += u64::from(!engine.trees().unsplit().is_empty());
+            u64::from(recovery.torn_tail.as_ref().is_some_and(|cut| cut.frames_intact > 0));
+        self.coverage.splits_found += u64::from(!engine.trees().pending_tree_splits().is_empty());
         let found = match found(&self.runtime, &self.disk, &engine, &recovery) {
             Ok(found) => found,
             Err(ReadError::Tree(error)) => {
@@ -220,7 +220,7 @@ impl World {
                 self.facts.len(),
                 lesser.map(|(count, _)| count),
                 lives.collect::<Vec<_>>(),
-                recovery.cut,
+                recovery.torn_tail,
                 self.disk.damage(),
             )));
         };

@@ -374,7 +374,7 @@ impl Client {
 
 /// The replicas listed in the catalogue, full replicas first.
 fn listed(replicas: &Replicas) -> Vec<ReplicaLocation> {
-    let copies = replicas.copies().len();
+    let copies = replicas.storage_replicas().len();
     let kind = |at: usize| if at < copies { MemberKind::Storage } else { MemberKind::Log };
     let targets = replicas.targets().iter().enumerate();
     targets.map(|(at, target)| (target.clone(), kind(at))).collect()

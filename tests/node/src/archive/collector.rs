@@ -27,7 +27,7 @@ fn open(runtime: &TestRuntime, disk: &MemoryDisk) -> (TestEngine, Recovery) {
         frames_queued_max: 1000,
         ..WalConfig::new(8 << 20, 256 << 20)
     };
-    open_engine(runtime, disk, EngineConfig { wal, notes_ns: 0, ..small_engine(place(0), 64 << 20) })
+    open_engine(runtime, disk, EngineConfig { wal, metadata_ns: 0, ..small_engine(place(0), 64 << 20) })
 }
 
 /// The description that a shard would persist for each partition.
@@ -101,12 +101,12 @@ impl World {
     /// Appends an entry in a slot, which may replace others.
     fn append(&mut self, id: PartitionId, slot: Slot) {
         let before = self.engine.position(id, Slot(slot.0 - 1)).unwrap();
-        let note = vec![self.random.below(256) as u8; self.random.below(300) as usize];
+        let metadata = vec![self.random.below(256) as u8; self.random.below(300) as usize];
         let entry = Entry {
             slot,
             ballot: Ballot { round: self.random.below(99), replica: 1 },
             timestamp: Timestamp(self.random.below(1 << 60)),
-            note: MetadataBytes::from_vec(note),
+            metadata: MetadataBytes::from_vec(metadata),
             chosen: self.engine.applied(id).slot,
             ..Entry::default()
         };

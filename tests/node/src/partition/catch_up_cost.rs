@@ -187,7 +187,7 @@ fn within_the_wal_bytes_sent_and_read_follow_the_puts_missed() {
 fn the_wal_serves_a_catch_up_after_its_owners_have_flushed_and_restarted() {
     let mut cluster = Cluster::new(3, 0, |engine, core| {
         small_wal(engine, core);
-        (engine.wal.wal_bytes_max, engine.table_bytes_max) = (8 << 20, 256 << 10);
+        (engine.wal.wal_bytes_max, engine.memtable_bytes_max) = (8 << 20, 256 << 10);
         core.read_back_bytes = 1 << 20;
     });
     cluster.write(0..400, KIB, 16);

@@ -66,8 +66,8 @@ fn a_change_has_the_attributes_that_the_view_and_the_indexes_need() {
 #[test]
 fn a_stream_or_an_index_adds_little_to_a_log_record() {
     let bytes = |view, index| {
-        let Entry { operations, note, .. } = &overwrite(view, index, "a");
-        record_bytes(Payload { operations, note, shares_images: true }.bytes()) as f64
+        let Entry { operations, metadata, .. } = &overwrite(view, index, "a");
+        record_bytes(Payload { operations, metadata, shares_images: true }.bytes()) as f64
     };
     let plain = bytes(None, None);
     for (view, index, ratio_max) in [

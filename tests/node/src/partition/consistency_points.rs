@@ -5,7 +5,7 @@ use evenkeel_storage::ConsistencyPoint;
 
 /// The consistency point of all members' last flushes, if it is the same.
 pub fn common_point(world: &World) -> Option<ConsistencyPoint> {
-    let marks = [0, 1, 2].map(|core| world.partition(core).report().mark);
+    let marks = [0, 1, 2].map(|core| world.partition(core).report().point);
     let first =
         marks[0].filter(|first| marks.iter().all(|mark| mark.is_some_and(|mark| mark.slot == first.slot)))?;
     assert!(marks.iter().all(|mark| *mark == Some(first)), "the same slot, and other content: {marks:?}");
@@ -32,7 +32,7 @@ fn all_members_flush_equal_content_at_the_same_points() {
         world.cut_off(behind, true);
         put(&mut world, leader, 15, "b").unwrap().unwrap();
         world.pass(2 * MARK_INTERVAL);
-        assert_eq!(world.partition(behind).report().mark, Some(first));
+        assert_eq!(world.partition(behind).report().point, Some(first));
         world.cut_off(behind, false);
         let later = |world: &World| common_point(world).is_some_and(|mark| mark.slot > first.slot);
         assert!(world.until(3 * MARK_INTERVAL, later), "{}", world.describe(behind));

@@ -18,7 +18,7 @@ fn filled(seed: u64) -> World {
     for number in 0..KEYS {
         write(&mut world, leader, number, "first").unwrap();
     }
-    let merged = |world: &World| (0..3).all(|core| world.partition(core).report().mark.is_some());
+    let merged = |world: &World| (0..3).all(|core| world.partition(core).report().point.is_some());
     assert!(world.until(4 * MARK_INTERVAL, merged));
     world
 }

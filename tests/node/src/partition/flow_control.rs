@@ -4,7 +4,7 @@ use super::world::{GENERATION, ID, Tuning, World, descriptor, item, place};
 use crate::harness::SECOND;
 use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::PartitionId;
-use evenkeel_partition::mutants::{FOLLOWER_ROOM_IGNORED, PACED_BY_ANY_FOLLOWER};
+use evenkeel_partition::mutants::{FOLLOWER_SPACE_IGNORED, PACED_BY_ANY_FOLLOWER};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, WriteDemand};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 
 /// Three groups with these leaders. The `slow` cores have a slow page file, but a fast WAL.
 fn cluster(leaders: [usize; 3], slow: &[usize], mutants: &'static [Mutant]) -> World {
-    let mut world = World::tuned(1, 1 << 20, None, |engine, _| engine.table_bytes_max = 1 << 20);
+    let mut world = World::tuned(1, 1 << 20, None, |engine, _| engine.memtable_bytes_max = 1 << 20);
     world.schedule.instant_disks = true;
     world.runtime.set_mutants(mutants);
     for &id in &GROUPS[1..] {
@@ -54,7 +54,7 @@ fn lead(world: &mut World, id: PartitionId, leader: usize) {
 fn keep_reports_in_order(world: &World) {
     let (runtime, last_ns) = (world.runtime.clone(), RefCell::new(BTreeMap::new()));
     world.network.shaper.replace(Some(Box::new(move |from, _, message| {
-        if !matches!(message.body, Body::Room { .. }) {
+        if !matches!(message.body, Body::Space { .. }) {
             return Some(Duration::ZERO);
         }
         let (mut last_ns, now_ns) = (last_ns.borrow_mut(), runtime.now_ns());
@@ -107,14 +107,14 @@ fn run(leaders: [usize; 3], slow: &[usize], mutants: &'static [Mutant]) -> Count
 
 #[test]
 fn two_slow_followers_slow_the_writers() {
-    let [paced, unpaced] = [&[][..], &[FOLLOWER_ROOM_IGNORED]].map(|mutants| run([0; 3], &[1, 2], mutants));
+    let [paced, unpaced] = [&[][..], &[FOLLOWER_SPACE_IGNORED]].map(|mutants| run([0; 3], &[1, 2], mutants));
     assert!(paced.refusals == 0 && paced.stalls * 10 < unpaced.stalls);
     assert!(paced.written * 10 > unpaced.written * 7);
 }
 
 #[test]
 fn a_slow_follower_never_stalls_while_the_other_is_down() {
-    let [paced, unpaced] = [&[][..], &[FOLLOWER_ROOM_IGNORED]].map(|mutants| {
+    let [paced, unpaced] = [&[][..], &[FOLLOWER_SPACE_IGNORED]].map(|mutants| {
         let mut world = cluster([0; 3], &[1], mutants);
         world.crash(2);
         world.pass(2 * SECOND);
@@ -145,7 +145,7 @@ fn a_stuck_follower_is_left_behind_even_if_the_other_is_slow() {
 #[test]
 fn slow_leaders_that_follow_each_other_make_progress() {
     let all = [0, 1, 2];
-    let [paced, unpaced] = [&[][..], &[FOLLOWER_ROOM_IGNORED]].map(|mutants| run(all, &all, mutants));
+    let [paced, unpaced] = [&[][..], &[FOLLOWER_SPACE_IGNORED]].map(|mutants| run(all, &all, mutants));
     assert!(paced.refusals == 0 && paced.written * 10 > unpaced.written * 7);
 }
 
@@ -158,7 +158,7 @@ fn a_report_holds_while_it_is_repeated_and_then_expires() {
     let end = leader.report().end;
     assert!(leader.is_congested(DEMAND) && !leader.is_congested(WriteDemand::Light(100)));
     world.network.shaper.replace(Some(Box::new(|_, _, message| {
-        (!matches!(message.body, Body::Room { .. })).then_some(Duration::ZERO)
+        (!matches!(message.body, Body::Space { .. })).then_some(Duration::ZERO)
     })));
     assert!(world.until(SECOND, |_| leader.report().end > end.next()));
 }
@@ -174,7 +174,7 @@ fn report_room_of(world: &World, core: usize, bytes: Option<u64>) {
         generation: GENERATION,
         from: descriptor(core).member,
         to: descriptor(0).member,
-        body: Body::Room { bytes },
+        body: Body::Space { bytes },
     };
     world.shard(0).receive(place(core), CoreMessage::Group(message));
 }
@@ -186,7 +186,7 @@ fn wait_for_room(world: &World) -> Rc<Cell<Option<u64>>> {
     let resumed_ns = Rc::new(Cell::new(None));
     let result = resumed_ns.clone();
     world.runtime.spawn(async move {
-        leader.until_room(|| !leader.is_congested(DEMAND)).await;
+        leader.until_space(|| !leader.is_congested(DEMAND)).await;
         resumed_ns.set(Some(runtime.now_ns()));
     });
     result
@@ -208,8 +208,8 @@ fn a_writer_resumes_when_the_reports_are_lifted() {
 
 #[test]
 fn a_follower_counts_as_saturated_for_a_flush_cycle_of_the_memtables() {
-    let small: Tuning = |engine, _| engine.table_bytes_max = 1 << 20;
-    let large: Tuning = |engine, _| engine.table_bytes_max = 256 << 20;
+    let small: Tuning = |engine, _| engine.memtable_bytes_max = 1 << 20;
+    let large: Tuning = |engine, _| engine.memtable_bytes_max = 256 << 20;
     for (tuning, pause_seconds, waits) in
         [(small, 4, true), (small, 6, false), (large, 30, true), (large, 34, false)]
     {
@@ -244,7 +244,7 @@ fn a_leader_of_an_earlier_release_gets_no_reports() {
     (1..3).for_each(|core| world.disk(core).hold_all());
     world.network.old.set(Some(0));
     world.network.shaper.replace(Some(Box::new(|_, _, message| {
-        assert!(!matches!(message.body, Body::Room { .. }));
+        assert!(!matches!(message.body, Body::Space { .. }));
         Some(Duration::ZERO)
     })));
     assert!(load(&mut world, [0; 3]).refusals > 0);

@@ -31,7 +31,7 @@ fn limits<const A: u64, const B: u64, const C: u64>(engine: &mut EngineConfig, c
     let core = (0..=SPARE).find(|&core| place(core) == config.place).unwrap();
     engine.pages.bytes_max = [A, B, C, LARGE][core] << 20;
     engine.pages.limits = Limits::default();
-    engine.table_bytes_max = 8 << 20;
+    engine.memtable_bytes_max = 8 << 20;
 }
 
 fn key(number: u64) -> Vec<u8> {

@@ -90,7 +90,7 @@ fn a_put_does_not_overtake_an_update_that_is_reading_its_item() {
         let (partition, item) = (world.partition(leader), item(&"x".repeat(4_000)));
         world.run(TIMEOUT, async move { partition.put(&key, &item).await }).unwrap().unwrap();
     }
-    let is_flushed = |world: &World| (0..3).all(|core| world.partition(core).report().mark.is_some());
+    let is_flushed = |world: &World| (0..3).all(|core| world.partition(core).report().point.is_some());
     assert!(world.until(4 * MARK_INTERVAL, is_flushed));
     world.pass(TIMEOUT);
     for core in 0..3 {

@@ -27,13 +27,18 @@ use std::time::Duration;
 /// The slot of a new partition's first write, after the leader's initial no-op.
 const FIRST: Slot = Slot(2);
 
-fn open(runtime: &TestRuntime, disk: &MemoryDisk, table_bytes_max: u64) -> TestShard {
-    open_log(runtime, disk, table_bytes_max, false)
+fn open(runtime: &TestRuntime, disk: &MemoryDisk, memtable_bytes_max: u64) -> TestShard {
+    open_log(runtime, disk, memtable_bytes_max, false)
 }
 
 /// Opens what is there, or salvages it.
-fn open_log(runtime: &TestRuntime, disk: &MemoryDisk, table_bytes_max: u64, is_damaged: bool) -> TestShard {
-    let config = EngineConfig { table_bytes_max, ..engine_config(0) };
+fn open_log(
+    runtime: &TestRuntime,
+    disk: &MemoryDisk,
+    memtable_bytes_max: u64,
+    is_damaged: bool,
+) -> TestShard {
+    let config = EngineConfig { memtable_bytes_max, ..engine_config(0) };
     let opened = if is_damaged {
         runtime.block_on(disk, Engine::salvage(disk.clone(), runtime.clone(), config))
     } else {
@@ -44,17 +49,17 @@ fn open_log(runtime: &TestRuntime, disk: &MemoryDisk, table_bytes_max: u64, is_d
 }
 
 /// A shard with one partition that owns the keys from 10 to 20, on a disk that completes at once.
-fn with_partition(table_bytes_max: u64) -> (TestRuntime, MemoryDisk, TestShard, Rc<TestPartition>) {
-    with_partition_on(MemoryDisk::automatic(), table_bytes_max)
+fn with_partition(memtable_bytes_max: u64) -> (TestRuntime, MemoryDisk, TestShard, Rc<TestPartition>) {
+    with_partition_on(MemoryDisk::automatic(), memtable_bytes_max)
 }
 
 /// The same on a disk that was in use before.
 fn with_partition_on(
     disk: MemoryDisk,
-    table_bytes_max: u64,
+    memtable_bytes_max: u64,
 ) -> (TestRuntime, MemoryDisk, TestShard, Rc<TestPartition>) {
     let runtime = TestRuntime::new(1);
-    let shard = open(&runtime, &disk, table_bytes_max);
+    let shard = open(&runtime, &disk, memtable_bytes_max);
     runtime.block_on(&disk, shard.create(ID, &encode_item(&row().to_attributes()))).unwrap();
     let partition = shard.serving(ID, GENERATION).unwrap();
     // Answered once the partition has chosen its first entry.

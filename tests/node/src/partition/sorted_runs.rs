@@ -17,7 +17,7 @@ fn runs(world: &mut World, core: usize) -> u64 {
 #[test]
 fn the_totals_follow_flushes_and_survive_a_restart() {
     let mut world = World::tuned(1, 1 << 20, None, |engine, core| {
-        (engine.table_bytes_max, core.check_interval_ns) = (64 << 10, 1 << 50);
+        (engine.memtable_bytes_max, core.check_interval_ns) = (64 << 10, 1 << 50);
         engine.pages.limits = evenkeel_storage::Limits::EAGER;
     });
     world.schedule.instant_disks = true;

@@ -410,7 +410,7 @@ fn a_damaged_member_that_missed_the_split_gives_way_at_once() {
         world.runtime.set_mutants(mutants);
         write_each(&mut world, "first", 0);
         let behind = (leader + 1) % 3;
-        assert!(world.until(4 * MARK_INTERVAL, |world| world.partition(behind).report().mark.is_some()));
+        assert!(world.until(4 * MARK_INTERVAL, |world| world.partition(behind).report().point.is_some()));
         world.pass(SECOND);
         world.cut_off(behind, true);
         order(&mut world, leader).unwrap();

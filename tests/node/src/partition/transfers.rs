@@ -23,7 +23,7 @@ const LINK_NS_PER_BYTE: u64 = 500;
 fn small(engine: &mut EngineConfig, core: &mut CoreConfig) {
     (engine.wal.segment_bytes, engine.wal.wal_bytes_max) = (WAL_BYTES / 8, WAL_BYTES);
     (engine.wal.frame_bytes, engine.wal.frame_bytes_max) = (32 << 10, 64 << 10);
-    engine.table_bytes_max = 512 << 10;
+    engine.memtable_bytes_max = 512 << 10;
     (core.piece_bytes, core.catch_up_bytes_max) = (16 << 10, BACKLOG_BYTES);
 }
 

@@ -20,10 +20,10 @@ struct TestVerifier {
 }
 
 impl Verifier for TestVerifier {
-    fn hash_at<'a>(&'a self, row: &'a PartitionRow, mark: Slot) -> Answer<'a, Option<u128>> {
+    fn hash_at<'a>(&'a self, row: &'a PartitionRow, point: Slot) -> Answer<'a, Option<u128>> {
         let right = self.right.borrow();
-        let known = right.as_ref().and_then(|engine| engine.trees().last_mark(row.id));
-        let sure = known.filter(|known| known.slot == mark).map(|known| known.content_hash);
+        let known = right.as_ref().and_then(|engine| engine.trees().last_consistency_point(row.id));
+        let sure = known.filter(|known| known.slot == point).map(|known| known.content_hash);
         Box::pin(std::future::ready(sure))
     }
 
@@ -78,7 +78,7 @@ fn replicas_that_agree_at_a_consistency_point_are_reported_once() {
     let agreed = world.shard(leader).take_agreements();
     let [agreed] = agreed[..] else { panic!("{agreed:?}") };
     assert_eq!((agreed.partition, agreed.generation, agreed.copies), (ID, GENERATION, 3));
-    assert_eq!(Some(agreed.mark), world.partition(leader).report().mark);
+    assert_eq!(Some(agreed.point), world.partition(leader).report().point);
     assert_eq!(world.shard(leader).take_agreements(), []);
 
     let (mut world, leader) = World::with_leader(1);

@@ -57,7 +57,7 @@ impl Case {
         } else {
             RunLimits { base_bytes_min: u64::MAX, ..RunLimits::DEFAULT }
         };
-        engine.table_bytes_max = bytes;
+        engine.memtable_bytes_max = bytes;
         engine.wal = WalConfig::new((bytes / 16).max(8 << 20), (4 * bytes).max(128 << 20));
         engine.pages = PageSettings {
             step_bytes: 16 << 20,
@@ -136,7 +136,7 @@ impl Leader {
         let began_ns = runtime.now_ns();
         let demand = WriteDemand::Heavy(item.len() as u64);
         let turn = self.queue.lock().await;
-        self.engine.until_room(|| !self.partition.is_congested(demand)).await;
+        self.engine.until_space(|| !self.partition.is_congested(demand)).await;
         drop(turn);
         self.partition.put(key, item).await.unwrap();
         let took_ns = runtime.now_ns() - began_ns;
@@ -235,7 +235,7 @@ fn worst_ratio(case: Case, seed: u64, mutants: &'static [Mutant]) -> f64 {
     let after = world.engine(0).flush_counts();
 
     let name = case.name();
-    let flushes = after.merges - before.merges;
+    let flushes = after.flushes - before.flushes;
     let runs = world.engine(0).pages().write_counts().runs;
     let worst = load.leaders.iter().max_by(|one, other| one.ratio().total_cmp(&other.ratio())).unwrap();
     println!(

@@ -41,7 +41,7 @@ impl Disks {
         config.wal.segment_bytes = SEGMENT_BYTES;
         config.wal.wal_bytes_max = WAL_BYTES_MAX;
         config.wal.retains = true;
-        config.table_bytes_max = MEMTABLE_BYTES;
+        config.memtable_bytes_max = MEMTABLE_BYTES;
         config.pages.step_bytes = 2 * MIB;
         config.pages.cache_bytes = MIB;
         config.pages.limits = Limits {
@@ -85,7 +85,7 @@ impl Simulation {
                     statistics.refused_disk_full,
                     statistics.refused_memtable_full,
                     statistics.refused_log_full,
-                    engine.flush_counts().merges,
+                    engine.flush_counts().flushes,
                     engine.flush_counts().failed,
                     engine.pages().used(),
                 ));

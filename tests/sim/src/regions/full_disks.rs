@@ -221,7 +221,7 @@ impl Run {
 
     fn shards_of(&self, table: TableId) -> BTreeSet<CoreAddr> {
         let leaders = self.sim.leaders(HOME).into_iter().filter(|(_, leader)| leader.row().table == table);
-        leaders.flat_map(|(_, leader)| leader.redirect().members.places.to_vec()).map(core_of).collect()
+        leaders.flat_map(|(_, leader)| leader.redirect().members.addresses.to_vec()).map(core_of).collect()
     }
 
     async fn watch_memtables(self: Rc<Self>) {

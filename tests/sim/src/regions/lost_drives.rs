@@ -88,7 +88,8 @@ async fn write_all(sim: &Simulation) -> Checked<Vec<u64>> {
 fn last_replicas(sim: &Simulation, survivor: usize) -> Vec<(PartitionId, CoreAddr)> {
     let mut found = Vec::new();
     for (_, leader) in sim.leaders(REGION) {
-        let mut kept: Vec<CoreAddr> = leader.redirect().members.places.iter().copied().map(core_of).collect();
+        let mut kept: Vec<CoreAddr> =
+            leader.redirect().members.addresses.iter().copied().map(core_of).collect();
         kept.retain(|place| place.node == survivor || place.core != LOST_CORE);
         if let [last] = kept[..] {
             found.push((leader.row().id, last));

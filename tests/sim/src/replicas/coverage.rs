@@ -16,7 +16,7 @@ pub struct CountedEvents {
     incremental: u64,
     checkpoints: u64,
     compared: u64,
-    marks_passed: u64,
+    consistency_points_skipped: u64,
     /// Repairs of its route map.
     repaired: u64,
     /// Objects that it has sent to the archive, and comparisons with that.
@@ -64,7 +64,7 @@ impl Replicas {
         let compared = shard.comparison_counts().0;
         let (recycled, read_back) =
             (shard.statistics().segments_recycled, shard.statistics().entries_read_back);
-        let FlushCounts { checkpoints, marks_passed, .. } = shard.checkpoints();
+        let FlushCounts { checkpoints, consistency_points_skipped, .. } = shard.checkpoints();
         let repaired = self
             .node
             .get()
@@ -80,7 +80,11 @@ impl Replicas {
                 compared,
                 std::mem::replace(&mut counted.compared, compared),
             ),
-            ("mark passed over", marks_passed, std::mem::replace(&mut counted.marks_passed, marks_passed)),
+            (
+                "mark passed over",
+                consistency_points_skipped,
+                std::mem::replace(&mut counted.consistency_points_skipped, consistency_points_skipped),
+            ),
             ("map repaired by its hash", repaired, std::mem::replace(&mut counted.repaired, repaired)),
         ] {
             (before..now).for_each(|_| self.outbox.note(event));

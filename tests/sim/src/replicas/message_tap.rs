@@ -160,15 +160,17 @@ impl fmt::Display for Description<'_> {
             }
             Body::Damaged => write!(f, "what I hold is damaged"),
             Body::Differs => write!(f, "what you hold differs from what most do"),
-            Body::MarkWanted { keep } => write!(f, "what did you hold at your last mark? keep trees: {keep}"),
-            Body::Marked(marked) => {
-                write!(f, "at mark {} I held {:x}", marked.mark.slot, marked.mark.content_hash)
+            Body::DigestRequest { keep } => {
+                write!(f, "what did you hold at your last mark? keep trees: {keep}")
+            }
+            Body::Digest(digest) => {
+                write!(f, "at mark {} I held {:x}", digest.point.slot, digest.point.content_hash)
             }
             Body::PageWanted { page, .. } => {
                 write!(f, "the page at block {} is wanted", page.extent.first_block)
             }
             Body::Page(bytes) => write!(f, "a page of {} bytes", bytes.len()),
-            Body::Room { bytes } => write!(f, "memtable room: {bytes:?}"),
+            Body::Space { bytes } => write!(f, "memtable room: {bytes:?}"),
             Body::Held { upto } => write!(f, "two members with trees hold everything up to {upto}"),
             Body::Crowded { behind, bytes, .. } => write!(f, "I hold {bytes} bytes behind {behind}"),
             Body::PieceRequest { number, .. } => write!(f, "piece {number} is wanted"),

@@ -167,7 +167,7 @@ impl Node {
                 calls: Rc::new(Calls::new(own, runtime.clone(), outbox.clone())),
                 links,
                 dedicated: RefCell::default(),
-                unsplit: RefCell::new(engine.trees().unsplit()),
+                unsplit: RefCell::new(engine.trees().pending_tree_splits()),
                 awaited: RefCell::default(),
                 throughput: RefCell::default(),
                 shard,

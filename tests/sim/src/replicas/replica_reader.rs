@@ -42,7 +42,7 @@ impl ReplicaReads {
         watch: &PromiseChecker,
     ) -> Option<(u64, u128)> {
         let poll = self.reads.entry((partition, member.member().0)).or_default();
-        let now = (member.applied().0, shard.checkpoints().merges + shard.repaired_count());
+        let now = (member.applied().0, shard.checkpoints().flushes + shard.repaired_count());
         if poll.reading.is_none() && (poll.seen.is_none() || poll.begun != now) {
             poll.begun = now;
             poll.reading = Some(Box::pin(all_items(Rc::clone(member))));

@@ -97,7 +97,7 @@ impl Node {
         if left.is_empty() {
             return;
         }
-        let (count, unsplit) = (left.len(), self.engine.trees().unsplit());
+        let (count, unsplit) = (left.len(), self.engine.trees().pending_tree_splits());
         left.retain(|left| unsplit.iter().any(|unsplit| unsplit.parent == left.parent));
         (left.len()..count).for_each(|_| self.outbox.note("cut after a restart"));
     }

@@ -261,7 +261,8 @@ impl Transport for Connections {
     fn announce_overload(&self) {
         let node = self.node();
         let groups = node.shard.partitions().into_iter();
-        let peers: BTreeSet<ShardAddr> = groups.flat_map(|group| group.redirect().members.places).collect();
+        let peers: BTreeSet<ShardAddr> =
+            groups.flat_map(|group| group.redirect().members.addresses).collect();
         peers
             .into_iter()
             .filter(|to| *to != node.calls.own)

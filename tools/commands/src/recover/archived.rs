@@ -66,7 +66,7 @@ impl<'a> RecoveryCut<'a> {
             let header = &record.header;
             let finishes =
                 payload.changes().any(|(key, image)| image.is_none() && transaction_of(key).is_some());
-            if finishes && decided_in(header.has_kind, payload.note()) > Some(self.time) {
+            if finishes && decided_in(header.has_kind, payload.metadata()) > Some(self.time) {
                 is_cut = true;
             } else if finishes {
                 history.observe(header, payload);

@@ -116,7 +116,7 @@ fn origin(source: &Source) -> String {
 }
 
 fn node_state(plan: &Plan, node: &NodeRow) -> String {
-    match plan.scanner.shards.iter().filter(|shard| shard.files.place.node == node.id).count() {
+    match plan.scanner.shards.iter().filter(|shard| shard.files.addr.node == node.id).count() {
         0 if node.life == NodeStatus::Gone => "removed".to_owned(),
         0 => "lost".to_owned(),
         found if found < node.shards.into() => format!("survivor, only {found} of {} shards", node.shards),

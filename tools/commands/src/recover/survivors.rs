@@ -86,7 +86,7 @@ impl Survivors {
                 };
                 let replica = Replica {
                     shard: shards.len(),
-                    place: files.place,
+                    place: files.addr,
                     counts: files.counts(log.id),
                     row,
                     log,

@@ -83,7 +83,7 @@ impl History {
                 self.add_ledger_version(header.partition, header.slot, image);
             } else if let Some(id) = transaction_of(key) {
                 let evidence = self.0.entry(id).or_default();
-                evidence.finished = evidence.finished.max(decided_in(header.has_kind, payload.note()));
+                evidence.finished = evidence.finished.max(decided_in(header.has_kind, payload.metadata()));
                 evidence.time = evidence.time.max(header.timestamp);
                 if evidence.written.is_none() {
                     let item = payload.changes().find(|(key, _)| is_item(key));

@@ -25,7 +25,7 @@ fn records(before: Position, times: &[u64]) -> Vec<u8> {
             kind: RecordKind::Entry,
             lasting: false,
             has_kind: false,
-            again: true,
+            is_rewrite: true,
             ballot: Ballot { round: 9, replica: 9 },
             slot: at.slot.next(),
             chosen: Slot(0),

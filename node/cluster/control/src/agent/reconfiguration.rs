@@ -468,7 +468,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         let row = partition.row();
         let until_ns = self.runtime.now_ns() + JOIN_SILENCE_MAX.as_nanos() as u64;
         let is_needed = || {
-            let places = partition.redirect().members.places;
+            let places = partition.redirect().members.addresses;
             let mut others = places.iter().filter(|place| **place != lost.place);
             !partition.serves() || others.any(|place| self.shard.is_silent(place.node))
         };
@@ -477,7 +477,9 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             let chosen = partition.applied();
             self.runtime.sleep(JOIN_POLL_INTERVAL_MAX).await;
             self.check_current(partition, number)?;
-            if partition.membership().durable_on_full().is_some_and(|held| held >= chosen) && !is_needed() {
+            if partition.membership().durable_on_storage_replicas().is_some_and(|held| held >= chosen)
+                && !is_needed()
+            {
                 break;
             }
             if self.runtime.now_ns() >= until_ns {

@@ -21,14 +21,14 @@ const VERSION: u8 = 1;
 
 const MEMBERS: u8 = 1;
 const TOKEN: u8 = 2;
-const MARK: u8 = 3;
+const CONSISTENCY_POINT: u8 = 3;
 const SETTINGS: u8 = 4;
 const SPLIT: u8 = 5;
 const TABLE: u8 = 6;
 const TXN_STATE: u8 = 7;
 const GLOBAL: u8 = 8;
 
-const MARK_WITHOUT_KIND: &[u8] = b"mark";
+const CONSISTENCY_POINT_WITHOUT_KIND: &[u8] = b"mark";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EntryMetadata<'a> {
@@ -71,7 +71,7 @@ impl<'a> EntryMetadata<'a> {
                 to.raw(&[TOKEN, VERSION]);
                 token.write(&mut to);
             }
-            EntryMetadata::ConsistencyPoint => to.raw(&[MARK, VERSION]),
+            EntryMetadata::ConsistencyPoint => to.raw(&[CONSISTENCY_POINT, VERSION]),
             EntryMetadata::Settings(known) => {
                 to.raw(&[SETTINGS, settings::VERSION]);
                 settings::write(known, &mut to);
@@ -95,7 +95,7 @@ impl<'a> EntryMetadata<'a> {
             }
         }
         Entry {
-            note: to.bytes,
+            metadata: to.bytes,
             has_kind: true,
             lasting: !matches!(self, EntryMetadata::Token(_) | EntryMetadata::ConsistencyPoint),
             ..Entry::default()
@@ -104,17 +104,17 @@ impl<'a> EntryMetadata<'a> {
 
     /// Decodes an entry's metadata, if any.
     pub fn of(entry: &'a Entry) -> Result<Option<EntryMetadata<'a>>, UnknownMetadata> {
-        let (kind, version, bytes) = match &entry.note[..] {
+        let (kind, version, bytes) = match &entry.metadata[..] {
             [] => return Ok(None),
             [kind, version, bytes @ ..] if entry.has_kind => (*kind, *version, bytes),
-            MARK_WITHOUT_KIND if !entry.lasting => (MARK, VERSION, &[][..]),
+            CONSISTENCY_POINT_WITHOUT_KIND if !entry.lasting => (CONSISTENCY_POINT, VERSION, &[][..]),
             bytes => (if entry.lasting { MEMBERS } else { TOKEN }, VERSION, bytes),
         };
         let mut from = Reader::new(bytes);
         let metadata = match (kind, version) {
             (MEMBERS, VERSION) => Membership::read(&mut from).map(EntryMetadata::Members),
             (TOKEN, VERSION) => TokenMetadata::read(&mut from).map(EntryMetadata::Token),
-            (MARK, VERSION) => Some(EntryMetadata::ConsistencyPoint),
+            (CONSISTENCY_POINT, VERSION) => Some(EntryMetadata::ConsistencyPoint),
             (SETTINGS, settings::VERSION) => settings::read(&mut from).map(EntryMetadata::Settings),
             (SPLIT, VERSION) => Split::read(&mut from).map(|split| EntryMetadata::Split(Box::new(split))),
             (TABLE, VERSION) => {
@@ -218,7 +218,7 @@ mod tests {
         let txn_state =
             TransactionState { prepared: 5, has_tokens: true, reserved_bytes: 0, decided: Timestamp(0x0302) };
         let reserving = TransactionState { reserved_bytes: 0x0504, ..txn_state };
-        for (note, frozen) in [
+        for (metadata, frozen) in [
             (EntryMetadata::Members(members()), format!("0101{MEMBERS_BYTES}")),
             (EntryMetadata::Token(token()), format!("0201{TOKEN_BYTES}")),
             (EntryMetadata::ConsistencyPoint, "0301".to_owned()),
@@ -226,9 +226,9 @@ mod tests {
             (EntryMetadata::TxnState(txn_state), "070105000000010203000000000000".to_owned()),
             (EntryMetadata::TxnState(reserving), "0701050000000304050000000000000203000000000000".to_owned()),
         ] {
-            let entry = note.entry();
-            assert_eq!(entry.note[..], bytes(&frozen), "{note:?}");
-            assert_eq!(EntryMetadata::of(&entry), Ok(Some(note)));
+            let entry = metadata.entry();
+            assert_eq!(entry.metadata[..], bytes(&frozen), "{metadata:?}");
+            assert_eq!(EntryMetadata::of(&entry), Ok(Some(metadata)));
         }
         assert_eq!(EntryMetadata::of(&Entry::default()), Ok(None));
     }
@@ -239,12 +239,12 @@ mod tests {
         let rows = children().map(|row| encode_item(&row.to_attributes()));
         let prefixed = |row: &[u8]| [&(row.len() as u32).to_le_bytes()[..], row].concat();
         let frozen = [bytes("0501"), bytes(LAST_MEMBERS_BYTES), prefixed(&rows[0]), prefixed(&rows[1])];
-        assert_eq!(entry.note[..], frozen.concat());
+        assert_eq!(entry.metadata[..], frozen.concat());
         assert!(entry.lasting);
         assert_eq!(EntryMetadata::of(&entry), Ok(Some(split())));
-        assert_eq!(crate::children_of(true, &entry.note), Some(children()));
-        for end in [2, 20, 30, entry.note.len() - 1] {
-            let cut = Entry { note: MetadataBytes::from_slice(&entry.note[..end]), ..entry.clone() };
+        assert_eq!(crate::children_of(true, &entry.metadata), Some(children()));
+        for end in [2, 20, 30, entry.metadata.len() - 1] {
+            let cut = Entry { metadata: MetadataBytes::from_slice(&entry.metadata[..end]), ..entry.clone() };
             assert_eq!(
                 EntryMetadata::of(&cut),
                 Err(UnknownMetadata { kind: SPLIT, version: VERSION }),
@@ -258,20 +258,21 @@ mod tests {
         let known = table(7);
         let entry = EntryMetadata::Table(known.clone()).entry();
         let length = (known.stored.len() as u32).to_le_bytes();
-        assert_eq!(entry.note[..], [&[TABLE, VERSION][..], &length, &known.stored].concat());
+        assert_eq!(entry.metadata[..], [&[TABLE, VERSION][..], &length, &known.stored].concat());
         assert!(entry.lasting && EntryMetadata::TxnState(TransactionState::default()).entry().lasting);
         assert_eq!(EntryMetadata::of(&entry), Ok(Some(EntryMetadata::Table(known))));
     }
 
     #[test]
     fn typical_write_metadata_is_stored_inline() {
-        let note = EntryMetadata::Token(TokenMetadata { old: None, ..token() }).entry().note;
-        assert!(!note.spilled(), "{} bytes", note.len());
+        let metadata = EntryMetadata::Token(TokenMetadata { old: None, ..token() }).entry().metadata;
+        assert!(!metadata.spilled(), "{} bytes", metadata.len());
     }
 
     #[test]
     fn metadata_without_a_kind_is_decoded() {
-        let without = |note: Vec<u8>, lasting| Entry { note: note.into(), lasting, ..Entry::default() };
+        let without =
+            |metadata: Vec<u8>, lasting| Entry { metadata: metadata.into(), lasting, ..Entry::default() };
         assert_eq!(EntryMetadata::members(&without(bytes(MEMBERS_BYTES), true)), Some(members()));
         assert_eq!(
             EntryMetadata::of(&without(bytes(TOKEN_BYTES), false)),
@@ -285,9 +286,12 @@ mod tests {
 
     #[test]
     fn metadata_of_a_newer_release_is_rejected() {
-        for note in [vec![9, 1], vec![3, 2], vec![3, 1, 0], vec![1, 1, 7]] {
-            let entry = Entry { note: note.clone().into(), has_kind: true, ..Entry::default() };
-            assert_eq!(EntryMetadata::of(&entry), Err(UnknownMetadata { kind: note[0], version: note[1] }));
+        for metadata in [vec![9, 1], vec![3, 2], vec![3, 1, 0], vec![1, 1, 7]] {
+            let entry = Entry { metadata: metadata.clone().into(), has_kind: true, ..Entry::default() };
+            assert_eq!(
+                EntryMetadata::of(&entry),
+                Err(UnknownMetadata { kind: metadata[0], version: metadata[1] })
+            );
         }
     }
 }

@@ -194,11 +194,11 @@ pub(crate) mod tests {
         let metadata = EntryMetadata::TxnState(TransactionState { decided: Timestamp(9), ..txn_state });
         features.pass(&metadata);
         assert_eq!(features.txn_state, txn_state, "when something was decided is said of one entry");
-        assert_eq!(crate::decided_in(true, &metadata.entry().note), Some(Timestamp(9)));
+        assert_eq!(crate::decided_in(true, &metadata.entry().metadata), Some(Timestamp(9)));
         let reserving = TransactionState { reserved_bytes: 70, decided: Timestamp(9), ..txn_state };
         let entry = EntryMetadata::TxnState(reserving).entry();
-        assert_eq!(crate::decided_in(true, &entry.note), Some(Timestamp(9)));
-        assert_eq!(crate::decided_in(true, &EntryMetadata::ConsistencyPoint.entry().note), None);
+        assert_eq!(crate::decided_in(true, &entry.metadata), Some(Timestamp(9)));
+        assert_eq!(crate::decided_in(true, &EntryMetadata::ConsistencyPoint.entry().metadata), None);
         assert_eq!(features.for_child().txn_state, TransactionState { prepared: 0, ..txn_state });
         features.pass(&EntryMetadata::TxnState(TransactionState::default()));
         assert_eq!(

@@ -20,7 +20,7 @@ const BOOTSTRAP_RECORD_FORMAT: u32 = 1;
 pub struct Membership {
     pub configuration: Configuration,
     /// Their addresses, in the same order.
-    pub places: Vec<ShardAddr>,
+    pub addresses: Vec<ShardAddr>,
 }
 
 /// A replica's bootstrap record, written at creation and read at each restart.
@@ -41,7 +41,7 @@ impl Membership {
         let members: Vec<Member> = descriptors.iter().map(|&descriptor| descriptor.into()).collect();
         Membership {
             configuration: Configuration::first(&members),
-            places: descriptors.iter().map(|descriptor| descriptor.place).collect(),
+            addresses: descriptors.iter().map(|descriptor| descriptor.place).collect(),
         }
     }
 
@@ -52,13 +52,13 @@ impl Membership {
             kind,
             place,
         };
-        self.configuration.members().zip(&self.places).map(descriptor)
+        self.configuration.members().zip(&self.addresses).map(descriptor)
     }
 
     pub(crate) fn write(&self, to: &mut Writer) {
         to.u32(self.configuration.version);
         to.u32(self.configuration.id_max.0);
-        to.u32(u32::try_from(self.places.len()).expect("a group has one to three members"));
+        to.u32(u32::try_from(self.addresses.len()).expect("a group has one to three members"));
         for ReplicaDescriptor { member, kind, place } in self.descriptors() {
             to.u32(member.0);
             to.u8(kind_number(kind));
@@ -76,7 +76,7 @@ impl Membership {
             return None;
         }
         let mut members = Vec::new();
-        let mut places = Vec::new();
+        let mut addresses = Vec::new();
         for _ in 0..count {
             let id = MemberId(from.u32()?);
             let kind = kind(from.u8()?)?;
@@ -84,9 +84,9 @@ impl Membership {
             members.push(Member { id, kind });
             let shard = ShardId(from.u16()?);
             let node = NodeId(from.u32()?);
-            places.push(ShardAddr { node, shard });
+            addresses.push(ShardAddr { node, shard });
         }
-        Some(Membership { configuration: Configuration::restore(version, id_max, &members)?, places })
+        Some(Membership { configuration: Configuration::restore(version, id_max, &members)?, addresses })
     }
 }
 

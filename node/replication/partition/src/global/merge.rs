@@ -243,13 +243,13 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let began_ns = self.hub().runtime.now_ns();
         for _ in 0..BUSY_WAITS_MAX {
             let tenure = merge.tenure;
-            let has_room = || {
+            let has_space = || {
                 !self.partition.is_congested(crate::WriteDemand::Heavy(bytes))
                     || self.partition.tenure() != Some(tenure)
             };
             let waited = Duration::from_nanos(runtime.now_ns().saturating_sub(began_ns));
             runtime
-                .within(CONGESTION_TIMEOUT.saturating_sub(waited), self.partition.until_room(has_room))
+                .within(CONGESTION_TIMEOUT.saturating_sub(waited), self.partition.until_space(has_space))
                 .await;
             match self.merge_group(rows, merge).await {
                 Err(MergeError::Write(

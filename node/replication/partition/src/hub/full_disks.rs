@@ -78,8 +78,8 @@ mod tests {
     use super::*;
 
     const PEER: usize = 3;
-    const FULL: DiskReport = DiskReport { fullness: Fullness::Full, room_bytes: Some(0) };
-    const NEARLY_FULL: DiskReport = DiskReport { fullness: Fullness::HasSpace, room_bytes: Some(4096) };
+    const FULL: DiskReport = DiskReport { fullness: Fullness::Full, available_bytes: Some(0) };
+    const NEARLY_FULL: DiskReport = DiskReport { fullness: Fullness::HasSpace, available_bytes: Some(4096) };
 
     #[test]
     fn only_heartbeats_without_a_report_clear_it() {

@@ -478,11 +478,11 @@ impl<R: Runtime> Peers<R> {
         let Some(core) = self.sender(from) else { return };
         let mut witness = self.witness.borrow_mut();
         let reply = match wal_report {
-            WalReport::Question { run } => Some(witness.answer(core, run)),
+            WalReport::Question { session } => Some(witness.answer(core, session)),
             WalReport::Report(end) => witness.record(core, end, self.now()),
-            WalReport::Answer { run, known } => {
+            WalReport::Answer { session, known } => {
                 let is_held = known.is_none_or(holds);
-                if witness.compare(core, run, is_held) {
+                if witness.compare(core, session, is_held) {
                     // Send what was held back.
                     self.support_due.set(self.now());
                     self.timers.wake_by(self.now());
@@ -525,7 +525,7 @@ pub struct CoreConfig {
     /// Memory for the outcomes of one partition's writes; at most [`OUTCOMES_BYTES_MAX`].
     pub outcomes_bytes_max: usize,
     /// Interval between consistency points of a partition that receives writes
-    /// ([`TreeWriter::mark`](evenkeel_storage::TreeWriter::mark)).
+    /// ([`TreeWriter::set_consistency_point`](evenkeel_storage::TreeWriter::set_consistency_point)).
     pub check_interval_ns: u64,
     /// Approximate bytes of keys and images in one piece of a snapshot.
     pub piece_bytes: usize,

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 const PERSIST_DELAY_NS: u64 = 60_000_000_000;
 /// Minimum interval between queries to one peer.
 const QUERY_INTERVAL_NS: u64 = 10_000_000;
-/// The stored format version. It is followed, for each core, by node u32, shard u16, run u64, frame u64.
+/// The stored format version. It is followed, for each core, by node u32, shard u16, session u64, frame u64.
 const MEMO_FORMAT: u8 = 1;
 
 /// A message of the stale-disk check.
@@ -25,12 +25,12 @@ const MEMO_FORMAT: u8 = 1;
 pub enum WalReport {
     /// Requests the last known position of the sender's WAL.
     Question {
-        /// The requester's WAL run.
-        run: u64,
+        /// The requester's WAL session.
+        session: u64,
     },
     Answer {
-        /// The requester's WAL run.
-        run: u64,
+        /// The requester's WAL session.
+        session: u64,
         /// The position, if known.
         known: Option<LogEnd>,
     },
@@ -41,12 +41,12 @@ pub enum WalReport {
 /// A core's record of its peers' WAL positions, and of what they know of its own. Peers are numbered in order of first
 /// contact.
 pub(crate) struct Witness {
-    /// The local WAL run.
-    run: u64,
+    /// The local WAL session.
+    session: u64,
     /// The WAL was empty when opened, so this core has never promised anything.
     is_fresh: bool,
     others: Vec<PeerWal>,
-    /// Positions from an earlier run, for peers not yet added in this one.
+    /// Positions from an earlier session, for peers not yet added in this one.
     persisted: BTreeMap<ShardAddr, LogEnd>,
     /// A peer that has seen more than the local WAL holds.
     newer_at: Option<ShardAddr>,
@@ -66,10 +66,10 @@ struct PeerWal {
 }
 
 impl Witness {
-    /// Starts a run with the positions persisted by an earlier one.
-    pub fn new(run: u64, is_fresh: bool, memo: &[u8]) -> Witness {
+    /// Starts a session with the positions persisted by an earlier one.
+    pub fn new(session: u64, is_fresh: bool, memo: &[u8]) -> Witness {
         Witness {
-            run,
+            session,
             is_fresh,
             others: Vec::new(),
             persisted: read_memo(memo).unwrap_or_default(),
@@ -102,7 +102,7 @@ impl Witness {
         if !other.has_answered {
             let may_ask = now >= other.next_query;
             other.next_query = if may_ask { now.after(QUERY_INTERVAL_NS) } else { other.next_query };
-            return may_ask.then_some(WalReport::Question { run: self.run });
+            return may_ask.then_some(WalReport::Question { session: self.session });
         }
         let end = end.filter(|end| end.frame > other.reported && self.newer_at.is_none())?;
         other.reported = end.frame;
@@ -110,11 +110,11 @@ impl Witness {
     }
 
     /// Responds to a peer's query about its WAL.
-    pub fn answer(&mut self, core: usize, run: u64) -> WalReport {
+    pub fn answer(&mut self, core: usize, session: u64) -> WalReport {
         let other = &mut self.others[core];
         // It may have lost our reports.
         other.reported = 0;
-        WalReport::Answer { run, known: other.known }
+        WalReport::Answer { session, known: other.known }
     }
 
     /// Records a peer's WAL position. If it has regressed, responds with the known one: its machine may have been
@@ -122,20 +122,20 @@ impl Witness {
     pub fn record(&mut self, core: usize, end: LogEnd, now: Time) -> Option<WalReport> {
         let other = &mut self.others[core];
         if let Some(known) = other.known.filter(|known| known.frame >= end.frame) {
-            return (known != end).then_some(WalReport::Answer { run: end.run, known: Some(known) });
+            return (known != end).then_some(WalReport::Answer { session: end.session, known: Some(known) });
         }
-        // A WAL forgets old runs. Persist a restart immediately, or a forgotten run could stay on record if no local
-        // run lasts a minute.
-        let has_started = other.known.replace(end).is_some_and(|known| known.run != end.run);
+        // A WAL forgets old sessions. Persist a restart immediately, or a forgotten session could stay on record if no
+        // local session lasts a minute.
+        let has_started = other.known.replace(end).is_some_and(|known| known.session != end.session);
         self.write_by = self.write_by.min(if has_started { now } else { now.after(PERSIST_DELAY_NS) });
         None
     }
 
     /// Handles a peer's response. `is_held` is whether the local WAL has the position that the peer knows. Returns
     /// whether this core may now send to it.
-    pub fn compare(&mut self, core: usize, run: u64, is_held: bool) -> bool {
+    pub fn compare(&mut self, core: usize, session: u64, is_held: bool) -> bool {
         let other = &mut self.others[core];
-        if run != self.run {
+        if session != self.session {
             return false;
         }
         if !is_held {
@@ -164,10 +164,10 @@ impl Witness {
         let mut memo = Writer::default();
         memo.u8(MEMO_FORMAT);
         for PeerWal { address, known, .. } in &self.others {
-            let Some(LogEnd { run, frame }) = known else { continue };
+            let Some(LogEnd { session, frame }) = known else { continue };
             memo.u32(address.node.0);
             memo.u16(address.shard.0);
-            memo.u64(*run);
+            memo.u64(*session);
             memo.u64(*frame);
         }
         Some(memo.bytes.into_vec())
@@ -183,7 +183,7 @@ fn read_memo(memo: &[u8]) -> Option<BTreeMap<ShardAddr, LogEnd>> {
     }
     while !reader.is_empty() {
         let address = ShardAddr { node: NodeId(reader.u32()?), shard: ShardId(reader.u16()?) };
-        known.insert(address, LogEnd { run: reader.u64()?, frame: reader.u64()? });
+        known.insert(address, LogEnd { session: reader.u64()?, frame: reader.u64()? });
     }
     Some(known)
 }
@@ -203,11 +203,11 @@ mod tests {
         let mut witness = Witness::new(7, false, &[]);
         witness.add_peer(address(2));
         assert!(!witness.may_send_to(0));
-        assert_eq!(witness.wal_report(0, NOW, None), Some(WalReport::Question { run: 7 }));
+        assert_eq!(witness.wal_report(0, NOW, None), Some(WalReport::Question { session: 7 }));
         assert_eq!(witness.wal_report(0, NOW, None), None, "asked a moment ago");
         assert!(!witness.compare(0, 6, true), "an answer to an earlier run");
         assert!(witness.compare(0, 7, true) && witness.may_send_to(0));
-        let end = LogEnd { run: 7, frame: 9 };
+        let end = LogEnd { session: 7, frame: 9 };
         assert_eq!(witness.wal_report(0, NOW, None), None, "the run is not written down");
         assert_eq!(witness.wal_report(0, NOW, Some(end)), Some(WalReport::Report(end)));
         assert_eq!(witness.wal_report(0, NOW, Some(end)), None, "nothing new");
@@ -220,7 +220,7 @@ mod tests {
         assert!(witness.compare(0, 7, true) && !witness.compare(1, 7, false));
         assert_eq!(witness.newer_at(), Some(address(3)));
         assert!(!witness.may_send_to(0) && !witness.may_send_to(1));
-        assert_eq!(witness.wal_report(0, NOW, Some(LogEnd { run: 7, frame: 9 })), None);
+        assert_eq!(witness.wal_report(0, NOW, Some(LogEnd { session: 7, frame: 9 })), None);
     }
 
     #[test]
@@ -229,15 +229,19 @@ mod tests {
         witness.add_peer(address(2));
         assert_eq!(witness.memo(NOW), Some(vec![MEMO_FORMAT]), "the run itself is to be written down");
         assert_eq!(witness.memo(NOW), None);
-        let end = LogEnd { run: 5, frame: 9 };
+        let end = LogEnd { session: 5, frame: 9 };
         assert_eq!(witness.record(0, end, NOW), None);
-        let answer = WalReport::Answer { run: 5, known: Some(end) };
-        assert_eq!(witness.record(0, LogEnd { run: 5, frame: 8 }, NOW), Some(answer), "it had come further");
+        let answer = WalReport::Answer { session: 5, known: Some(end) };
+        assert_eq!(
+            witness.record(0, LogEnd { session: 5, frame: 8 }, NOW),
+            Some(answer),
+            "it had come further"
+        );
         assert_eq!(witness.memo(NOW), None);
         let memo = witness.memo(NOW.after(PERSIST_DELAY_NS)).unwrap();
         let mut next = Witness::new(8, false, &memo);
         next.add_peer(address(2));
-        assert_eq!(next.answer(0, 6), WalReport::Answer { run: 6, known: Some(end) });
+        assert_eq!(next.answer(0, 6), WalReport::Answer { session: 6, known: Some(end) });
         next.persist_soon();
         assert_eq!(next.memo(NOW), Some(memo));
     }
@@ -247,8 +251,8 @@ mod tests {
         let mut witness = Witness::new(7, true, &[]);
         witness.add_peer(address(2));
         witness.memo(NOW);
-        let mut is_written = |run, frame| {
-            witness.record(0, LogEnd { run, frame }, NOW);
+        let mut is_written = |session, frame| {
+            witness.record(0, LogEnd { session, frame }, NOW);
             witness.memo(NOW).is_some()
         };
         let found = [is_written(5, 9), is_written(5, 10), is_written(6, 11), is_written(6, 12)];

@@ -140,7 +140,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             Operation::Put { image, .. } => image.len(),
             Operation::Delete { .. } => 0,
         };
-        if entry.operations.iter().map(image_bytes).sum::<usize>() + entry.note.len() > STORED_ITEM_BYTES_MAX
+        if entry.operations.iter().map(image_bytes).sum::<usize>() + entry.metadata.len()
+            > STORED_ITEM_BYTES_MAX
         {
             self.pack_rows(group, &mut entry.operations);
         }
@@ -171,7 +172,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let members = group.addresses.membership(group.replica.configuration());
         self.row.id != PartitionId::CATALOGUE
             && self.engine.log_version() >= PACKED_ROWS_FROM
-            && !members.places.iter().any(|&address| self.hub.config.outbox.lacks_packed_rows(address))
+            && !members.addresses.iter().any(|&address| self.hub.config.outbox.lacks_packed_rows(address))
     }
 
     /// Upper bound for what a write adds to an entry of this partition. It holds even if the table gains a stream, a

@@ -43,7 +43,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     fn all_peers(&self, test: impl Fn(ShardAddr) -> bool) -> bool {
         let group = self.group.borrow();
         let members = group.addresses.membership(group.replica.configuration());
-        members.places.iter().all(|&address| address == self.hub.config.place || test(address))
+        members.addresses.iter().all(|&address| address == self.hub.config.place || test(address))
     }
 
     /// A stored row as a write needs it: unpacked and, if it is an item, in the [present format](Self::item_format). It

@@ -89,7 +89,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.has_content()?;
         let collection = collection_of(key).and_then(|lower| Some((lower, successor(lower)?)));
         let Some((lower, upper)) = collection else { return Ok(0) };
-        let weighed = self.engine.reader().measure(self.row.id, lower, &upper).await;
+        let weighed = self.engine.reader().range_bytes(self.row.id, lower, &upper).await;
         weighed.map_err(|error| self.repair().read_error(error))
     }
 }

@@ -198,16 +198,16 @@ impl Page {
         let mut count = self.scanned;
         let mut item_bytes = self.scanned_bytes;
         let mut bytes = self.memory_bytes();
-        let has_room = |(key, image): &&Row| {
-            let has_room = count < request.items_max
+        let has_space = |(key, image): &&Row| {
+            let has_space = count < request.items_max
                 && item_bytes < request.bytes_max as u64
                 && bytes < PAGE_MEMORY_BYTES_MAX;
             count += 1;
             item_bytes += stored_item_bytes(image);
             bytes += key.len() + image.len();
-            has_room
+            has_space
         };
-        let taken = rows.iter().take_while(has_room).count();
+        let taken = rows.iter().take_while(has_space).count();
         let is_cut = taken < rows.len();
         rows.truncate(taken);
         is_cut

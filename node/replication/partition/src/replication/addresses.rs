@@ -130,7 +130,7 @@ impl MemberAddresses {
     /// The members with their addresses.
     pub fn membership(&self, configuration: &Configuration) -> Membership {
         let addresses = configuration.ids().iter().map(|&id| self.address(id).unwrap_or_default()).collect();
-        Membership { configuration: *configuration, places: addresses }
+        Membership { configuration: *configuration, addresses }
     }
 
     /// An entry without operations, fully determined by its kind and slot.

@@ -116,7 +116,7 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
         let Some(backlog) = backlogs.iter_mut().find(|backlog| backlog.to == to) else { return false };
         let Some((start, stored)) = backlog.chunk_after(after) else { return false };
         let is_open =
-            group.replica.replication(to).is_none_or(|peer| backlog.is_window_open(peer.known, after));
+            group.replica.replication(to).is_none_or(|peer| backlog.is_window_open(peer.resend_after, after));
         backlog.deferred = (!is_open).then_some(after);
         if is_open && group.reading.start(to) {
             let this = self.partition.weak();
@@ -141,7 +141,7 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
         for backlog in self.backlogs.borrow_mut().iter_mut() {
             let Some(peer) = group.replica.replication(backlog.to) else { continue };
             backlog.acknowledge_entries(peer.matched, || self.hub().runtime.now_ns());
-            if backlog.deferred.is_some() && backlog.is_window_open(peer.known, peer.sent) {
+            if backlog.deferred.is_some() && backlog.is_window_open(peer.resend_after, peer.sent) {
                 backlog.deferred = None;
                 group.loads.push_back((backlog.to, peer.sent, group.replica.chosen().slot));
             }
@@ -159,7 +159,7 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
     pub(crate) fn is_transferring(self) -> bool {
         let needs_backlog = |backlog: &DiskBacklog<D, R>| {
             let peer = self.partition.group.borrow().replica.replication(backlog.to);
-            peer.is_some_and(|peer| self.engine().position(self.id(), peer.known).is_none())
+            peer.is_some_and(|peer| self.engine().position(self.id(), peer.resend_after).is_none())
         };
         self.backlog_pressure(BACKLOG_TIMEOUT_NS).is_some()
             && self.backlogs.borrow().iter().any(needs_backlog)
@@ -247,9 +247,9 @@ async fn expire_backlog<D: Disk, R: Runtime>(
         let backlog = &backlogs[at];
         let is_sending = backlog.phase == Phase::Sending && this.sender().is_pinned_for(to);
         let keeps_up = this.group.borrow().replica.replication(to).is_some_and(|peer| {
-            let is_in_memory = this.engine.position(this.row.id, peer.known).is_some();
+            let is_in_memory = this.engine.position(this.row.id, peer.resend_after).is_some();
             let is_close = is_in_memory && backlog.phase == Phase::Replaying;
-            is_close || peer.known >= previous_end && backlog.deferred.is_none()
+            is_close || peer.resend_after >= previous_end && backlog.deferred.is_none()
         });
         previous_end = backlog.end();
         good_checks = if keeps_up && !is_sending { good_checks + 1 } else { 0 };

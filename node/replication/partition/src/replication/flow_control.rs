@@ -28,28 +28,29 @@ const DRAIN_WAIT_MAX: Duration = Duration::from_millis(10);
 const REPORT_TTL_NS: u64 = 600_000_000;
 /// An unchanged report is repeated after this long.
 const REPEAT_NS: u64 = REPORT_TTL_NS / 3;
-/// A follower counts as saturated for at least this long after it had no room.
+/// A follower counts as saturated for at least this long after it had no space.
 const SATURATED_NS_MIN: u64 = 5_000_000_000;
-/// It also does for as long as a flush of all memtables takes at this low rate. A saturated follower has room for part of
-/// each flush cycle. If it were forgotten then, the other would be left to use up its memory, and would pause far longer.
+/// It also does for as long as a flush of all memtables takes at this low rate. A saturated follower has space for part
+/// of each flush cycle. If it were forgotten then, the other would be left to use up its memory, and would pause far
+/// longer.
 const SLOW_FLUSH_BYTES_PER_SECOND: u64 = 8 << 20;
 /// The longest wait for a follower that the quorum can do without.
 const GRACE_NS: u64 = 1_000_000_000;
-/// A report of no room is lifted no sooner than this. That bounds the rate of reports while room comes and goes, and
+/// A report of no space is lifted no sooner than this. That bounds the rate of reports while space comes and goes, and
 /// keeps the two apart on a network with jitter: in the wrong order, they would stop the leader until the first expires.
 const HOLD_NS: u64 = 200_000;
 
-/// A member's reports of memtable room.
+/// A member's reports of memtable space.
 #[derive(Default)]
-pub(super) struct RoomReports {
+pub(super) struct SpaceReports {
     received: RefCell<Vec<Follower>>,
     sent: Option<Report>,
-    /// A task waits to report that there is room again.
+    /// A task waits to report that there is space again.
     is_watched: bool,
 }
 
-impl RoomReports {
-    /// The earliest time at which to report that there is room.
+impl SpaceReports {
+    /// The earliest time at which to report that there is space.
     fn held_until(&self) -> Time {
         self.sent.filter(|sent| sent.bytes == 0).map_or(Time(0), |sent| sent.at.after(HOLD_NS))
     }
@@ -66,14 +67,14 @@ struct Report {
 /// What a leader knows from a follower's reports.
 struct Follower {
     id: MemberId,
-    room_bytes: Option<u64>,
+    available_bytes: Option<u64>,
     reported_at: Time,
     /// The leader's chosen slot at that time.
     chosen: Slot,
     saturated_until: Time,
     /// When this entry is dropped.
     expires_at: Time,
-    /// When it last had room and was not behind.
+    /// When it last had space and was not behind.
     kept_up_at: Time,
 }
 
@@ -107,7 +108,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             self.engine.wake_waiters_at(self.hub.runtime.now_ns() + wait.as_nanos() as u64);
             false
         };
-        self.engine.until_room(has_bandwidth).await;
+        self.engine.until_space(has_bandwidth).await;
     }
 
     /// About how long until the first of the backlogs above `limit` has fallen to it.
@@ -122,59 +123,64 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
-    fn room(self) -> Option<u64> {
-        self.engine().room_for_leader(self.id(), self.hub().parked.bytes())
+    fn available_bytes(self) -> Option<u64> {
+        self.engine().available_bytes_for_leader(self.id(), self.hub().parked.bytes())
     }
 
-    /// Reports this follower's room to its leader, if it is short or has ceased to be.
-    pub(super) fn report_room(self) {
-        let room = self.room();
+    /// Reports this follower's space to its leader, if it is short or has ceased to be.
+    pub(super) fn report_space(self) {
+        let available_bytes = self.available_bytes();
         let mut group = self.group.borrow_mut();
-        if room.is_none() && group.room.sent.is_none() || group.is_log_replica() {
+        if available_bytes.is_none() && group.space_reports.sent.is_none() || group.is_log_replica() {
             return;
         }
-        let ReplicaRole::Follower(Some(peer)) = group.replica.standing() else { return };
+        let ReplicaRole::Follower(Some(peer)) = group.replica.role() else { return };
         if !group.addresses.address(peer).is_some_and(|address| self.hub().config.outbox.reads_room(address))
         {
             return;
         }
         let at = self.hub().now();
-        if room != Some(0) && at < group.room.held_until() {
+        if available_bytes != Some(0) && at < group.space_reports.held_until() {
             // The task that the last report has started will lift it.
             return;
         }
-        let is_known =
-            |sent: Report| (sent.peer, Some(sent.bytes)) == (peer, room) && at < sent.at.after(REPEAT_NS);
-        if !group.room.sent.is_some_and(is_known) {
-            group.room.sent = room.map(|bytes| Report { peer, bytes, at });
-            self.send_body(&group, peer, Body::Room { bytes: room });
+        let is_known = |sent: Report| {
+            (sent.peer, Some(sent.bytes)) == (peer, available_bytes) && at < sent.at.after(REPEAT_NS)
+        };
+        if !group.space_reports.sent.is_some_and(is_known) {
+            group.space_reports.sent = available_bytes.map(|bytes| Report { peer, bytes, at });
+            self.send_body(&group, peer, Body::Space { bytes: available_bytes });
         }
-        // With any room, the leader sends another entry, and that triggers the next report.
-        if room == Some(0) && !group.room.is_watched {
-            group.room.is_watched = true;
+        // With any space, the leader sends another entry, and that triggers the next report.
+        if available_bytes == Some(0) && !group.space_reports.is_watched {
+            group.space_reports.is_watched = true;
             self.report_when_free(at.after(REPEAT_NS));
         }
     }
 
-    /// Reports again once there is room, or at the deadline.
+    /// Reports again once there is space, or at the deadline.
     fn report_when_free(self, deadline: Time) {
         let weak = self.partition.weak();
         let engine = self.engine().clone();
         self.partition.spawn(async move {
             let live = || weak.upgrade().filter(|this| !this.lifecycle.is_stopped() && !this.is_split());
             engine
-                .until_room(|| live().is_none_or(|this| this.replication().poll_report_due(deadline)))
+                .until_space(|| live().is_none_or(|this| this.replication().poll_report_due(deadline)))
                 .await;
             if let Some(this) = live() {
-                this.group.borrow_mut().room.is_watched = false;
-                this.replication().report_room();
+                this.group.borrow_mut().space_reports.is_watched = false;
+                this.replication().report_space();
             }
         });
     }
 
-    /// Whether the report after one of no room is due. If not, requests a wake-up for when it will be.
+    /// Whether the report after one of no space is due. If not, requests a wake-up for when it will be.
     fn poll_report_due(self, deadline: Time) -> bool {
-        let due = if self.room() == Some(0) { deadline } else { self.group.borrow().room.held_until() };
+        let due = if self.available_bytes() == Some(0) {
+            deadline
+        } else {
+            self.group.borrow().space_reports.held_until()
+        };
         if self.hub().now() >= due {
             return true;
         }
@@ -182,13 +188,13 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         false
     }
 
-    pub(super) fn record_room(self, id: MemberId, room_bytes: Option<u64>) {
+    pub(super) fn record_space_report(self, id: MemberId, available_bytes: Option<u64>) {
         let group = self.group.borrow();
         let now = self.hub().now();
         let Some(progress) = group.replica.replication(id) else { return };
-        let mut followers = group.room.received.borrow_mut();
+        let mut followers = group.space_reports.received.borrow_mut();
         let before = followers.iter().position(|one| one.id == id).map(|at| followers.swap_remove(at));
-        let is_full = room_bytes == Some(0);
+        let is_full = available_bytes == Some(0);
         // The leader's budget stands for the follower's.
         let cycle = Duration::from_secs(self.engine().memtable_budget() / SLOW_FLUSH_BYTES_PER_SECOND);
         let expires_at = now.after(SATURATED_NS_MIN.max(cycle.as_nanos() as u64));
@@ -203,7 +209,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let chosen = group.replica.chosen().slot;
         followers.push(Follower {
             id,
-            room_bytes,
+            available_bytes,
             reported_at: now,
             chosen,
             saturated_until,
@@ -218,8 +224,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Wakes the waiting writers when the next report, grace period or saturation ends.
     pub(crate) fn wake_at_report_expiry(self) {
         let group = self.group.borrow();
-        let followers = group.room.received.borrow();
-        if followers.iter().all(|one| one.room_bytes.is_none()) {
+        let followers = group.space_reports.received.borrow();
+        if followers.iter().all(|one| one.available_bytes.is_none()) {
             return;
         }
         let now = self.hub().now();
@@ -231,11 +237,11 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
     }
 
-    /// Whether this leader's writers should wait for a follower that lacks room.
+    /// Whether this leader's writers should wait for a follower that lacks space.
     #[inline]
-    pub(crate) fn quorum_lacks_room(self) -> bool {
+    pub(crate) fn quorum_lacks_space(self) -> bool {
         let group = self.group.borrow();
-        let has_reports = !group.room.received.borrow().is_empty();
+        let has_reports = !group.space_reports.received.borrow().is_empty();
         has_reports && self.needs_full_follower(&group)
     }
 
@@ -243,7 +249,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let now = self.hub().now();
         let environment = self.partition.environment(&group.addresses);
         let members = group.replica.configuration();
-        let mut followers = group.room.received.borrow_mut();
+        let mut followers = group.space_reports.received.borrow_mut();
         followers.retain(|one| members.contains(one.id) && now < one.expires_at);
         let disks = self.hub().peers.full_disks.borrow();
         let has_full_disk =
@@ -259,7 +265,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let is_full = |one: &Follower| {
             now < one.reported_at.after(REPORT_TTL_NS)
                 && one
-                    .room_bytes
+                    .available_bytes
                     .is_some_and(|bytes| bytes == 0 || self.engine().has_pending_above(self.id(), bytes))
         };
         let is_saturated = |one: &Follower| is_full(one) || now < one.saturated_until;
@@ -270,6 +276,6 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         };
         group.leads()
             && followers.iter().any(|one| is_full(one) && is_needed(one))
-            && !self.mutant_enabled(mutants::FOLLOWER_ROOM_IGNORED)
+            && !self.mutant_enabled(mutants::FOLLOWER_SPACE_IGNORED)
     }
 }

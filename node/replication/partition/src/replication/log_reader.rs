@@ -263,8 +263,8 @@ impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
     /// Waits until the member acknowledges or rejects a message, becomes unreachable, or times out.
     async fn await_response(&self, last: Slot) -> Option<()> {
         // A new leader guesses the member's position, and a rejection lowers it.
-        let unanswered = self.known()?..last;
-        while unanswered.contains(&self.known()?) {
+        let unanswered = self.resend_after()?..last;
+        while unanswered.contains(&self.resend_after()?) {
             let deadline_ns = *self.partition()?.group.borrow().reading.in_flight.get(&(self.to, last))?;
             if self.hub.runtime.now_ns() >= deadline_ns && !self.awaits_link(last)? {
                 self.partition()?.group.borrow_mut().reading.timed_out = Some(self.to);
@@ -284,10 +284,10 @@ impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
     }
 
     /// The member's position, while this replica leads it and it is reachable.
-    fn known(&self) -> Option<Slot> {
+    fn resend_after(&self) -> Option<Slot> {
         let this = self.partition()?;
-        let known = this.group.borrow().replica.replication(self.to)?.known;
-        this.catch_up().leads_reachable(self.to).then_some(known)
+        let resend_after = this.group.borrow().replica.replication(self.to)?.resend_after;
+        this.catch_up().leads_reachable(self.to).then_some(resend_after)
     }
 }
 
@@ -305,5 +305,5 @@ pub(crate) fn payload_bytes(entry: &Entry) -> usize {
         Operation::Put { key, image } => key.len() + image.len(),
         Operation::Delete { key } => key.len(),
     };
-    64 + entry.note.len() + entry.operations.iter().map(each).sum::<usize>()
+    64 + entry.metadata.len() + entry.operations.iter().map(each).sum::<usize>()
 }

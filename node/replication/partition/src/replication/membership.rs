@@ -67,8 +67,8 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     }
 
     /// The slot that is durable on all storage replicas, if this member leads a group with a log replica.
-    pub fn durable_on_full(self) -> Option<Slot> {
-        self.group.borrow().replica.durable_on_full()
+    pub fn durable_on_storage_replicas(self) -> Option<Slot> {
+        self.group.borrow().replica.durable_on_storage_replicas()
     }
 
     /// Whether this replica and a reachable third one are storage replicas that are not known to be damaged.
@@ -84,7 +84,7 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
             replica.grow(now, add.map(Into::into), environment, out)
         })?;
         // The only member of a group keeps nothing for others.
-        self.engine().keep(self.id(), self.hub().config.tail_bytes_max);
+        self.engine().set_entry_cache_bytes(self.id(), self.hub().config.tail_bytes_max);
         Ok(())
     }
 

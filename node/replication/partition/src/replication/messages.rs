@@ -215,7 +215,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                     self.append_or_park(Append { from, message, entries, end });
                     // These precede the acknowledgement, which lets the leader's writers go on.
                     self.hub().peers.set_disk_report(self.engine().disk_report());
-                    self.report_room();
+                    self.report_space();
                 }
             }
             Body::PieceRequest { base: None, .. } => self.partition.sender().start(from, None),
@@ -228,12 +228,12 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             }
             Body::Piece(piece) => self.partition.receiver().accept_piece(from, piece),
             Body::Damaged => self.partition.repair().handle_damage_report(from),
-            Body::MarkWanted { keep } => self.partition.scrub().send_digest(from, keep),
-            Body::Marked(digest) => self.partition.scrub().handle_digest(from, digest),
+            Body::DigestRequest { keep } => self.partition.scrub().send_digest(from, keep),
+            Body::Digest(digest) => self.partition.scrub().handle_digest(from, digest),
             Body::PageWanted { page, kind } => self.partition.scrub().send_page(from, page, kind),
             Body::Page(bytes) => self.partition.scrub().handle_page(bytes),
             Body::Differs => self.partition.scrub().handle_divergence(from),
-            Body::Room { bytes } => self.record_room(from, bytes),
+            Body::Space { bytes } => self.record_space_report(from, bytes),
             Body::Held { upto } => self.partition.retention().set_trim_slot(upto),
             Body::Crowded { behind, bytes, bytes_max } => {
                 self.partition.retention().handle_backlog_report(from, behind, bytes, bytes_max)

@@ -226,7 +226,7 @@ async fn retry<D: Disk, R: Runtime>(
             };
             attempt != Attempt::Refused
         };
-        runtime.within(TIMEOUT, engine.until_room(has_advanced)).await;
+        runtime.within(TIMEOUT, engine.until_space(has_advanced)).await;
         match attempt {
             Attempt::Refused => break,
             Attempt::Advanced => {}

@@ -34,7 +34,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let purpose = purpose();
         let Some(limit) = self.engine.rejected_from(self.row().id, source, purpose) else { return Ok(()) };
         if !self.is_quorum_at(group, limit) {
-            if limit < Fullness::RejectsStreamKeys && self.exceeds_disk_room(group, limit) {
+            if limit < Fullness::RejectsStreamKeys && self.exceeds_disk_space(group, limit) {
                 return Err(ProposalRejected::Engine(self.engine.count_refusal(Refused::TooManyPending)));
             }
             return Ok(());
@@ -45,14 +45,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Whether new writes should wait, because the entries in flight may fill the disks that the quorum needs.
     #[inline]
-    pub(crate) fn awaits_disk_room(&self) -> bool {
+    pub(crate) fn awaits_disk_space(&self) -> bool {
         !self.hub.peers.full_disks.borrow().is_empty()
-            && self.exceeds_disk_room(&self.group.borrow(), Fullness::Full)
+            && self.exceeds_disk_space(&self.group.borrow(), Fullness::Full)
     }
 
     /// Whether there are followers below this fullness, but none is known to have room for the pending entries. What is in
     /// flight when a follower turns full must fit into its reserve. One follower is enough for a quorum.
-    fn exceeds_disk_room(&self, group: &Group, limit: Fullness) -> bool {
+    fn exceeds_disk_space(&self, group: &Group, limit: Fullness) -> bool {
         let disks = self.hub.peers.full_disks.borrow();
         let mut is_exceeded = false;
         for &id in group.replica.configuration().ids() {
@@ -62,7 +62,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             }
             // The report of a follower that lags does not include all chosen entries.
             let fits = |bytes| is_current(group, id) && !self.engine.has_pending_above(self.row().id, bytes);
-            if report.room_bytes.is_none_or(fits) {
+            if report.available_bytes.is_none_or(fits) {
                 return false;
             }
             is_exceeded = true;

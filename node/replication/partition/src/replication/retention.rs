@@ -104,7 +104,7 @@ component! {
 impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     /// If this member leads a group with a log replica, recomputes the slot durable on two storage replicas.
     pub(super) fn update_trim_slot(self, group: &mut Group) {
-        let held = group.replica.durable_on_full().filter(|&upto| upto > group.retained.upto);
+        let held = group.replica.durable_on_storage_replicas().filter(|&upto| upto > group.retained.upto);
         if let Some(upto) = held {
             group.retained.upto = upto;
             self.keep_back(group);
@@ -115,7 +115,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     /// Repeats the announcement, which a restarted member may have lost.
     pub(super) fn repeat_trim_slot(self) {
         let mut group = self.group.borrow_mut();
-        if group.replica.durable_on_full().is_some() {
+        if group.replica.durable_on_storage_replicas().is_some() {
             self.partition.replication().announce(&mut group);
         }
     }
@@ -123,7 +123,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     /// The trim slot announcement for the member on a core, if the group has a log replica.
     pub(crate) fn trim_announcement(self, core: usize) -> Option<GroupMessage> {
         let group = self.group.borrow();
-        if group.announcements == 0 || group.replica.durable_on_full().is_none() {
+        if group.announcements == 0 || group.replica.durable_on_storage_replicas().is_none() {
             return None;
         }
         let to = group.member_on(core)?;
@@ -186,8 +186,8 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         if !group.is_log_replica() {
             return;
         }
-        let ReplicaRole::Follower(Some(leader)) = group.replica.standing() else { return };
-        let (bytes, bytes_max) = self.engine().waiting(self.id());
+        let ReplicaRole::Follower(Some(leader)) = group.replica.role() else { return };
+        let (bytes, bytes_max) = self.engine().log_replica_bytes(self.id());
         let has_grown = bytes >= group.retained.reported_bytes + bytes_max / REPORT_GROWTH_DIVISOR;
         if bytes > bytes_max / 2 && (has_grown || now >= group.retained.report_from) {
             group.retained.reported_bytes = bytes;

@@ -45,7 +45,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let own = group.replica.member();
         let leads = self.partition.tenure().is_some();
         let is_orphan = self.partition.is_removed() || !members.contains(own.id);
-        let has_leader = match group.replica.standing() {
+        let has_leader = match group.replica.role() {
             ReplicaRole::Leader => true,
             ReplicaRole::Follower(leader) => leader.is_some(),
             ReplicaRole::Candidate => false,

@@ -1,13 +1,13 @@
 //! Consistency points: log entries at which a flush must end.
 //!
 //! They change no data. On applying one, each storage replica freezes its memtable and ends its next flush there
-//! ([`TreeWriter::mark`]), so trees can be compared at the same slot. The leader writes one an interval after the last, if
-//! anything was written since. The first points of a core's partitions are staggered over an interval, and so are their
-//! flushes. A core tracks only scheduled points, so an idle partition costs nothing.
+//! ([`TreeWriter::set_consistency_point`]), so trees can be compared at the same slot. The leader writes one an
+//! interval after the last, if anything was written since. The first points of a core's partitions are staggered over
+//! an interval, and so are their flushes. A core tracks only scheduled points, so an idle partition costs nothing.
 //!
 //! Only the engine knows when a flush has ended at a consistency point.
 //!
-//! [`TreeWriter::mark`]: evenkeel_storage::TreeWriter::mark
+//! [`TreeWriter::set_consistency_point`]: evenkeel_storage::TreeWriter::set_consistency_point
 
 use super::Scrub;
 use crate::format::entry_metadata::EntryMetadata;
@@ -113,12 +113,12 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         let is_swap =
             |(entry, _): (Entry, u128)| entry.lasting && matches!(kind_of(&entry), Some(EntryKind::Swap(_)));
         if behind.any(|slot| self.engine().entry(self.id(), slot).is_some_and(is_swap)) {
-            self.engine().trees().skip_mark();
+            self.engine().trees().skip_consistency_point();
             return;
         }
         let state = group.state(!self.mutant_enabled(mutants::TOKENS_LOST_IN_CHECKPOINT));
         // The engine counts the points that it must skip.
-        if self.engine().trees().mark(self.id(), &state).is_ok() && group.leads() {
+        if self.engine().trees().set_consistency_point(self.id(), &state).is_ok() && group.leads() {
             self.compare_at(group, point);
         }
     }

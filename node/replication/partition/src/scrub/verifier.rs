@@ -36,7 +36,7 @@ pub struct Agreement {
     pub partition: PartitionId,
     pub generation: Generation,
     /// The consistency point and the common hash.
-    pub mark: ConsistencyPoint,
+    pub point: ConsistencyPoint,
     /// The number of replicas.
     pub copies: usize,
 }
@@ -72,7 +72,7 @@ mod tests {
         let agreed = |id: u64, slot: u64| Agreement {
             partition: PartitionId(id),
             generation: Generation(1),
-            mark: ConsistencyPoint { slot: Slot(slot), content_hash: 7 },
+            point: ConsistencyPoint { slot: Slot(slot), content_hash: 7 },
             copies: 3,
         };
         (0..2000).for_each(|id| agreements.add(agreed(id, 1)));

@@ -112,10 +112,10 @@ impl OutcomeQueue {
         entry.expect("each has its number there").remove();
         self.first = number.wrapping_add(1);
         if self.queue.capacity() > CAPACITY_MIN.max(4 * self.queue.len()) {
-            let room = 2 * self.queue.len();
+            let capacity = 2 * self.queue.len();
             let OutcomeQueue { queue, first, numbers } = self;
-            queue.shrink_to(room);
-            numbers.shrink_to(room, |number| hash(&queue[number.wrapping_sub(*first) as usize]));
+            queue.shrink_to(capacity);
+            numbers.shrink_to(capacity, |number| hash(&queue[number.wrapping_sub(*first) as usize]));
         }
         Some(oldest)
     }

@@ -50,7 +50,7 @@ impl BrokenState {
     /// What recovery has found, with what could be read of its description.
     pub fn new(mut found: RecoveredPartition, described: Result<RecoveredMember, InvalidRow>) -> BrokenState {
         let missing = found.missing.take().unwrap_or_default();
-        found.noted = Vec::new();
+        found.recent = Vec::new();
         found.pending = Vec::new();
         found.lasting = Vec::new();
         found.begun = None;

@@ -71,7 +71,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         // An even version with a reserved id is settled: no earlier member is still needed.
         let version = known.version.checked_add(NUMBERS_SKIPPED)? & !1;
         let configuration = Configuration::restore(version, MemberId(id.0.checked_add(1)?), &[member])?;
-        Some((member, Membership { configuration, places: vec![self.hub.config.place] }))
+        Some((member, Membership { configuration, addresses: vec![self.hub.config.place] }))
     }
 
     /// Stops a replica, and applies its accepted entries. A split is left out, because its children would have no quorum.
@@ -82,14 +82,14 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let promised = old.group.borrow().replica.promised();
         self.retire(id);
         let end = self.engine.end(id).slot;
-        let mut noted = Vec::new();
+        let mut recent = Vec::new();
         let is_split =
             self.engine.entry(id, end).is_some_and(|(entry, _)| EntryMetadata::split(&entry).is_some());
         let kept = Slot(end.0 - u64::from(is_split));
         if kept > self.engine.applied(id).slot {
             self.engine.apply(id, kept, |entry| {
                 self.hub.absent_keys.borrow_mut().invalidate(id, entry);
-                noted.push(entry.clone());
+                recent.push(entry.clone());
                 ControlFlow::Continue(())
             });
         }
@@ -104,7 +104,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             last_timestamp: self.engine.last_timestamp(id),
             applied,
             begun,
-            noted,
+            recent,
             ..RecoveredPartition::default()
         }
     }

@@ -42,7 +42,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         };
         let forgets = self.hub.runtime.mutant_enabled(mutants::TOKENS_LOST_AT_START);
         let mut split = None;
-        for entry in found.lasting.iter().chain(&found.noted) {
+        for entry in found.lasting.iter().chain(&found.recent) {
             match EntryMetadata::of(entry).map_err(|unknown| InvalidRow(unknown.to_string()))? {
                 Some(EntryMetadata::Members(members)) => membership = members,
                 Some(EntryMetadata::Split(last)) if last.ends(row.id) => {
@@ -61,7 +61,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                     meta.sessions.record(&metadata, entry.slot, entry.timestamp, first_image(entry));
                 }
                 // No memtable was frozen there.
-                Some(EntryMetadata::ConsistencyPoint) => self.engine.trees().skip_mark(),
+                Some(EntryMetadata::ConsistencyPoint) => self.engine.trees().skip_consistency_point(),
                 Some(EntryMetadata::Token(_)) | None => {}
             }
         }
@@ -141,7 +141,7 @@ pub(crate) fn parse_row(stored: &[u8]) -> Result<PartitionRow, InvalidRow> {
 }
 
 /// Reduces a replayed entry's operations to what the response to a retry of its write needs.
-pub fn shrink_noted(entry: &mut Entry) {
+pub fn shrink_recent(entry: &mut Entry) {
     let Ok(Some(EntryMetadata::Token(metadata))) = EntryMetadata::of(entry) else { return };
     let returned = metadata.new;
     entry.operations.truncate(usize::from(!matches!(returned, ReturnContent::Nothing)));
@@ -179,7 +179,7 @@ mod tests {
             let mut entry = EntryMetadata::Token(metadata()).entry();
             entry.operations.extend([put.clone(), put]);
             let before = response(&entry);
-            shrink_noted(&mut entry);
+            shrink_recent(&mut entry);
             assert_eq!(response(&entry), before);
             assert_eq!(first_image(&entry).map_or(0, |image| image.len()), kept_bytes);
             assert!(entry.operations.len() <= 1);

@@ -95,8 +95,8 @@ impl TransferPacer {
     }
 
     /// Records that a replica has caught up, or that its transfer ran out of space.
-    pub fn record_end(&self, found_room: bool, now_ns: u64) {
-        self.full_until_ns.set(if found_room { 0 } else { now_ns + FULL_NS });
+    pub fn record_end(&self, found_space: bool, now_ns: u64) {
+        self.full_until_ns.set(if found_space { 0 } else { now_ns + FULL_NS });
         self.insufficient_bytes.set(None);
     }
 
@@ -116,8 +116,8 @@ mod tests {
     #[test]
     fn out_of_space_clears_after_a_timeout_or_a_successful_transfer() {
         let pacer = TransferPacer::default();
-        let is_full = |found_room, after_ns| {
-            pacer.record_end(found_room, 5);
+        let is_full = |found_space, after_ns| {
+            pacer.record_end(found_space, 5);
             pacer.is_full(100, 5 + after_ns)
         };
         let found = [is_full(false, FULL_NS - 1), is_full(false, FULL_NS), is_full(true, 0)];

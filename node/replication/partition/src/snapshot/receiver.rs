@@ -176,7 +176,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     pub(crate) fn start_rebuild(self) {
         let from = {
             let group = self.partition.group.borrow();
-            let ReplicaRole::Follower(leader) = group.replica.standing() else { return };
+            let ReplicaRole::Follower(leader) = group.replica.role() else { return };
             self.partition.repair().source(&group, leader)
         };
         if self.partition.space_wait().may_transfer() && from.is_some_and(|from| self.begin_transfer(from)) {
@@ -311,9 +311,9 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     }
 
     /// Records whether the replica had enough space to catch up.
-    pub(super) fn record_space(self, found_room: bool) {
-        self.partition.observations.is_out_of_space.set(!found_room);
-        self.hub().pacer.record_end(found_room, self.hub().runtime.now_ns());
+    pub(super) fn record_space(self, found_space: bool) {
+        self.partition.observations.is_out_of_space.set(!found_space);
+        self.hub().pacer.record_end(found_space, self.hub().runtime.now_ns());
     }
 
     /// Resumes consensus after a durable install. Reports the snapshot, unless consensus is already past it, and the

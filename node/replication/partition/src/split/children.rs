@@ -263,7 +263,8 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(core: &Weak<Inner<D, R>>, engine: &
     let mut failed = false;
     loop {
         // The children may have split again while other trees were being split.
-        let next = engine.trees().unsplit().into_iter().find(|unsplit| !tried.contains(&unsplit.parent));
+        let next =
+            engine.trees().pending_tree_splits().into_iter().find(|unsplit| !tried.contains(&unsplit.parent));
         let (Some(PendingTreeSplit { parent, parts }), Some(core)) = (next, core.upgrade()) else {
             return failed;
         };
@@ -274,7 +275,7 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(core: &Weak<Inner<D, R>>, engine: &
         drop(core);
         failed |= match states {
             Some(states) => {
-                let result = engine.trees().cut(parent, &states).await;
+                let result = engine.trees().split_tree(parent, &states).await;
                 health.record(Job::Split, parent, &result);
                 result.is_err()
             }

@@ -65,14 +65,14 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
                 outbox.reads_splits(address)
             }
         };
-        self.partition.redirect().members.places.iter().all(reads)
+        self.partition.redirect().members.addresses.iter().all(reads)
     }
 
     /// The median key by item bytes; `None` if there is none inside the range.
     pub async fn middle(self) -> Result<Option<Vec<u8>>, ReadError> {
         self.engine()
             .reader()
-            .middle(self.id())
+            .split_key(self.id())
             .await
             .map_err(|error| self.partition.repair().read_error(error))
     }

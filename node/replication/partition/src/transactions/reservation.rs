@@ -66,7 +66,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         // Without derived rows, a commit is no larger than its prepare, whose size is checked when it is proposed.
         let extra_bytes = if self.partition.features.is_any() { EXTRA_BYTES_MAX } else { 0 };
         let mut entry =
-            Entry { operations, note: MetadataBytes::from_elem(0, extra_bytes), ..Entry::default() };
+            Entry { operations, metadata: MetadataBytes::from_elem(0, extra_bytes), ..Entry::default() };
         self.partition.pack_if_large(&self.partition.group.borrow(), &mut entry);
         match self.engine().admits(self.id(), [&entry]).err() {
             Some(too_large @ Refused::TooLarge { .. }) => Err(too_large.into()),
@@ -140,6 +140,6 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let config = &self.hub().config;
         let reads = |&address: &ShardAddr| address == config.place || config.outbox.reads_disk_space(address);
         self.engine().log_version() >= DISK_SPACE_FROM
-            && self.partition.redirect().members.places.iter().all(reads)
+            && self.partition.redirect().members.addresses.iter().all(reads)
     }
 }

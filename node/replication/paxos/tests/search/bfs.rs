@@ -194,7 +194,7 @@ fn moves(world: &World, bounds: &Bounds) -> Vec<Move> {
 }
 
 fn node_moves(moves: &mut Vec<Move>, at: &Node, node: usize, bounds: &Bounds) {
-    let leads = at.replica.standing() == ReplicaRole::Leader;
+    let leads = at.replica.role() == ReplicaRole::Leader;
     let mut some = |yes: bool, step: Move| {
         if yes {
             moves.push(step);
@@ -217,7 +217,7 @@ fn pair_moves(moves: &mut Vec<Move>, world: &World, bounds: &Bounds, node: usize
     if node == to || bounds.is_down(node, to) {
         return;
     }
-    let leads = world.nodes[node].replica.standing() == ReplicaRole::Leader;
+    let leads = world.nodes[node].replica.role() == ReplicaRole::Leader;
     if bounds.exchanges > 0 {
         moves.push(Move::Exchange { from: node, to });
     }

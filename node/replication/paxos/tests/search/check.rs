@@ -34,7 +34,7 @@ impl World {
             return Err(Violation(format!("Agreement: {id} names another entry in slot {}", chosen.slot)));
         }
         self.nodes[at].committed = chosen.slot;
-        if self.nodes[at].replica.standing() == ReplicaRole::Leader {
+        if self.nodes[at].replica.role() == ReplicaRole::Leader {
             self.acknowledged = self.acknowledged.max(chosen.slot);
             self.assign_ids(at)?;
             self.check_durable(at, chosen)?;

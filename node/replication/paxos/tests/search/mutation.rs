@@ -1,7 +1,7 @@
 //! Mutation testing: the search must catch each known mutant.
 //!
 //! A clean search proves little unless it is known to find real bugs. `EVENKEEL_LONG=1` prints how many seeds each
-//! mutant took; see the table in `docs/internals/testing.md#mutants`.
+//! mutant took.
 
 use crate::walk::{Plan, walk};
 use crate::{bfs, scenarios};

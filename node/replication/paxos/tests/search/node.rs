@@ -138,7 +138,7 @@ impl Node {
 
     /// The ballot under which it leads, if it does.
     pub fn term(&self) -> Option<Ballot> {
-        (self.replica.standing() == ReplicaRole::Leader).then(|| self.replica.promised())
+        (self.replica.role() == ReplicaRole::Leader).then(|| self.replica.promised())
     }
 
     /// Whether its log ends with a pending membership change.

@@ -353,7 +353,7 @@ impl Walk {
                 "{} lost={} {:?} promised={:?} chosen={} end={} members={:?} now={} wake={:?}",
                 node.id(),
                 node.lost,
-                replica.standing(),
+                replica.role(),
                 replica.promised(),
                 replica.chosen().slot,
                 replica.end().slot,
@@ -375,7 +375,7 @@ impl Walk {
             }
         }
         for at in 0..count {
-            if self.world.nodes[at].replica.standing() == ReplicaRole::Leader {
+            if self.world.nodes[at].replica.role() == ReplicaRole::Leader {
                 self.make(Move::Announce { node: at })?;
             }
         }

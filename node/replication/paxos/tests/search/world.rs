@@ -221,12 +221,12 @@ impl World {
             }
             Move::Announce { node } => up(node) && self.nodes[node].replica.announcement().is_some(),
             Move::Transfer { node, to } => {
-                node != to && up(node) && self.nodes[node].replica.standing() == ReplicaRole::Leader
+                node != to && up(node) && self.nodes[node].replica.role() == ReplicaRole::Leader
             }
             Move::Swap { node, remove, add } => {
                 let leader = &self.nodes[node].replica;
                 up(node)
-                    && leader.standing() == ReplicaRole::Leader
+                    && leader.role() == ReplicaRole::Leader
                     && leader.configuration().contains(MemberId(remove as u32 + 1))
                     && !leader.configuration().contains(MemberId(add as u32 + 1))
             }

@@ -131,7 +131,7 @@ impl World {
         let place = ShardAddr { node: NodeId(1), shard: ShardId(0) };
         let config = EngineConfig {
             wal: WalConfig::new(8 << 20, 1 << 30),
-            table_bytes_max: 1 << 30,
+            memtable_bytes_max: 1 << 30,
             ..EngineConfig::small(place, OUTCOME_TTL_NS)
         };
         let (engine, recovery) = testing::open(&runtime, &disk, config).unwrap();

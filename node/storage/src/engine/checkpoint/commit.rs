@@ -79,14 +79,14 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
         let finished = self.finished.borrow();
         let released: u64 = finished.iter().map(FinishedBatch::released_blocks).sum();
         let used = self.state.pages.used();
-        let headroom = self.state.headroom();
-        if headroom.is_kept() && headroom.is_capped() {
+        let margin = self.state.margin();
+        if margin.is_kept() && margin.is_capped() {
             // The next flush, and the puts before it, need that space.
-            return released * BLOCK_BYTES as u64 > headroom.spare() / RELEASED_PART;
+            return released * BLOCK_BYTES as u64 > margin.spare() / RELEASED_PART;
         }
         released >= self.state.pages.step_blocks()
             && released >= used.used_blocks / RELEASED_PART
-            && released + headroom.bytes() / BLOCK_BYTES as u64 > used.free_blocks
+            && released + margin.bytes() / BLOCK_BYTES as u64 > used.free_blocks
     }
 
     /// Makes all completed flushes durable and releases the WAL records they cover. Dropping the future does not cancel
@@ -164,7 +164,7 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
                     self.scrubber.scrub_position_saved(bookmarks.scrub);
                     self.state.pages.return_space();
                 }
-                if self.state.update_headroom().is_capped() {
+                if self.state.update_margin().is_capped() {
                     // Admission counts only blocks that are free.
                     self.state.pages.free_released().await;
                 }

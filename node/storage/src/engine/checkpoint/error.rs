@@ -12,7 +12,7 @@ pub enum CheckpointError {
     #[error("partition {id} is no longer on this shard")]
     Gone { id: PartitionId },
     /// Another checkpoint of the partition is in progress, or it still shares its parent's tree, which has not been
-    /// [cut](crate::TreeWriter::cut) yet.
+    /// [`split_tree`](crate::TreeWriter::split_tree) yet.
     #[error("partition {id} is already being checkpointed")]
     InProgress { id: PartitionId },
     #[error(transparent)]

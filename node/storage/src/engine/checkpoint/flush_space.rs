@@ -1,7 +1,7 @@
 //! Fits flushes into the free space of a page file that cannot grow, and keeps one that does not fit from being repeated.
 //!
 //! An ordinary flush may rewrite a whole tree before it frees anything. A *bounded* one writes its changes as a run, for
-//! which the [headroom](crate::engine::headroom) has space, and rewrites other pages only within a budget.
+//! which the [margin](crate::engine::margin) has space, and rewrites other pages only within a budget.
 
 use super::error::CheckpointError;
 use crate::engine::state::EngineState;
@@ -52,15 +52,15 @@ impl<D: Disk, R: Runtime> FlushPlanner<D, R> {
         batch: &mut Batch<D, R>,
     ) -> Result<FlushPlan, SpaceError> {
         let failure = self.failures.borrow().get(&id).copied();
-        let is_bounded = self.state.update_headroom().is_capped() || failure.is_some();
+        let is_bounded = self.state.update_margin().is_capped() || failure.is_some();
         if is_bounded {
             self.state.pages.free_released().await;
-            batch.use_headroom();
+            batch.use_margin();
         }
-        let headroom = self.state.headroom();
-        let budget = if failure.is_some() { 0 } else { headroom.spare() / BUDGET_PART };
+        let margin = self.state.margin();
+        let budget = if failure.is_some() { 0 } else { margin.spare() / BUDGET_PART };
         let plan =
-            FlushPlan { budget: is_bounded.then_some(budget), free_bytes: headroom.free(), memtable_bytes };
+            FlushPlan { budget: is_bounded.then_some(budget), free_bytes: margin.free(), memtable_bytes };
         if failure.is_some_and(|failure| failure.predicts(&plan, self.state.runtime.now_ns())) {
             self.state.pages.try_grow().await?;
         }

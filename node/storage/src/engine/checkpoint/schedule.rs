@@ -110,8 +110,8 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
     }
 
     /// Resolves with the partitions whose flush would relieve memtables, WAL or reads, most effective first. The list
-    /// is empty if only a commit is due, or if physical splits ([cut](crate::TreeWriter::cut)), which take priority, are pending.
-    /// `None` once the engine is closed.
+    /// is empty if only a commit is due, or if physical splits ([`split_tree`](crate::TreeWriter::split_tree)), which
+    /// take priority, are pending. `None` once the engine is closed.
     pub async fn checkpoints_due(&self) -> Option<Vec<PartitionId>> {
         while !self.is_closed() {
             // Registered first: the choice yields, and an event during it takes the waker.
@@ -182,7 +182,7 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
     /// The memtables' bytes and their budget, which a full disk lowers.
     fn flushable_bytes(&self) -> (u64, u64) {
         let (bytes, budget) = self.state.partitions.borrow().flushable_bytes();
-        (bytes, self.state.headroom().limit_budget(budget))
+        (bytes, self.state.margin().limit_budget(budget))
     }
 
     async fn due_flushes(&self) -> Vec<PartitionId> {

@@ -69,11 +69,11 @@ pub(super) async fn write<D: Disk, R: Runtime>(
         };
         Entry { operations: [operation].into(), ..Entry::default() }
     });
-    let mut with_metadata: Vec<&Entry> = found.lasting.iter().chain(&found.noted).collect();
+    let mut with_metadata: Vec<&Entry> = found.lasting.iter().chain(&found.recent).collect();
     with_metadata.sort_by_key(|entry| entry.slot);
     let applied = rows.chain(with_metadata.into_iter().cloned()).map(|entry| (entry, 0));
     for (entry, checksum) in applied.chain(found.pending.iter().cloned()) {
-        let bytes = payload_bytes(&entry.operations, &entry.note);
+        let bytes = payload_bytes(&entry.operations, &entry.metadata);
         if chunk.len() + record_bytes(bytes) > BURST_BYTES {
             chunks.extend(write_state(batch, &chunk).await?);
             chunk.clear();
@@ -83,7 +83,7 @@ pub(super) async fn write<D: Disk, R: Runtime>(
         chunk.resize(start + record_bytes(bytes), 0);
         let header = entry.header(found.id, found.generation);
         write_record(&mut chunk[start..], &header, checksum, bytes, |payload| {
-            write_payload(payload, &entry.operations, &entry.note);
+            write_payload(payload, &entry.operations, &entry.metadata);
         });
     }
     chunks.extend(write_state(batch, &chunk).await?);

@@ -110,7 +110,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         &mut self,
         stack: &mut Stack,
         added: u64,
-        passed: &dyn Fn(),
+        on_change_flushed: &dyn Fn(),
     ) -> Result<(), TreeError> {
         // A step shifts the runs above it.
         for job in stack.jobs(self.layout, added).iter().rev() {
@@ -119,7 +119,8 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
             }
             let queue = self.pages.background();
             let mut all = KeyRange { lower: Vec::new(), upper: None };
-            let is_done = queue.run_as(IoClass::Fold, self.step(stack, job, &mut all, passed)).await?;
+            let is_done =
+                queue.run_as(IoClass::Fold, self.step(stack, job, &mut all, on_change_flushed)).await?;
             self.pages.count(|counts| {
                 if job.is_fold {
                     counts.folds += u64::from(is_done);
@@ -147,7 +148,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         stack: &mut Stack,
         job: &Job,
         range: &mut KeyRange,
-        passed: &dyn Fn(),
+        on_change_flushed: &dyn Fn(),
     ) -> Result<bool, TreeError> {
         let sums = stack.sums();
         let inputs = stack.runs[job.inputs.clone()].to_vec();
@@ -173,7 +174,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                 self.pace.yield_if_due().await;
             }
             let before = self.batch.allocated_bytes();
-            target = self.merge_into(target, !job.is_fold, entries, passed).await?;
+            target = self.merge_into(target, !job.is_fold, entries, on_change_flushed).await?;
             self.budget.spend(self.batch.allocated_bytes() - before);
         }
         if !(job.is_fold && self.pages.mutant_enabled(mutants::FOLD_INTERRUPTED)) {

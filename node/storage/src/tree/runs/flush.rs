@@ -60,12 +60,12 @@ impl Located<'_> {
 }
 
 impl<D: Disk, R: Runtime> Flush<'_, D, R> {
-    /// Applies `changes` and returns the new root. `passed` is called once per change, evenly over the work.
+    /// Applies `changes` and returns the new root. `on_change_flushed` is called once per change, evenly over the work.
     pub async fn run(
         mut self,
         root: Option<RootReference>,
         changes: &memtable::Pinned,
-        passed: &dyn Fn(),
+        on_change_flushed: &dyn Fn(),
     ) -> Result<Option<RootReference>, TreeError> {
         let limits = self.layout.limits.runs;
         let has_runs = root.is_some_and(|root| root.has_runs());
@@ -83,11 +83,12 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                     self.batch.release(root.page.extent);
                 }
                 let flushed =
-                    Box::pin(self.run_on_stack(stack, base_bytes, changes_base, changes, passed)).await;
+                    Box::pin(self.run_on_stack(stack, base_bytes, changes_base, changes, on_change_flushed))
+                        .await;
                 return flushed.map_err(|error| self.root_cause(error));
             }
         }
-        merge(self.pages, self.batch, self.layout, root, changes, self.pace, passed).await
+        merge(self.pages, self.batch, self.layout, root, changes, self.pace, on_change_flushed).await
     }
 
     /// Folds the keys from `lower` on out of all runs, as far as the budget allows. Returns the new root, and the key at
@@ -117,7 +118,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         base_bytes: u64,
         changes_base: bool,
         changes: &memtable::Pinned,
-        passed: &dyn Fn(),
+        on_change_flushed: &dyn Fn(),
     ) -> Result<Option<RootReference>, TreeError> {
         if let Some(mut range) = self.purged.clone() {
             self.purge(&mut stack, &mut range).await?;
@@ -140,7 +141,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                 if credit.get() >= total_bytes && left.get() > 0 {
                     credit.set(credit.get() - total_bytes);
                     left.set(left.get() - 1);
-                    passed();
+                    on_change_flushed();
                 }
             };
             let (dense, sparse) = self.divide(&located, changes_base, &advance).await;
@@ -149,7 +150,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
             run = self.merge_into(run, true, entries, &advance).await?;
             weight += added;
             self.advance_jobs(&mut stack, added, &advance).await?;
-            (0..left.get()).for_each(|_| passed());
+            (0..left.get()).for_each(|_| on_change_flushed());
         }
         stack.runs.extend(run.map(|root| Run { root, weight, tier: 0, state: RunState::Idle }));
         self.pages.count(|counts| counts.runs += u64::from(run.is_some()));
@@ -322,10 +323,12 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         root: Option<RootReference>,
         is_run: bool,
         entries: memtable::Pinned,
-        passed: &dyn Fn(),
+        on_change_flushed: &dyn Fn(),
     ) -> Result<Option<RootReference>, TreeError> {
         let layout = TreeLayout { is_run, ..self.layout };
-        let root = Box::pin(merge(self.pages, self.batch, layout, root, &entries, self.pace, passed)).await?;
+        let root =
+            Box::pin(merge(self.pages, self.batch, layout, root, &entries, self.pace, on_change_flushed))
+                .await?;
         self.pace.free(entries.free()).await;
         self.batch.make_readable().await?;
         Ok(root)

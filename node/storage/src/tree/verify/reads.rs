@@ -77,16 +77,16 @@ impl<D: Disk, R: Runtime> PageReader<D, R> {
     }
 
     fn discard(&mut self, is_unwanted: impl Fn(&HeldPage<D::Buffer>) -> bool) {
-        let before = self.held_bytes();
+        let before = self.entry_bytes();
         self.held.retain(|_, page| !is_unwanted(page));
-        self.totals.unused_bytes += (before - self.held_bytes()) as u64;
+        self.totals.unused_bytes += (before - self.entry_bytes()) as u64;
     }
 
     fn holds(&self, reference: PageReference) -> bool {
         self.held.get(&reference.extent.first_block).is_some_and(|page| page.reference == reference)
     }
 
-    fn held_bytes(&self) -> usize {
+    fn entry_bytes(&self) -> usize {
         self.held.values().map(|page| page.reference.extent.bytes()).sum()
     }
 
@@ -117,7 +117,7 @@ impl<D: Disk, R: Runtime> PageReader<D, R> {
         let first_block = extent(neighbours[0]).first_block;
         let blocks = end_block(extent(neighbours[neighbours.len() - 1])) - first_block;
         let all = Extent { first_block, blocks: blocks as u32 };
-        if self.held_bytes() + all.bytes() > HELD_BYTES_MAX {
+        if self.entry_bytes() + all.bytes() > HELD_BYTES_MAX {
             self.discard(|_| true);
         }
         let read = self.pages.read_extent(all).await.ok();

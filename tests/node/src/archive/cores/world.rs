@@ -58,7 +58,7 @@ impl Topic for Archiving {
         config.check_interval_ns = self.mark_interval.as_nanos() as u64;
         let wal = WalConfig { keys: self.keys.clone(), ..WalConfig::new(8 << 20, 128 << 20) };
         let small = small_engine(config.place, 16 << 20);
-        EngineConfig { held_log_bytes: wal.wal_bytes_max / 4, wal, notes_ns: 0, ..small }
+        EngineConfig { held_log_bytes: wal.wal_bytes_max / 4, wal, metadata_ns: 0, ..small }
     }
 
     fn start(&mut self, core: usize, mut boot: Boot) -> Rc<TestShard> {

@@ -74,14 +74,14 @@ impl History {
         self.steps.iter().map(|step| step.time).max().unwrap_or_default().max(self.begin.time)
     }
 
-    pub fn write(&mut self, time: Timestamp, operations: &[Operation], note: &[u8]) {
-        let step = self.next(self.last(), time, operations, note);
+    pub fn write(&mut self, time: Timestamp, operations: &[Operation], metadata: &[u8]) {
+        let step = self.next(self.last(), time, operations, metadata);
         self.steps.push(step);
     }
 
     /// The step that results from appending such an entry.
-    pub fn next(&self, before: &Step, time: Timestamp, operations: &[Operation], note: &[u8]) -> Step {
-        let (at, record) = entry(&self.row, before.at, time, operations, note);
+    pub fn next(&self, before: &Step, time: Timestamp, operations: &[Operation], metadata: &[u8]) -> Step {
+        let (at, record) = entry(&self.row, before.at, time, operations, metadata);
         let mut content = before.content.clone();
         for operation in operations {
             match operation {
@@ -100,8 +100,8 @@ impl History {
             let stored = encode_item(&row.to_attributes());
             [&(stored.len() as u32).to_le_bytes()[..], &stored].concat()
         };
-        let note = [&[5, 1][..], &LAST_MEMBERS, &counted(&rows[0]), &counted(&rows[1])].concat();
-        self.write(Timestamp(self.time().0 + 1), &[], &note);
+        let metadata = [&[5, 1][..], &LAST_MEMBERS, &counted(&rows[0]), &counted(&rows[1])].concat();
+        self.write(Timestamp(self.time().0 + 1), &[], &metadata);
         self.is_over = true;
         rows.map(|row| {
             let mut begin = self.last().clone();
@@ -141,22 +141,22 @@ pub fn entry(
     before: Position,
     time: Timestamp,
     operations: &[Operation],
-    note: &[u8],
+    metadata: &[u8],
 ) -> (Position, Vec<u8>) {
     let header = RecordHeader {
         partition: row.id,
         generation: row.generation,
         kind: RecordKind::Entry,
-        lasting: !note.is_empty(),
-        has_kind: !note.is_empty(),
-        again: false,
+        lasting: !metadata.is_empty(),
+        has_kind: !metadata.is_empty(),
+        is_rewrite: false,
         ballot: Ballot { round: 3, replica: 1 },
         slot: before.slot.next(),
         chosen: Slot(0),
         timestamp: time,
     };
-    let (mut record, mut payload) = (Vec::new(), vec![0; payload_bytes(operations, note)]);
-    write_payload(&mut payload, operations, note);
+    let (mut record, mut payload) = (Vec::new(), vec![0; payload_bytes(operations, metadata)]);
+    write_payload(&mut payload, operations, metadata);
     let checksum = stored_checksum(&header, before.checksum, &payload);
     add_record(&mut record, &RecordView { header, checksum, payload: &payload });
     (Position { slot: header.slot, checksum }, record)

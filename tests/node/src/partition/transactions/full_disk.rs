@@ -16,7 +16,7 @@ fn small_disks() -> World {
     let mut world = World::tuned(1, 1 << 20, None, |engine, core| {
         engine.pages.bytes_max = if core.place == place(SPARE) { 4 * DISK_BYTES } else { DISK_BYTES };
         engine.pages.limits = Limits::default();
-        engine.table_bytes_max = 2 << 20;
+        engine.memtable_bytes_max = 2 << 20;
     });
     world.schedule.instant_disks = true;
     world

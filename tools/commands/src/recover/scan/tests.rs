@@ -89,10 +89,10 @@ impl Table {
             node: NodeId(1),
             shard: ShardId(0),
             wal: WalConfig::new(8 << 20, 64 << 20),
-            table_bytes_max: 1 << 30,
+            memtable_bytes_max: 1 << 30,
             pages: PageSettings { step_bytes: 1 << 20, bytes_max: 1 << 30, cache_bytes: 1 << 20, limits },
-            notes_ns: 0,
-            shrink_noted: |_| (),
+            metadata_ns: 0,
+            shrink_recent: |_| (),
             held_log_bytes: 0,
         };
         let wal = WalConfig {
@@ -211,7 +211,7 @@ fn scan_as(
             let (shard, mut recovery) = Shard::open(path, File::open(path)?, None, history).await.unwrap();
             replicas.push(Rc::new(Replica {
                 shard: shards.len(),
-                place: shard.files.place,
+                place: shard.files.addr,
                 row: PartitionRow::catalogue(Vec::new()),
                 log: recovery.partitions.remove(0),
                 counts: shard.files.counts(ID),

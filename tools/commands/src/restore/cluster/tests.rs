@@ -78,7 +78,7 @@ async fn append(archive: &Archive, before: Position, operations: &[Operation]) -
         kind: record::RecordKind::Entry,
         lasting: false,
         has_kind: false,
-        again: false,
+        is_rewrite: false,
         ballot: Default::default(),
         slot: Slot(id),
         chosen: Slot(0),

@@ -57,7 +57,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         // An orphan without data is then of no use, and may block the member that must be added.
         let has_copy = request.kind == MemberKind::Storage
             || self.runtime.mutant_enabled(crate::mutants::EMPTY_ORPHAN_KEPT);
-        if has_copy && members.places.iter().any(|place| self.shard.is_silent(place.node)) {
+        if has_copy && members.addresses.iter().any(|place| self.shard.is_silent(place.node)) {
             return waits("another replica is on an unreachable node");
         }
         self.change(id, generation, Change::Settle)

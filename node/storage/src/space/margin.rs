@@ -1,11 +1,11 @@
 //! Keeps free space in the page file, so that it is there when the disk turns out to be full.
 //!
-//! Other files may take the file system's free space at any time, so the *headroom* is allocated ahead. The
-//! engine decides how much it is. Manifests, and batches that [may use it](super::Batch::use_headroom), can take it.
+//! Other files may take the file system's free space at any time, so the *margin* is allocated ahead. The
+//! engine decides how much it is. Manifests, and batches that [may use it](super::Batch::use_margin), can take it.
 
 use super::{
     SpaceError,
-    extents::USABLE_RUN_BLOCKS,
+    extents::USABLE_EXTENT_BLOCKS,
     pages::{Inner, Pages, Space},
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime, Slicer, Urgency};
@@ -15,10 +15,10 @@ use std::rc::Rc;
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
 impl<D: Disk, R: Runtime> Pages<D, R> {
-    /// Sets the headroom, and grows the file in the background until it has that much usable space.
-    pub(crate) fn set_headroom(&self, bytes: u64) {
-        self.inner.space.borrow_mut().extents.headroom_blocks = bytes.div_ceil(BLOCK);
-        self.inner.restore_headroom();
+    /// Sets the margin, and grows the file in the background until it has that much usable space.
+    pub(crate) fn set_margin(&self, bytes: u64) {
+        self.inner.space.borrow_mut().extents.margin_blocks = bytes.div_ceil(BLOCK);
+        self.inner.restore_margin();
     }
 
     /// Free bytes, without the gaps that are too short for some ordinary pages.
@@ -28,8 +28,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
 
     /// The same for pages of up to `page_bytes`.
     pub(crate) fn usable_bytes_for(&self, page_bytes: usize) -> u64 {
-        let blocks = USABLE_RUN_BLOCKS.max(page_bytes.div_ceil(BLOCK_BYTES) as u64);
-        self.inner.space.borrow().extents.blocks_in_runs_of(blocks) * BLOCK
+        let blocks = USABLE_EXTENT_BLOCKS.max(page_bytes.div_ceil(BLOCK_BYTES) as u64);
+        self.inner.space.borrow().extents.blocks_in_extents_of(blocks) * BLOCK
     }
 
     /// Bytes by which the file can probably grow: none if the file system is full.
@@ -61,7 +61,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
     /// Grows the file by a step, even if the last attempt failed.
     pub(crate) async fn try_grow(&self) -> Result<(), SpaceError> {
         self.inner.check()?;
-        self.inner.grow(USABLE_RUN_BLOCKS).done().await
+        self.inner.grow(USABLE_EXTENT_BLOCKS).done().await
     }
 
     /// Frees all released blocks that no pin holds. Otherwise allocations do that gradually.
@@ -81,12 +81,12 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
-    /// Fails unless the headroom remains after `blocks` are allocated.
-    pub(super) async fn check_headroom(self: &Rc<Self>, blocks: u64) -> Result<(), SpaceError> {
+    /// Fails unless the margin remains after `blocks` are allocated.
+    pub(super) async fn check_margin(self: &Rc<Self>, blocks: u64) -> Result<(), SpaceError> {
         let is_lacking = || {
             let space = self.space.borrow();
-            let headroom = space.extents.headroom_blocks;
-            headroom > 0 && space.extents.usable_blocks() + self.growth_blocks(&space) < headroom + blocks
+            let margin = space.extents.margin_blocks;
+            margin > 0 && space.extents.usable_blocks() + self.growth_blocks(&space) < margin + blocks
         };
         while is_lacking() {
             self.free_or_grow().await?;
@@ -94,23 +94,23 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         Ok(())
     }
 
-    /// Starts the task that grows the file until it has its headroom, if that is needed.
-    pub(super) fn restore_headroom(self: &Rc<Self>) {
-        if self.space.borrow().is_restoring_headroom || !self.can_restore_headroom() {
+    /// Starts the task that grows the file until it has its margin, if that is needed.
+    pub(super) fn restore_margin(self: &Rc<Self>) {
+        if self.space.borrow().is_restoring_margin || !self.can_restore_margin() {
             return;
         }
-        self.space.borrow_mut().is_restoring_headroom = true;
+        self.space.borrow_mut().is_restoring_margin = true;
         let inner = Rc::clone(self);
         self.runtime.spawn(async move {
             inner.runtime.set_task_name("checkpoint");
-            while inner.can_restore_headroom() && inner.free_or_grow().await.is_ok() {}
-            inner.space.borrow_mut().is_restoring_headroom = false;
+            while inner.can_restore_margin() && inner.free_or_grow().await.is_ok() {}
+            inner.space.borrow_mut().is_restoring_margin = false;
         });
     }
 
-    fn can_restore_headroom(&self) -> bool {
+    fn can_restore_margin(&self) -> bool {
         let space = self.space.borrow();
-        space.extents.usable_blocks() < space.extents.headroom_blocks
+        space.extents.usable_blocks() < space.extents.margin_blocks
             && self.can_grow(&space)
             && space.failed.is_none()
             && !space.is_closed
@@ -120,7 +120,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     async fn free_or_grow(self: &Rc<Self>) -> Result<(), SpaceError> {
         self.check()?;
         if !self.free_some() {
-            return self.grow(USABLE_RUN_BLOCKS).done().await;
+            return self.grow(USABLE_EXTENT_BLOCKS).done().await;
         }
         Slicer::new(&self.runtime, Urgency::High).yield_if_due().await;
         Ok(())

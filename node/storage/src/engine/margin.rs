@@ -1,7 +1,7 @@
 //! Decides how much of the page file must stay free, so that [admission](super::admission) can reject what would take it.
 //!
 //! Deletes free space only through a flush, which has to write the puts before them too. If those did not fit, the WAL
-//! could never be trimmed and would soon reject the deletes. So the *headroom* has two parts:
+//! could never be trimmed and would soon reject the deletes. So the *margin* has two parts:
 //!
 //! - the *flush space*, which the memtables and prepared transactions will take once they are flushed;
 //! - the *reserve*, in which tombstones are flushed and [runs are folded](super::reclaim) on a full disk.
@@ -20,7 +20,7 @@ const LIMIT_PART: u64 = 8;
 const HYSTERESIS_PART: u64 = 8;
 /// A file is nearly full with less than 1/N of its data to spare. That is more than placement keeps free.
 const NEARLY_FULL_PART: u64 = 16;
-/// A shard reports that it lacks long runs while it still has them for this many leaves of the large item.
+/// A shard reports that it lacks long extents while it still has them for this many leaves of the large item.
 const SPARE_LEAVES: u64 = 8;
 /// In a file that cannot grow, a partition's state takes at most 1/N of the free space, but may always take the minimum.
 const STATE_PART: u64 = 8;
@@ -28,14 +28,14 @@ const STATE_BYTES_MIN: u64 = 32 * 1024;
 
 /// The page file's free space and the claims on it, in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Headroom {
+pub(crate) struct Margin {
     /// Usable free space in the file.
     usable: u64,
     /// The other free space, in short gaps.
     gaps: u64,
     /// What the file can probably grow by.
     growth: u64,
-    /// 0 on a small shard, which keeps no headroom.
+    /// 0 on a small shard, which keeps no margin.
     reserve: u64,
     /// The part of the reserve that is for manifests.
     manifests: u64,
@@ -45,13 +45,13 @@ pub(crate) struct Headroom {
     reserved_bytes: u64,
 }
 
-impl Headroom {
+impl Margin {
     /// The free space, including growth.
     pub fn free(&self) -> u64 {
         self.usable + self.growth
     }
 
-    /// Whether the shard is large enough to keep headroom.
+    /// Whether the shard is large enough to keep a margin.
     pub fn is_kept(&self) -> bool {
         self.reserve > 0
     }
@@ -87,7 +87,7 @@ impl Headroom {
     }
 
     /// The most bytes that [fit](Self::fits).
-    pub fn memtable_room(&self, kept_sixteenths: u64) -> u64 {
+    pub fn memtable_space(&self, kept_sixteenths: u64) -> u64 {
         self.free().saturating_sub(self.flush_space + self.kept(kept_sixteenths)) / FLUSH_EXPANSION
     }
 
@@ -95,16 +95,16 @@ impl Headroom {
         self.manifests + self.reserve.saturating_sub(self.manifests) * sixteenths / 16
     }
 
-    /// The headroom after a flush of all memtables that takes no space.
-    pub fn after_flush(&self) -> Headroom {
+    /// The margin after a flush of all memtables that takes no space.
+    pub fn after_flush(&self) -> Margin {
         let flush_space = self.flush_space - FLUSH_EXPANSION * self.memtable_bytes;
-        Headroom { flush_space, memtable_bytes: 0, ..*self }
+        Margin { flush_space, memtable_bytes: 0, ..*self }
     }
 
-    /// The headroom if no transaction had reserved space.
-    pub fn without_reservations(&self) -> Headroom {
+    /// The margin if no transaction had reserved space.
+    pub fn without_reservations(&self) -> Margin {
         let flush_space = self.flush_space - FLUSH_EXPANSION * self.reserved_bytes;
-        Headroom { flush_space, reserved_bytes: 0, ..*self }
+        Margin { flush_space, reserved_bytes: 0, ..*self }
     }
 
     /// The free space beyond the flush space.
@@ -126,7 +126,7 @@ impl Headroom {
 }
 
 impl<D: Disk, R: Runtime> EngineState<D, R> {
-    pub fn headroom(&self) -> Headroom {
+    pub fn margin(&self) -> Margin {
         let pages = &self.pages;
         let partitions = self.partitions.borrow();
         let memtable_bytes = partitions.flushable_bytes().0;
@@ -141,7 +141,7 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
         };
         let is_small = data_bytes.max(file_bytes) < self.reserve_from_bytes();
         let usable = pages.usable_bytes();
-        Headroom {
+        Margin {
             usable,
             gaps: (used.free_blocks * BLOCK).saturating_sub(usable),
             growth,
@@ -155,7 +155,7 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
         }
     }
 
-    /// The size from which a shard keeps headroom.
+    /// The size from which a shard keeps a margin.
     fn reserve_from_bytes(&self) -> u64 {
         RESERVE_FROM_BYTES.min(self.pages.bytes_max() / RESERVE_FROM_PART)
     }
@@ -172,56 +172,56 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
         for_deletes.min(bytes_max) + self.manifests_bytes()
     }
 
-    /// Makes the page file keep the headroom that is needed now.
-    pub fn update_headroom(&self) -> Headroom {
-        let headroom = self.headroom();
-        self.pages.set_headroom(headroom.bytes());
-        let free = headroom.free() + headroom.gaps;
-        self.capped_free_peak.update(|peak| if headroom.is_capped() { peak.max(free) } else { 0 });
-        self.state_bytes_max.set(headroom.state_bytes_max());
-        headroom
+    /// Makes the page file keep the margin that is needed now.
+    pub fn update_margin(&self) -> Margin {
+        let margin = self.margin();
+        self.pages.set_margin(margin.bytes());
+        let free = margin.free() + margin.gaps;
+        self.capped_free_peak.update(|peak| if margin.is_capped() { peak.max(free) } else { 0 });
+        self.state_bytes_max.set(margin.state_bytes_max());
+        margin
     }
 
-    /// The headroom as deletes see it. Their small pages fit into gaps. If the disk was full before the reserve was
+    /// The margin as deletes see it. Their small pages fit into gaps. If the disk was full before the reserve was
     /// allocated, they share what there is; waiting for the whole reserve would reject them for ever.
-    pub(super) fn headroom_for_deletes(&self, headroom: &Headroom) -> Headroom {
-        let allocated = if headroom.is_capped() { self.capped_free_peak.get() } else { u64::MAX };
-        let usable = headroom.usable + headroom.gaps;
-        Headroom { usable, gaps: 0, reserve: headroom.reserve.min(allocated), ..*headroom }
+    pub(super) fn margin_for_deletes(&self, margin: &Margin) -> Margin {
+        let allocated = if margin.is_capped() { self.capped_free_peak.get() } else { u64::MAX };
+        let usable = margin.usable + margin.gaps;
+        Margin { usable, gaps: 0, reserve: margin.reserve.min(allocated), ..*margin }
     }
 
-    /// Whether new puts are rejected for lack of headroom.
-    pub fn is_page_file_full(&self, headroom: &Headroom) -> bool {
-        let margin = if self.was_full.get() { headroom.reserve / HYSTERESIS_PART } else { 0 };
-        self.was_full.set(headroom.free() < headroom.bytes() + margin);
+    /// Whether new puts are rejected for lack of margin.
+    pub fn is_page_file_full(&self, margin: &Margin) -> bool {
+        let hysteresis = if self.was_full.get() { margin.reserve / HYSTERESIS_PART } else { 0 };
+        self.was_full.set(margin.free() < margin.bytes() + hysteresis);
         self.was_full.get()
     }
 
-    /// Whether the free runs that can take the leaf of an item this large cover the flush space and `spare_leaves` more.
-    /// If not, the defragmenter makes such runs.
-    pub(super) fn has_runs_for(&self, headroom: &Headroom, item_bytes: usize, spare_leaves: u64) -> bool {
+    /// Whether the free extents that fit the leaf of an item this large cover the flush space and `spare_leaves` more.
+    /// If not, the defragmenter makes such extents.
+    pub(super) fn has_extents_for(&self, margin: &Margin, item_bytes: usize, spare_leaves: u64) -> bool {
         let leaf_bytes = item_bytes + BLOCK_BYTES;
-        let needed = headroom.flush_space + (spare_leaves * leaf_bytes as u64).min(headroom.reserve / 2);
-        let fits = self.pages.usable_bytes_for(leaf_bytes) + headroom.growth > needed;
+        let needed = margin.flush_space + (spare_leaves * leaf_bytes as u64).min(margin.reserve / 2);
+        let fits = self.pages.usable_bytes_for(leaf_bytes) + margin.growth > needed;
         if !fits {
-            self.pages.want_run(leaf_bytes);
+            self.pages.want_extent(leaf_bytes);
         }
         fits
     }
 
     /// Counts the shard as full if it will soon have to reject such items, although they were admitted elsewhere. That would
     /// block the deletes behind them.
-    pub(super) fn await_runs_for(&self, headroom: &Headroom, item_bytes: usize) {
-        if !self.has_runs_for(headroom, item_bytes, SPARE_LEAVES) {
+    pub(super) fn await_extents_for(&self, margin: &Margin, item_bytes: usize) {
+        if !self.has_extents_for(margin, item_bytes, SPARE_LEAVES) {
             self.awaited_item_bytes.update(|bytes| bytes.max(item_bytes));
         }
     }
 
-    /// Whether the runs that the shard [awaits](Self::await_runs_for) are still missing.
-    pub(super) fn lacks_long_runs(&self, headroom: &Headroom) -> bool {
+    /// Whether the extents that the shard [awaits](Self::await_extents_for) are still missing.
+    pub(super) fn lacks_long_extents(&self, margin: &Margin) -> bool {
         let item_bytes = self.awaited_item_bytes.get();
         let is_lacking =
-            item_bytes > 0 && headroom.is_capped() && !self.has_runs_for(headroom, item_bytes, SPARE_LEAVES);
+            item_bytes > 0 && margin.is_capped() && !self.has_extents_for(margin, item_bytes, SPARE_LEAVES);
         if !is_lacking {
             self.awaited_item_bytes.set(0);
         }
@@ -237,21 +237,21 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         if state.log.borrow().is_disk_full() || self.inner.schedule.is_out_of_space() {
             return true;
         }
-        let headroom = state.headroom();
-        state.is_page_file_full(&headroom) || state.lacks_long_runs(&headroom)
+        let margin = state.margin();
+        state.is_page_file_full(&margin) || state.lacks_long_extents(&margin)
     }
 
-    /// The bytes that new items can take, if the file system has `free_bytes` for this shard. Excludes the headroom, and
+    /// The bytes that new items can take, if the file system has `free_bytes` for this shard. Excludes the margin, and
     /// gaps that are too short for some pages.
     pub fn available_bytes(&self, free_bytes: u64) -> u64 {
         let state = &self.inner.state;
-        let headroom = state.headroom();
-        let free = headroom.usable + state.pages.growth_bytes_within(free_bytes);
+        let margin = state.margin();
+        let free = margin.usable + state.pages.growth_bytes_within(free_bytes);
         // The reserve grows with the data, up to a third of what the file can hold.
         let capacity = state.pages.used().used_blocks * BLOCK + free;
-        let reserve = state.reserve_bytes(capacity / 3).max(headroom.reserve);
+        let reserve = state.reserve_bytes(capacity / 3).max(margin.reserve);
         // The flushes return the part of their space that is only a margin.
-        let claimed = headroom.after_flush().flush_space + headroom.memtable_bytes;
+        let claimed = margin.after_flush().flush_space + margin.memtable_bytes;
         free.saturating_sub(claimed + reserve + reserve / HYSTERESIS_PART)
     }
 }
