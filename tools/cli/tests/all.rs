@@ -4,6 +4,5 @@ mod certs;
 mod command_line;
 mod configuration;
 mod doctor;
-mod guide;
 mod load;
 mod packaging;

@@ -34,6 +34,8 @@ mod init;
 mod inspect;
 mod machines;
 mod manual;
+#[cfg(test)]
+mod manual_names;
 mod metadata;
 mod migrate;
 mod node;
