@@ -76,7 +76,8 @@ pub(crate) struct Leadership {
 enum LeaderPhase {
     /// The leader only replicates the log that it adopted, which ends in a pending swap or is sealed.
     Inheriting,
-    /// The leader has proposed its no-op in this slot, and accepts proposals. It serves reads once the no-op is chosen.
+    /// The leader has proposed its no-op in this slot, and serves reads once that is chosen. It accepts proposals,
+    /// unless a later swap is pending or a final entry has sealed the log.
     Open { noop: Slot },
 }
 

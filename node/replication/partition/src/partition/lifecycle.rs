@@ -26,10 +26,11 @@
 //! 1. A replica resumes applying before it becomes `Leader`, or it would serve reads from stale data. Asserted.
 //! 2. `begin_split` is followed at once by `set_leading(false)` and `halt`. From then on the replica is a `Halted`
 //!    `Follower`, and `set_leading(true)` is ignored.
-//! 3. `finish_split` is illegal before those three steps, or parent and children would serve the same keys. Asserted.
+//! 3. `finish_split` is illegal while the replica is `Unsplit`, `Running` or `Leader`, or parent and children would serve
+//!    the same keys. Asserted.
 //!
 //! In particular, closing, halting and removal do not end a tenure: a `Leader` may be `Closed` or `Halted`. So a
-//! proposal checks those two states as well as the role.
+//! proposal checks the role, and that the replica is `Open` and `Running`.
 
 mod tenure;
 mod waiters;
@@ -286,8 +287,8 @@ impl Lifecycle {
         &self.waiters.write_queue
     }
 
-    /// Waits for a condition that changes only with the applied slot, the leader or the lifecycle, or before a call of
-    /// [`Self::wake_watchers`].
+    /// Waits for a condition that changes only with the applied slot, with `set_leading`, `halt`, `finish_split` or
+    /// `close`, or before a call of [`Self::wake_watchers`]. The other transitions wake no task.
     pub async fn until(&self, holds: impl Fn() -> bool) {
         poll_fn(|context| {
             if holds() {
