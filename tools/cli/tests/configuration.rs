@@ -4,6 +4,7 @@
 
 use evenkeel_process::aliases;
 use evenkeel_process::keys::{Key, Section, WhenAbsent};
+use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
 
@@ -16,7 +17,8 @@ const FILES: [(&str, &[Section]); 5] = [
     ("client.toml", evenkeel_local::CLIENT_KEYS),
 ];
 
-fn tables(sections: &[Section]) -> String {
+/// `printed` has the file in which each table first appeared, so that it is not repeated.
+fn tables<'a>(file: &'a str, sections: &[Section], printed: &mut HashMap<String, &'a str>) -> String {
     let mut text = String::new();
     for section in sections {
         text += &match (section.name, section.is_list) {
@@ -27,8 +29,13 @@ fn tables(sections: &[Section]) -> String {
         if !section.text.is_empty() {
             text += &format!("\n{}\n", section.text);
         }
-        text += "\n| key | default | description |\n|---|---|---|\n";
-        text.extend(section.keys.iter().map(|key| row(section, key)));
+        let rows: String = section.keys.iter().map(|key| row(section, key)).collect();
+        let first_file = *printed.entry(format!("{}\n{rows}", section.name)).or_insert(file);
+        if first_file == file || section.name.is_empty() {
+            text += &format!("\n| key | default | description |\n|---|---|---|\n{rows}");
+        } else {
+            text += &format!("\nThe keys are those of `{first_file}`.\n");
+        }
     }
     text + "\n"
 }
@@ -49,11 +56,12 @@ fn the_page_about_configuration_has_every_key() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE);
     let page = fs::read_to_string(&path).expect("the page is part of the repository");
     let mut wanted = page.clone();
+    let mut printed = HashMap::new();
     for (file, sections) in FILES {
         let (begin, end) = (format!("<!-- keys of {file} -->\n"), format!("<!-- end of {file} -->\n"));
         let (before, rest) = wanted.split_once(&begin).unwrap_or_else(|| panic!("the page has no {begin}"));
         let (_, after) = rest.split_once(&end).unwrap_or_else(|| panic!("the page has no {end}"));
-        wanted = format!("{before}{begin}{}{end}{after}", tables(sections));
+        wanted = format!("{before}{begin}{}{end}{after}", tables(file, sections, &mut printed));
     }
     if std::env::var_os("EVENKEEL_WRITE").is_some() {
         return fs::write(&path, wanted).expect("the page can be written");
