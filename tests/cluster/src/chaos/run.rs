@@ -32,6 +32,8 @@ const SERVING_WITHIN: Duration = Duration::from_secs(60);
 /// Timeout for full replication. A flapping node gets replicas back only after a long healthy period.
 const REPLICAS_WITHIN: Duration = Duration::from_secs(300);
 const POLL_PERIOD: Duration = Duration::from_millis(200);
+/// Load before the first fault. The checker assumes cached routes, without which requests need a metadata server.
+const WARM_UP: Duration = Duration::from_secs(2);
 /// How long a comparison of replicas may take while things go wrong; then the next partition is compared.
 const COMPARED_WITHIN: Duration = Duration::from_secs(20);
 /// The client that writes and reads when all is over.
@@ -88,6 +90,7 @@ async fn run_in(options: &Options, data: &Path) -> Result<(), ChaosError> {
     let following = spawn_local(members.clone().follow(Rc::clone(&record), native, clock));
     let hearing = spawn_local(members.clone().probe_all(natives[0].clone(), clock));
 
+    sleep(WARM_UP).await;
     let stop = Arc::new(AtomicBool::new(false));
     let schedule = Schedule::new(options.seed, options.lasts);
     let injector = {
