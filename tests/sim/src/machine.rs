@@ -45,6 +45,8 @@ pub(crate) struct Slot<C: Core> {
     pub stalled_until: u64,
     pub slow_until: u64,
     pub stuck_until: u64,
+    /// What every operation of the disk takes in addition.
+    pub added_latency_ns: u64,
     /// If not 0, the disk serves one read per interval, and is busy until `reads_done_ns`.
     pub read_interval_ns: u64,
     reads_done_ns: u64,
@@ -99,6 +101,7 @@ impl<C: Core> Slot<C> {
             read_interval_ns: 0,
             reads_done_ns: 0,
             stuck_until: 0,
+            added_latency_ns: 0,
             wake_at: None,
             timed: 0,
             damaged: None,
@@ -176,7 +179,7 @@ impl<C: Core> Slot<C> {
             }
             let usual_ns = USUAL_NS.start + random.below(USUAL_NS.end - USUAL_NS.start);
             let slow = if now_ns < self.slow_until { SLOWNESS } else { 1 };
-            usual_ns * slow + self.stuck_until.saturating_sub(now_ns)
+            usual_ns * slow + self.added_latency_ns + self.stuck_until.saturating_sub(now_ns)
         };
         let new = self.disk.operations_since(self.timed);
         self.timed = new.last().map_or(self.timed, |last| last + 1);

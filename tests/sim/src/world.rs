@@ -351,7 +351,10 @@ impl<C: Core> World<C> {
         for index in 0..self.slots.len() {
             let now_ns = self.now_ns;
             let slot = &mut self.slots[index];
-            (slot.slow_until, slot.stuck_until, slot.read_interval_ns) = (0, 0, 0);
+            slot.slow_until = 0;
+            slot.stuck_until = 0;
+            slot.read_interval_ns = 0;
+            slot.added_latency_ns = 0;
             slot.disk.set_full(false);
             if slot.stalled_until > now_ns {
                 slot.stalled_until = 0;

@@ -7,6 +7,10 @@
 //!
 //! The adopted log also determines the required quorums: one of its last chosen configuration, and one of any pending
 //! swap. Newly discovered members are sent a prepare too.
+//!
+//! A campaign waits for two durable writes in a row: the candidate's promise, then a voter's. On a slow drive they take
+//! longer than a round. A new ballot would void them and need two more, for ever. A round that times out is therefore
+//! repeated under the same ballot, as long as a live member still owes its response.
 
 use crate::configuration::{Configuration, MemberId};
 use crate::entry::{Anchor, EntryKind, Vote};
@@ -26,6 +30,8 @@ pub(crate) struct Campaign {
     promises: Vec<ReceivedPromise>,
     /// The leader to which a rejecting member is bound, if this candidate does not probe it.
     bound_to: Option<Ballot>,
+    /// How often the current request may still be repeated; 0 once a member has declined.
+    repeats_left: u8,
     phase: CampaignPhase,
 }
 
@@ -35,7 +41,11 @@ enum CampaignPhase {
     /// The candidate collects promises.
     Preparing,
     /// Phase 1 is won, and the candidate fetches this log. Further promises are ignored.
-    Adopting(Adoption),
+    Adopting {
+        adoption: Adoption,
+        /// The entries after this one have been requested.
+        fetched: Anchor,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -60,6 +70,20 @@ struct Adoption {
 }
 
 impl Campaign {
+    /// The members whose response the candidate is waiting for.
+    fn awaited(&self) -> Vec<MemberId> {
+        match &self.phase {
+            CampaignPhase::Preparing => {
+                self.contacted.iter().copied().filter(|&id| !self.has_promise_of(id)).collect()
+            }
+            CampaignPhase::Adopting { adoption, .. } => vec![adoption.source],
+        }
+    }
+
+    fn has_promise_of(&self, member: MemberId) -> bool {
+        self.promises.iter().any(|promise| promise.from == member)
+    }
+
     pub fn heap_bytes(&self) -> usize {
         let entries: usize = self.promises.iter().map(|promise| promise.entries.capacity()).sum();
         size_of::<Campaign>()
@@ -91,6 +115,7 @@ impl Replica {
             contacted: Vec::new(),
             promises: Vec::new(),
             bound_to: None,
+            repeats_left: step.env.settings().campaign_repeats_max,
             phase: CampaignPhase::Preparing,
         }));
         self.wake = Some(step.now.after(step.election_round_ns()));
@@ -133,8 +158,7 @@ impl Replica {
         if campaign.ballot != ballot || campaign.phase != CampaignPhase::Preparing {
             return;
         }
-        let known = campaign.promises.iter().any(|promise| promise.from == from);
-        if !known {
+        if !campaign.has_promise_of(from) {
             let entries = entries.to_vec();
             campaign.promises.push(ReceivedPromise { from, chosen, configuration, after, entries });
         }
@@ -161,8 +185,7 @@ impl Replica {
             adoption.pending = None;
         }
         let own_durable = durable >= campaign.written || trap!(step.env, OwnVoteOnSubmission);
-        let promised =
-            |id| id == me && own_durable || campaign.promises.iter().any(|promise| promise.from == id);
+        let promised = |id| id == me && own_durable || campaign.has_promise_of(id);
         let won = adoption.configuration.quorum(promised)
             && adoption.pending.is_none_or(|pending| pending.quorum(promised));
         if adoption.configuration.has_removed(me) {
@@ -198,14 +221,19 @@ impl Replica {
             self.lead(step);
             return;
         }
-        let after = self.log.chosen();
+        self.fetch(step, adoption, self.log.chosen());
+    }
+
+    /// Requests the part of the adopted log that follows `after`.
+    fn fetch<F: Environment>(&mut self, step: &mut Step<'_, F>, adoption: Adoption, after: Anchor) {
         self.wake = Some(step.now.after(step.election_round_ns()));
         let source = adoption.source;
         let upto = adoption.end.slot;
         let Some(campaign) = self.campaigning() else { return };
         let ballot = campaign.ballot;
         campaign.promises = Vec::new();
-        campaign.phase = CampaignPhase::Adopting(adoption);
+        campaign.repeats_left = step.env.settings().campaign_repeats_max;
+        campaign.phase = CampaignPhase::Adopting { adoption, fetched: after };
         self.send(step, source, Message::Fetch { ballot, after, upto });
     }
 
@@ -218,8 +246,9 @@ impl Replica {
         entries: &[Vote],
     ) {
         let Some(campaign) = self.campaigning() else { return };
-        let CampaignPhase::Adopting(adoption) = campaign.phase.clone() else { return };
-        if campaign.ballot != ballot || !self.log.holds(after) {
+        let CampaignPhase::Adopting { adoption, fetched } = campaign.phase.clone() else { return };
+        // A repeated request may be answered twice. Only the first response leads to the next request.
+        if campaign.ballot != ballot || after != fetched || !self.log.holds(after) {
             return;
         }
         let wanted =
@@ -227,7 +256,6 @@ impl Replica {
         let Some(wanted) = wanted else { return };
         let entries = &entries[..entries.len().min(wanted)];
         self.accept(step, ballot, after.slot, entries, self.log.chosen().slot);
-        self.wake = Some(step.now.after(step.election_round_ns()));
         // The candidate's log may still have a suffix that later parts will replace.
         let have = Slot(after.slot.0 + entries.len() as u64);
         if self.log.end() == adoption.end {
@@ -236,14 +264,56 @@ impl Replica {
         } else if have >= adoption.end.slot || entries.is_empty() {
             self.back_off(step, ballot);
         } else if let Some(after) = self.log.anchor(have) {
-            self.send(step, adoption.source, Message::Fetch { ballot, after, upto: adoption.end.slot });
+            self.fetch(step, adoption, after);
         }
     }
 
     pub(crate) fn on_campaign_time<F: Environment>(&mut self, step: &mut Step<'_, F>) {
-        if self.wake.is_none_or(|wake| step.now >= wake) {
+        if self.wake.is_some_and(|wake| step.now < wake) {
+            return;
+        }
+        if self.may_repeat_round(step) {
+            self.repeat_round(step);
+        } else {
             let observed = self.promised;
             self.back_off(step, observed);
+        }
+    }
+
+    /// Whether the round that has timed out may be waiting for a slow drive. A replica that is not a voter gives up, because
+    /// it is usually an orphan, to which the others never respond.
+    fn may_repeat_round<F: Environment>(&self, step: &Step<'_, F>) -> bool {
+        let Role::Campaigning(campaign) = &self.role else { return false };
+        if let CampaignPhase::Adopting { fetched, .. } = campaign.phase
+            && !self.log.holds(fetched)
+        {
+            // A commit notice has overtaken the request, so the response would not fit.
+            return false;
+        }
+        let is_voter = self.possible_voters().any(|id| id == self.id());
+        let awaits_live_member = campaign.awaited().into_iter().any(|id| step.env.given(id).live(step.now));
+        campaign.repeats_left > 0 && is_voter && awaits_live_member && !trap!(step.env, RoundNotRepeated)
+    }
+
+    /// Starts another round under the same ballot. The requests are sent again, in case they were lost.
+    fn repeat_round<F: Environment>(&mut self, step: &mut Step<'_, F>) {
+        self.wake = Some(step.now.after(step.election_round_ns()));
+        let durable = self.durable;
+        let Some(campaign) = self.campaigning() else { return };
+        campaign.repeats_left -= 1;
+        match campaign.phase.clone() {
+            // The first prepares have not left yet.
+            CampaignPhase::Preparing if durable < campaign.written => {}
+            CampaignPhase::Preparing => {
+                let awaited = campaign.awaited();
+                campaign.contacted.retain(|id| !awaited.contains(id));
+                self.send_prepares(step, awaited);
+            }
+            CampaignPhase::Adopting { adoption, fetched } => {
+                let message =
+                    Message::Fetch { ballot: campaign.ballot, after: fetched, upto: adoption.end.slot };
+                self.send(step, adoption.source, message);
+            }
         }
     }
 
@@ -257,6 +327,11 @@ impl Replica {
     ) {
         if promised.round > ROUND_MAX && !trap!(step.env, RoundUnbounded) {
             return;
+        }
+        if let Some(campaign) = self.campaigning()
+            && campaign.ballot == ballot
+        {
+            campaign.repeats_left = 0;
         }
         match &mut self.role {
             Role::Following(following) => following.observed(promised),

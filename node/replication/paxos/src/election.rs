@@ -80,6 +80,11 @@ impl Replica {
     }
 
     fn on_follower_due<F: Environment>(&mut self, step: &mut Step<'_, F>) {
+        // A candidate may be waiting for this member's promise to become durable. A higher ballot would void it.
+        if self.durable < self.written && !trap!(step.env, SlowVoterCampaigns) {
+            self.wait_for_leader(step);
+            return;
+        }
         let Some(following) = self.following() else { return };
         match following.probe.take() {
             Some(probe) if self.unreached_by_quorum(probe) => self.campaign(step),
@@ -189,7 +194,7 @@ impl Replica {
 
     /// The members, plus those added by a pending change. That change may already be chosen, and the members it removes
     /// permanently gone.
-    fn possible_voters(&self) -> impl Iterator<Item = MemberId> + use<> {
+    pub(crate) fn possible_voters(&self) -> impl Iterator<Item = MemberId> + use<> {
         let present = *self.log.configuration();
         let next = self.log.pending().copied().into_iter().flat_map(|next| next.members());
         let added = next.filter(move |member| !present.contains(member.id));

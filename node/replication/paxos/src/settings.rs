@@ -30,6 +30,8 @@ pub struct Settings {
     pub election_wait_ns: u64,
     /// Timeout for a probe or a campaign round.
     pub election_round_ns: u64,
+    /// How often a candidate repeats a round under one ballot, while a live member has not responded.
+    pub campaign_repeats_max: u8,
     /// Retransmission timeout for entries.
     pub resend_ns: u64,
     /// The interval doubles while a member acknowledges nothing, up to this many timeouts.
@@ -54,6 +56,7 @@ impl Default for Settings {
         Settings {
             election_wait_ns: 100_000_000,
             election_round_ns: 200_000_000,
+            campaign_repeats_max: 15,
             resend_ns: 300_000_000,
             resend_backoff_max: 4,
             batch_wait_ns: 2_000_000,
@@ -199,6 +202,10 @@ pub enum Mutation {
     VoteWithoutWait,
     /// A probe that is answered with "I reach it" prevents elections for ever.
     ProbeBlocksForEver,
+    /// A campaign that outlasts one round starts over with a new ballot.
+    RoundNotRepeated,
+    /// A member campaigns while its promise to another candidate is still being written.
+    SlowVoterCampaigns,
     /// A follower assumes that everything it has accepted below the commit index is chosen.
     CommitBeyondVerified,
     /// Entries that do not chain to an installed snapshot are kept.

@@ -41,6 +41,8 @@ pub enum Impairment {
     SlowReads,
     /// All operations of its drive take a hundred times as long.
     SlowDrive,
+    /// They take 300 ms, which is longer than an election round.
+    FailingDrive,
     /// It loses a fifth of its packets.
     PacketLoss,
     /// Nothing reaches or leaves it.
@@ -237,6 +239,7 @@ impl Scene {
             Impairment::BrokenPath => world.network.cut(End::Clients, End::Node(node)),
             Impairment::SlowReads => world.slot_mut(core).read_interval_ns = 100_000_000,
             Impairment::SlowDrive => world.slot_mut(core).slow_until = u64::MAX,
+            Impairment::FailingDrive => world.slot_mut(core).added_latency_ns = 300_000_000,
             Impairment::PacketLoss => world.network.lose_packets(node),
             Impairment::Isolation => {
                 for other in (0..REPLICAS).filter(|other| *other != node).map(End::Node).chain([End::Clients])

@@ -59,6 +59,24 @@ fn no_leader_moves_when_all_nodes_are_slow() {
 }
 
 #[test]
+fn a_failover_succeeds_although_one_of_the_remaining_drives_is_failing() {
+    for (seed, (lost, slow)) in (0..).zip([(0, 1), (1, 0), (2, 1)]) {
+        let mut scene = Scene::new(seed, &[]);
+        let before = scene.leaders();
+        assert!(before[lost] > 0);
+        scene.impair(slow, Impairment::FailingDrive);
+        scene.impair(lost, Impairment::Isolation);
+        scene.run(5);
+        let after = scene.leaders();
+        let period = scene.run(4);
+        println!("seed={seed}: leaders {before:?}, then {after:?}: {period:?}");
+        assert_eq!((after[lost], after.iter().sum::<usize>()), (0, before.iter().sum()));
+        // Some puts are rejected, because flushes on that drive cannot keep up.
+        assert!(period.succeeded > 10 * period.failed.max(5));
+    }
+}
+
+#[test]
 fn writers_that_outrun_the_flushes_are_paced_and_move_no_leader() {
     let overloaded = |mutants, seconds| {
         let mut scene = Scene::new(1, mutants);
@@ -76,22 +94,30 @@ fn writers_that_outrun_the_flushes_are_paced_and_move_no_leader() {
     assert!(!rejects_often(&paced) && rejects_often(&unpaced));
 }
 
+/// Isolates each region in turn. Returns the slowest request after the first three seconds of any of these outages.
+fn lose_each_region(round_trips_ms: [u64; 3], seed: u64, mutants: &'static [Mutant]) -> Duration {
+    let mut scene = Scene::stretched(round_trips_ms, seed, mutants);
+    let mut slowest = Duration::ZERO;
+    for region in 0..3 {
+        scene.impair(region, Impairment::Isolation);
+        scene.run(3);
+        let period = scene.run(2);
+        println!("seed={seed} {round_trips_ms:?} {mutants:?} without {region}: {period:?}");
+        assert!(period.failed == 0 && period.succeeded > 50);
+        slowest = slowest.max(period.latency_max);
+        scene.heal();
+        assert_eq!(scene.run(3).failed, 0);
+    }
+    slowest
+}
+
 #[test]
 fn requests_resume_within_three_seconds_of_losing_any_region() {
-    for (seed, round_trips_ms) in (0..).zip([[30, 60, 80], [200, 200, 10], [200; 3]]) {
-        let mut scene = Scene::stretched(round_trips_ms, seed, &[]);
-        for region in 0..3 {
-            scene.impair(region, Impairment::Isolation);
-            scene.run(3);
-            let period = scene.run(2);
-            println!("seed={seed} {round_trips_ms:?} without {region}: {period:?}");
-            assert!(
-                period.failed == 0 && period.succeeded > 50 && period.latency_max < Duration::from_secs(1)
-            );
-            scene.heal();
-            assert_eq!(scene.run(3).failed, 0);
-        }
+    for (seed, round_trips_ms) in (0..).zip([[30, 60, 80], [200, 200, 10]]) {
+        assert!(lose_each_region(round_trips_ms, seed, &[]) < Duration::from_secs(1));
     }
-    let forms = || drop(Scene::stretched([200; 3], 0, &[evenkeel_partition::mutants::PATH_IGNORED]));
-    assert!(std::panic::catch_unwind(forms).is_err(), "no election fits into fixed timeouts");
+    // One round trip to the leader, and one to its follower.
+    let bound = Duration::from_millis(2 * 200 + 50);
+    assert!(lose_each_region([200; 3], 2, &[]) < bound);
+    assert!(lose_each_region([200; 3], 2, &[evenkeel_partition::mutants::PATH_IGNORED]) > bound);
 }

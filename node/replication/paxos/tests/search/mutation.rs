@@ -20,7 +20,7 @@ const BY_WALK: [(Mutation, u64); 22] = [
     (Mutation::ProposePastSwap, 6),
     (Mutation::SwapByOldQuorum, 42),
     (Mutation::SwapByNewQuorum, 69),
-    (Mutation::NewerConfigurationIgnored, 94212),
+    (Mutation::NewerConfigurationIgnored, 27932),
     (Mutation::IdentityReused, 3164),
     (Mutation::LogReplicaVotesEarly, 6),
     (Mutation::LogReplicaLeads, 2447),

@@ -150,6 +150,7 @@ pub fn settings(trap: Option<Mutation>) -> Settings {
     Settings {
         election_wait_ns: 2,
         election_round_ns: 4,
+        campaign_repeats_max: 1,
         resend_ns: 4,
         batch_wait_ns: 0,
         resend_backoff_max: 1,

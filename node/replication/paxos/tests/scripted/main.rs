@@ -4,15 +4,19 @@ use evenkeel_model::{Ballot, Generation, Slot};
 use evenkeel_paxos::{
     Action, Anchor, Configuration, DurableState, ElectionCause, EntryKind, Environment, Grant, Input, Member,
     MemberId, MemberKind, Message, Mutation, Output, ProposeError, ROUND_MAX, Record, Replica, ReplicaRole,
-    Settings, Time, Vote,
+    Settings, Time, Token, Vote,
 };
 use std::cell::Cell;
 
-/// An environment in which all members have support, or none.
+mod slow_drives;
+
+/// An environment in which all running members have support, or none.
 struct TestEnvironment {
     settings: Settings,
     live: Cell<bool>,
     damaged: Cell<Option<MemberId>>,
+    /// A member without support, even if the others have it.
+    down: Option<MemberId>,
 }
 
 impl TestEnvironment {
@@ -21,11 +25,13 @@ impl TestEnvironment {
             settings: Settings { trap, batch_wait_ns: 0, ..Settings::default() },
             live: Cell::new(true),
             damaged: Cell::default(),
+            down: None,
         }
     }
 
-    fn grant(&self) -> Grant {
-        if self.live.get() { Grant { epoch: 1, until: Time(u64::MAX) } } else { Grant::default() }
+    fn grant(&self, member: MemberId) -> Grant {
+        let is_live = self.live.get() && self.down != Some(member);
+        if is_live { Grant { epoch: 1, until: Time(u64::MAX) } } else { Grant::default() }
     }
 }
 
@@ -34,12 +40,12 @@ impl Environment for TestEnvironment {
         &self.settings
     }
 
-    fn received(&self, _member: MemberId) -> Grant {
-        self.grant()
+    fn received(&self, member: MemberId) -> Grant {
+        self.grant(member)
     }
 
-    fn given(&self, _member: MemberId) -> Grant {
-        self.grant()
+    fn given(&self, member: MemberId) -> Grant {
+        self.grant(member)
     }
 
     fn is_damaged(&self, member: MemberId) -> bool {
@@ -532,6 +538,7 @@ fn blocked(trap: Option<Mutation>) -> (usize, bool) {
     let accept =
         Message::Accept { ballot, generation: Generation(1), after: Anchor::default(), chosen: Slot(0) };
     message(&mut replica, 1, &env, 1, accept);
+    replica.step(Time(1), Input::Persisted { token: Token(1) }, &env, &mut Output::default());
     let mut reports = 0;
     for probe in 0..40u64 {
         let now = 2 + (probe + 1) * 10_000_000_000;
