@@ -12,6 +12,9 @@ use std::path::{Path, PathBuf};
 
 /// An editor's backup would bring back deleted items.
 const SKIPPED_SUFFIXES: [&str; 4] = ["~", ".bak", ".orig", ".md"];
+const FORMAT_EXTENSIONS: [&str; 6] = ["json", "jsonl", "ndjson", "csv", "tsv", "ion"];
+/// What compression or an editor's save dialog appends to those.
+const OUTER_EXTENSIONS: [&str; 6] = ["gz", "gzip", "bz2", "zst", "zstd", "txt"];
 
 pub struct SeedFile {
     pub source: Source,
@@ -100,9 +103,24 @@ fn walk(
             warnings.push(format!("{}: skipped, as a backup or a note", entry.display()));
             continue;
         }
+        if has_unknown_suffix(&name) && !entry.is_dir() {
+            return Err(failure!(
+                "{}: this may be a backup; move it away, or end its name with its format, as in .json",
+                entry.display()
+            ));
+        }
         walk(&entry, data, found, warnings)?;
     }
     Ok(())
+}
+
+/// Whether something unknown follows the format's extension, as in `orders.csv.1`. Such a file may be a backup or a part of
+/// the data, so neither loading nor skipping it is safe.
+fn has_unknown_suffix(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    let Some((stem, last)) = name.rsplit_once('.') else { return false };
+    let is_known = FORMAT_EXTENSIONS.contains(&last) || OUTER_EXTENSIONS.contains(&last);
+    !is_known && stem.split('.').skip(1).any(|extension| FORMAT_EXTENSIONS.contains(&extension))
 }
 
 impl SeedFile {

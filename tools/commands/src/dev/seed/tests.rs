@@ -70,6 +70,7 @@ fn an_item_file_belongs_to_the_table_that_its_path_or_its_batch_names() {
         ),
         ("orders.json", &format!(r#"{{"RequestItems": {}, "id": "a"}}"#, batch(&["users"])), &["orders"]),
         (".orders.json.swp", "?", &[]),
+        ("orders.JSON.txt", ITEM, &["orders"]),
         ("orders.jsonl~", ITEM, &[]),
         ("orders/1.json.bak", ITEM, &[]),
         ("README.md", "Seeds", &[]),
@@ -102,6 +103,8 @@ fn a_bad_file_is_reported_with_its_place_and_the_reason() {
     let changed = |from, to| pretty.replacen(from, to, 1);
     for (file, text, expected) in [
         ("tables.yaml", "Seeds".to_owned(), "tables.yaml: it is neither a CreateTable request"),
+        ("orders.jsonl.old", ITEM.to_owned(), "orders.jsonl.old: this may be a backup"),
+        ("orders/1.json.gz.2", ITEM.to_owned(), "1.json.gz.2: this may be a backup"),
         ("t.json", String::new(), "t.json: the file is empty"),
         ("t.json", format!("// Tables\n{pretty}"), "t.json:1: malformed table definition"),
         ("orders2.json", ITEM.to_owned(), "nor named after a defined table (orders, orders.old, users)"),
