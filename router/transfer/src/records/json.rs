@@ -134,40 +134,15 @@ impl Values {
                     self.text.take(1);
                     self.open.push(List::Array);
                 }
-                (Some(b'}'), Some(List::Tables)) => {
-                    self.text.take(1);
-                    self.open.pop();
-                }
-                (Some(b'}'), Some(List::RequestItems)) => {
-                    self.text.take(1);
-                    self.open.pop();
-                    let mut scanner = Scanner::after_member();
-                    let found = scan(&mut self.text, &mut scanner)?;
-                    self.has_lost_members |= scanner.has_foreign_members;
-                    match found {
-                        ScanResult::End(end) => drop(self.text.take(end)),
-                        ScanResult::Broken(at) => return self.broken(at),
-                        ScanResult::More => return Ok(Some(Err(Unreadable::Unclosed))),
+                (Some(b'}'), Some(&list @ (List::Tables | List::RequestItems)))
+                | (Some(b']'), Some(&list @ (List::Array | List::Items | List::Requests))) => {
+                    if let Some(malformed) = self.close(list)? {
+                        return Ok(Some(malformed));
                     }
                 }
                 (Some(_), Some(List::Tables | List::RequestItems)) => {
                     if !self.begin_table()? {
                         return self.broken(0);
-                    }
-                }
-                (Some(b']'), Some(&list)) => {
-                    self.text.take(1);
-                    self.open.pop();
-                    if list == List::Items {
-                        let mut scanner = Scanner::after_member();
-                        let found = scan(&mut self.text, &mut scanner)?;
-                        self.has_next_page |= scanner.has_next_page;
-                        self.has_lost_members |= scanner.has_other_members;
-                        match found {
-                            ScanResult::End(end) => drop(self.text.take(end)),
-                            ScanResult::Broken(at) => return self.broken(at),
-                            ScanResult::More => return Ok(Some(Err(Unreadable::Unclosed))),
-                        }
                     }
                 }
                 (Some(b'{'), _) | (Some(_), Some(_)) => {
@@ -200,6 +175,32 @@ impl Values {
                 }
                 (Some(_), None) => return self.broken(0),
             }
+        }
+    }
+
+    /// Closes the innermost container. If it is a member of an object, also reads the rest of that, and returns the
+    /// extent of what is malformed there.
+    fn close(&mut self, list: List) -> io::Result<Extent> {
+        self.text.take(1);
+        self.open.pop();
+        if !matches!(list, List::Items | List::RequestItems) {
+            return Ok(None);
+        }
+        let mut scanner = Scanner::after_member();
+        let found = scan(&mut self.text, &mut scanner)?;
+        if list == List::Items {
+            self.has_next_page |= scanner.has_next_page;
+            self.has_lost_members |= scanner.has_other_members;
+        } else {
+            self.has_lost_members |= scanner.has_foreign_members;
+        }
+        match found {
+            ScanResult::End(end) => {
+                self.text.take(end);
+                Ok(None)
+            }
+            ScanResult::Broken(at) => self.broken(at),
+            ScanResult::More => Ok(Some(Err(Unreadable::Unclosed))),
         }
     }
 
