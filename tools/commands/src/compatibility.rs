@@ -304,9 +304,10 @@ fn argument<'a>(command: &'a Command, flag: &str) -> Option<&'a Arg> {
 }
 
 /// A test beside the dashboard checks that this page lists exactly the metrics that exist.
-fn has_metric(name: &str) -> bool {
-    let page = include_str!("../../../docs/metrics.md");
+pub(crate) const METRICS_PAGE: &str = include_str!("../../../docs/metrics.md");
+
+pub(crate) fn has_metric(name: &str) -> bool {
     let histogram = ["_bucket", "_count", "_sum"].iter().find_map(|suffix| name.strip_suffix(suffix));
-    page.contains(&format!("\n| `{name}` |"))
-        || histogram.is_some_and(|name| page.contains(&format!("\n| `{name}` | histogram |")))
+    METRICS_PAGE.contains(&format!("\n| `{name}` |"))
+        || histogram.is_some_and(|name| METRICS_PAGE.contains(&format!("\n| `{name}` | histogram |")))
 }

@@ -2,6 +2,7 @@
 //! spelling. It reads code spans and code blocks, not prose.
 
 use crate::Arguments;
+use crate::compatibility::{METRICS_PAGE, has_metric};
 use clap::error::ErrorKind;
 use clap::{Command, CommandFactory};
 use evenkeel_model::catalogue::Permissions;
@@ -33,7 +34,6 @@ const FOREIGN_FLAGS: [(&str, &str); 7] = [
     ("evenkeel-sim", "baseline disaster full-disks mutant mutants scenario"),
     ("helm", "no-hooks reset-then-reuse-values reuse-values set"),
 ];
-const METRICS_PAGE: &str = include_str!("../../../docs/metrics.md");
 const CHART_SCHEMA: &str = include_str!("../../package/helm/evenkeel/values.schema.json");
 
 #[derive(Clone, Copy, PartialEq)]
@@ -264,11 +264,8 @@ fn check_metrics(text: &str) -> Result<(), String> {
         if !name.starts_with("evenkeel_") || is_other {
             continue;
         }
-        let has_row = |start: &str| METRICS_PAGE.contains(&format!("\n| `{start}"));
-        let histogram = ["_bucket", "_count", "_sum"].iter().find_map(|suffix| name.strip_suffix(suffix));
-        let exists = has_row(&format!("{name}` |"))
-            || name.ends_with('_') && has_row(name)
-            || histogram.is_some_and(|name| has_row(&format!("{name}` | histogram |")));
+        let is_prefix = name.ends_with('_') && METRICS_PAGE.contains(&format!("\n| `{name}"));
+        let exists = has_metric(name) || is_prefix;
         let mut former = aliases::METRICS.iter().chain(aliases::REPLACED_METRICS);
         if !exists || former.any(|(former, _)| *former == name) {
             return Err(format!("{name} is not the current name of a metric"));
