@@ -3,7 +3,8 @@
 //! Every system runs it through its [`Session`], so all get the same operations and are measured the same way.
 
 use crate::cgroup::Cgroup;
-use crate::closed_loop::{self, FromFn, Outcome, RunLength};
+use crate::closed_loop::{self, FromFn, Outcome, RunLength, Slot};
+use crate::open_loop::{self, RateResult};
 use crate::random::{Random, mix};
 use crate::tally::PhaseResult;
 use crate::{Dataset, Kind, Operation, Session};
@@ -42,6 +43,12 @@ pub struct Plan {
     pub load_seconds_max: f64,
     pub put_seconds: f64,
     pub get_seconds: f64,
+    /// Puts per second of an additional open loop.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub put_rate: Option<u32>,
+    /// The same for gets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub get_rate: Option<u32>,
     /// One for each server.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cgroups: Vec<Cgroup>,
@@ -61,6 +68,20 @@ pub struct Measurement {
     pub background: Background,
     /// The highest memory use of a server, page cache included.
     pub memory_peak_bytes: Option<u64>,
+    /// The open loops that the plan asks for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub open_loops: Vec<OpenLoop>,
+}
+
+/// A period in which operations arrive at a fixed rate.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct OpenLoop {
+    pub kind: Kind,
+    pub offered_per_second: u32,
+    #[serde(flatten)]
+    pub result: RateResult,
+    /// The background work that completed meanwhile.
+    pub background: Background,
 }
 
 /// A measured period.
@@ -122,6 +143,10 @@ impl<S: Session> Driver<S> {
 
     /// Overwrites random items if `kind` is [`Kind::Put`], and otherwise gets them.
     pub async fn run(&self, kind: Kind, length: RunLength) -> PhaseResult {
+        closed_loop::run(self.workers(kind), length).await
+    }
+
+    fn workers(&self, kind: Kind) -> Vec<impl Slot + use<S>> {
         let (items, bytes) = (self.items, self.item_bytes);
         let worker = |session: &Rc<S>| {
             let (session, last) = (Rc::clone(session), Rc::clone(&self.version));
@@ -143,7 +168,7 @@ impl<S: Session> Driver<S> {
                 }
             })
         };
-        closed_loop::run(self.sessions.iter().map(worker).collect(), length).await
+        self.sessions.iter().map(worker).collect()
     }
 }
 
@@ -166,12 +191,34 @@ impl Plan {
         self.run(driver, Kind::Put, WARM_UP_SHARE * self.put_seconds).await?;
         let before = self.watch(STUCK_AFTER, background()).await?;
         let puts = self.window(driver, Kind::Put, self.put_seconds).await?;
-        let background = increase(&before, self.watch(STUCK_AFTER, background()).await?);
+        let during_puts = increase(&before, self.watch(STUCK_AFTER, background()).await?);
         // Background work that the puts left behind is not the cost of a get.
         self.run(driver, Kind::Get, WARM_UP_SHARE * self.get_seconds).await?;
         let gets = self.window(driver, Kind::Get, self.get_seconds).await?;
+        let mut open_loops = Vec::new();
+        // Gets go first, because puts leave background work behind.
+        for (kind, rate, seconds) in
+            [(Kind::Get, self.get_rate, self.get_seconds), (Kind::Put, self.put_rate, self.put_seconds)]
+        {
+            let Some(offered_per_second) = rate else { continue };
+            let before = self.watch(STUCK_AFTER, background()).await?;
+            let lasts = Duration::from_secs_f64(seconds);
+            let run = open_loop::run(driver.workers(kind), offered_per_second.into(), lasts);
+            let run = async { run.await.map_err(|error| error.to_string()) };
+            let result = self.watch(lasts + STUCK_AFTER, run).await?;
+            let background = increase(&before, self.watch(STUCK_AFTER, background()).await?);
+            open_loops.push(OpenLoop { kind, offered_per_second, result, background });
+        }
         let memory_peak_bytes = self.cgroups.iter().filter_map(Cgroup::peak_bytes).max();
-        Ok(Measurement { about, load_seconds, puts, gets, background, memory_peak_bytes })
+        Ok(Measurement {
+            about,
+            load_seconds,
+            puts,
+            gets,
+            background: during_puts,
+            memory_peak_bytes,
+            open_loops,
+        })
     }
 
     async fn window<S: Session>(
@@ -243,6 +290,7 @@ mod tests {
     struct Store {
         versions: RefCell<BTreeMap<u64, u32>>,
         capacity: usize,
+        puts: Cell<u64>,
     }
 
     impl Session for Store {
@@ -255,6 +303,7 @@ mod tests {
                     self.versions.borrow_mut().extend(items.iter().map(|item| (*item, version)))
                 }
                 Operation::Put { item, version, .. } => {
+                    self.puts.set(self.puts.get() + 1);
                     assert!(self.versions.borrow_mut().insert(item, version).is_some())
                 }
                 Operation::Get { item, .. } => assert!(self.versions.borrow().contains_key(&item)),
@@ -272,14 +321,13 @@ mod tests {
             load_seconds_max: 0.01,
             put_seconds: 0.2,
             get_seconds: 0.2,
+            put_rate: Some(500),
+            get_rate: None,
             cgroups: Vec::new(),
         };
-        let store = Rc::new(Store { versions: RefCell::default(), capacity });
+        let store = Rc::new(Store { versions: RefCell::default(), capacity, puts: Cell::default() });
         let driver = Driver::new(vec![Rc::clone(&store); 3], 100, 100);
-        let background = async || {
-            let newest = store.versions.borrow().values().copied().max().unwrap();
-            Ok(Background::from([("puts".to_owned(), newest.into())]))
-        };
+        let background = async || Ok(Background::from([("puts".to_owned(), store.puts.get())]));
         let load = driver.load((0..100).collect(), 7);
         closed_loop::runtime().unwrap().block_on(plan.measure("mock".to_owned(), &driver, load, background))
     }
@@ -288,6 +336,16 @@ mod tests {
     fn background_work_counts_only_within_the_measured_overwrites() {
         let measured = measure(100).unwrap();
         assert_eq!(measured.background["puts"], measured.puts.result.successes);
+    }
+
+    #[test]
+    fn an_open_loop_keeps_to_its_rate() {
+        let began = Instant::now();
+        let measured = measure(100).unwrap();
+        let due_at_most = 500.0 * began.elapsed().as_secs_f64();
+        let [open_loop] = &measured.open_loops[..] else { panic!("{:?}", measured.open_loops) };
+        assert_eq!((open_loop.kind, open_loop.offered_per_second), (Kind::Put, 500));
+        assert!((1.0..due_at_most).contains(&(open_loop.background["puts"] as f64)), "{open_loop:?}");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::harness::{check_seconds, temporary_directory, until_interrupted, writ
 use crate::servers::{NodeSettings, Nodes, POLL_INTERVAL, Process};
 use clap::{Args, value_parser};
 use evenkeel_load::cgroup::{Cgroup, OwnedCgroup};
-use evenkeel_load::steady::{IN_FLIGHT, Measurement, Plan, Window};
+use evenkeel_load::steady::{Background, IN_FLIGHT, Measurement, OpenLoop, Plan, Window};
 use evenkeel_load::{Dataset, Shape};
 use serde::Serialize;
 use std::fmt;
@@ -59,6 +59,12 @@ pub struct SteadyArguments {
     /// Duration of the gets, likewise.
     #[arg(long, value_name = "SECONDS", default_value_t = 20.0, requires = "steady")]
     get_seconds: f64,
+    /// Also offer this many puts per second in an open loop, for the same duration.
+    #[arg(long, value_name = "N", requires = "steady", value_parser = value_parser!(u32).range(1..))]
+    put_rate: Option<u32>,
+    /// The same for gets.
+    #[arg(long, value_name = "N", requires = "steady", value_parser = value_parser!(u32).range(1..))]
+    get_rate: Option<u32>,
     /// Give up on a system whose load takes longer.
     #[arg(long, value_name = "SECONDS", default_value_t = 3600.0, requires = "steady")]
     load_timeout: f64,
@@ -138,6 +144,8 @@ impl SteadyArguments {
             load_seconds_max: self.load_timeout,
             put_seconds: self.put_seconds,
             get_seconds: self.get_seconds,
+            put_rate: self.put_rate,
+            get_rate: self.get_rate,
             cgroups: Vec::new(),
         })
     }
@@ -213,11 +221,13 @@ impl fmt::Display for Report {
             {
                 let peak = memory_peak_bytes.map(|bytes| format!("; peak memory {} MiB", bytes >> 20));
                 writeln!(f, "{system}: {about}; loaded in {load_seconds:.0} s{}", peak.unwrap_or_default())?;
-                let counts = Vec::from_iter(background.iter().map(|(name, count)| format!("{count} {name}")));
                 let is_steady = background.values().all(|count| *count > 0)
                     && background.get("folds").is_none_or(|folds| *folds >= FOLDS_MIN);
                 let verdict = if is_steady { "" } else { "; NOT STEADY, raise --put-seconds" };
-                writeln!(f, "{system}: during the measured puts: {}{verdict}", counts.join(", "))?;
+                writeln!(f, "{system}: during the measured puts: {}{verdict}", counts(background))?;
+            }
+            for open_loop in measurement.iter().flat_map(|measured| &measured.open_loops) {
+                writeln!(f, "{system}: {}", describe(open_loop))?;
             }
             report.faults().iter().try_for_each(|fault| writeln!(f, "{system}: {fault}"))?;
         }
@@ -225,11 +235,29 @@ impl fmt::Display for Report {
     }
 }
 
+fn counts(background: &Background) -> String {
+    Vec::from_iter(background.iter().map(|(name, count)| format!("{count} {name}"))).join(", ")
+}
+
+fn describe(open_loop: &OpenLoop) -> String {
+    let OpenLoop { kind, offered_per_second, result, background } = open_loop;
+    let verdict = if result.is_overloaded { "; OVERLOADED" } else { "" };
+    format!(
+        "{offered_per_second} {kind}s per second offered, {:.0} served: p50 {:.2} ms, p99 {:.2} ms ({}){verdict}",
+        result.per_second,
+        result.p50_ms,
+        result.p99_ms,
+        counts(background),
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::tally::Tally;
     use clap::Parser;
+    use evenkeel_load::Kind;
+    use evenkeel_load::open_loop::RateResult;
     use std::time::Duration;
 
     #[derive(Parser)]
@@ -251,6 +279,7 @@ mod tests {
             ("--ratio 3", "--steady"),
             ("--steady --rounds 1", "--rounds"),
             ("--steady --put-seconds 0", "--put-seconds"),
+            ("--steady --put-rate 0", "--put-rate"),
             ("--steady --systems mysql", "postgresql"),
             ("--steady --memory-mib 65536 --ratio 100", "--ratio"),
         ] {
@@ -268,13 +297,21 @@ mod tests {
             gets: window,
             background: [("flushes".to_owned(), 3), ("folds".to_owned(), 2)].into(),
             memory_peak_bytes: None,
+            open_loops: vec![OpenLoop {
+                kind: Kind::Put,
+                offered_per_second: 900,
+                result: RateResult { p50_ms: 1.0, p99_ms: 2.0, per_second: 800.0, is_overloaded: true },
+                background: [("flushes".to_owned(), 1)].into(),
+            }],
         };
         let systems = vec![
             SystemReport { system: OWN.to_owned(), measurement: Some(measurement), failure: None },
             SystemReport { system: "redis".to_owned(), measurement: None, failure: Some("OOM".to_owned()) },
         ];
         let text = Report { plan: plan("--steady").unwrap(), systems }.to_string();
-        for expected in ["3 flushes, 2 folds; NOT STEADY", "NOT MEASURED", "redis: OOM"] {
+        let overloaded =
+            "900 puts per second offered, 800 served: p50 1.00 ms, p99 2.00 ms (1 flushes); OVERLOADED";
+        for expected in ["3 flushes, 2 folds; NOT STEADY", "NOT MEASURED", "redis: OOM", overloaded] {
             assert!(text.contains(expected), "{text}");
         }
     }
