@@ -1,20 +1,22 @@
 //! This shard's view of node addresses and states, from its configuration, authenticated peers and the catalogue
 //! leader.
 //!
-//! Of a removed node only the id is kept, so that nothing contacts it and no stale source can bring its address back.
+//! Of a removed node only the id and zone are kept, so that nothing contacts it and no stale source can bring its address
+//! back.
 
 use evenkeel_model::catalogue::NodeRow;
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr};
 use evenkeel_wire::message::{ClusterMap, NodeAddress};
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 pub struct Nodes {
     known: RefCell<Vec<NodeAddress>>,
     /// The nodes whose addresses are only second-hand.
     unconfirmed: RefCell<BTreeSet<NodeId>>,
-    removed: RefCell<BTreeSet<NodeId>>,
+    /// The removed nodes, with their zones if those were known.
+    removed: RefCell<BTreeMap<NodeId, Option<String>>>,
     holders: RefCell<Vec<ShardAddr>>,
     map: RefCell<Rc<ClusterMap>>,
 }
@@ -58,7 +60,9 @@ impl Nodes {
 
     /// Records that a node was permanently removed or replaced, and drops its address.
     pub fn forget(&self, id: NodeId) {
-        if self.removed.borrow_mut().insert(id) {
+        if !self.is_gone(id) {
+            let zone = self.zone(id);
+            self.removed.borrow_mut().insert(id, zone);
             self.known.borrow_mut().retain(|node| node.id != id);
             self.unconfirmed.borrow_mut().remove(&id);
             self.holders.borrow_mut().retain(|holder| holder.node != id);
@@ -75,7 +79,7 @@ impl Nodes {
 
     /// Whether a node is known to be permanently gone.
     pub fn is_gone(&self, node: NodeId) -> bool {
-        self.removed.borrow().contains(&node)
+        self.removed.borrow().contains_key(&node)
     }
 
     /// The shards that host or hosted the catalogue. One of them knows every node.
@@ -97,6 +101,15 @@ impl Nodes {
 
     pub fn get(&self, id: NodeId) -> Option<NodeAddress> {
         self.known.borrow().iter().find(|node| node.id == id).cloned()
+    }
+
+    /// The zone of a node, even of a removed one: its replicas occupy that zone in their groups until they are replaced.
+    pub fn zone(&self, id: NodeId) -> Option<String> {
+        let of_known = self.get(id).map(|node| node.zone);
+        let of_removed = || self.removed.borrow().get(&id).cloned().flatten();
+        let of_listed =
+            || Some(self.map().nodes.iter().find(|node| node.address.id == id)?.address.zone.clone());
+        of_known.or_else(of_removed).or_else(of_listed)
     }
 
     /// Records a node's address; the newest wins.
@@ -197,6 +210,18 @@ mod tests {
         nodes.take_map(map(NodeStatus::Up));
         assert_eq!((nodes.all(), nodes.holders()), (vec![node(1, 7000)], vec![holders[0]]));
         assert!(nodes.is_gone(NodeId(2)) && nodes.address(holders[1]).is_none());
+    }
+
+    #[test]
+    fn a_removed_node_keeps_its_zone() {
+        let nodes = Nodes::new(vec![node(1, 7000)], Vec::new());
+        let zones = || [1, 2, 3].map(|id| nodes.zone(NodeId(id)));
+        nodes.forget(NodeId(1));
+        nodes.forget(NodeId(2));
+        assert_eq!(zones(), [Some("a".to_owned()), None, None]);
+        let listed = vec![MapNode { address: node(2, 8000), store: 1, life: NodeStatus::Gone }];
+        nodes.take_map(ClusterMap { version: 1, nodes: listed, catalogue: Vec::new() });
+        assert_eq!(zones(), [Some("a".to_owned()), Some("a".to_owned()), None]);
     }
 
     #[test]

@@ -44,6 +44,12 @@ fn a_seed_runs_the_same_way_again() {
 }
 
 #[test]
+fn seeds_that_failed_once_pass() {
+    // 1024: a new replica was admitted in the zone of a member whose node had been removed.
+    assert_eq!(Replicas::sweep(1024..1025, 1, &Plan::default()).failure, None);
+}
+
+#[test]
 fn orphans_that_both_missed_a_split_do_not_keep_each_other() {
     assert!(!orphans::drops_replicas_that_list_each_other(&[mutants::ORPHAN_KEEPS_ORPHAN]));
     assert!(orphans::drops_replicas_that_list_each_other(&[]));

@@ -310,7 +310,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         let zone_of = |place: &ShardAddr| {
             let unknown =
                 || ReconfigureError::InProgress(format!("node {} is not known here yet", place.node));
-            self.nodes.get(place.node).map(|node| node.zone).ok_or_else(unknown)
+            self.nodes.zone(place.node).ok_or_else(unknown)
         };
         let leaves = |descriptor: &ReplicaDescriptor| matches!(change, Change::Replace { lost, .. } if *lost == descriptor.member);
         let mut zones = Vec::new();

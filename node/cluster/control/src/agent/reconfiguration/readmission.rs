@@ -105,7 +105,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
                 && descriptor.member != log.member
                 && self.shard.is_silent(descriptor.place.node)
         };
-        let zone = |place: ShardAddr| self.nodes.get(place.node).map(|node| node.zone);
+        let zone = |place: ShardAddr| self.nodes.zone(place.node);
         members.descriptors().any(is_offline)
             && members.descriptors().all(|other| other == *log || zone(other.place) != zone(back.at))
             && self.may_return(back.at)
