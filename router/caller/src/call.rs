@@ -22,7 +22,7 @@
 //! end before the deadline, and are charged to the client's [`RetryBudget`]. The first retry after
 //! [`RefusalCode::WrongPartition`], the first after a lost connection, and redirects to a leader are free: they mean
 //! that the data moved, not that the cluster is overloaded. Without a leader, calls poll slowly until the deadline, so
-//! that an election causes no retry storm.
+//! that an election causes no retry storm. They also do if replicas keep redirecting to one that has lost the partition.
 
 use crate::budget::RetryBudget;
 use evenkeel_wire::RefusalCode;
@@ -110,6 +110,8 @@ pub struct Call {
     /// Whether the free retry of this kind has been used.
     redirected: bool,
     moved: bool,
+    /// Whether the last attempt ended in a redirect.
+    follows_redirect: bool,
     /// Whether a replica has reported a corrupt page.
     corrupt: bool,
     /// The number of redirects with and without a known leader.
@@ -135,6 +137,7 @@ impl Call {
             attempts: 1,
             redirected: false,
             moved: false,
+            follows_redirect: false,
             corrupt: false,
             redirects: 0,
             leaderless: 0,
@@ -167,11 +170,18 @@ impl Call {
         now_us: u64,
         random: u64,
     ) -> Decision {
+        let follows_redirect = self.follows_redirect;
+        self.follows_redirect = matches!(outcome, Outcome::Redirect { .. });
         let decision = match outcome {
             Outcome::Redirect { known } => self.follow(known, now_us, random),
             Outcome::Refusal(RefusalCode::WrongPartition) if !self.redirected => {
                 self.redirected = true;
                 self.redirect(now_us)
+            }
+            // The other replicas follow a leader that has restarted without its data, until its lease ends. Charged
+            // retries would run out before that.
+            Outcome::Refusal(RefusalCode::WrongPartition) if follows_redirect => {
+                self.follow(false, now_us, random)
             }
             Outcome::Refusal(code) if code.is_retryable() => {
                 let refresh_route = code == RefusalCode::WrongPartition;
@@ -397,6 +407,19 @@ mod tests {
         let end = Decision::GiveUp(GiveUpReason::Unavailable);
         assert_eq!(go(&mut waits, false, DEADLINE_US - 100_000, 0), end);
         assert_eq!(waits.attempts(), 1, "nothing was tried");
+    }
+
+    #[test]
+    fn a_call_waits_for_an_election_if_the_leader_has_lost_its_replica() {
+        let mut call = call(Write);
+        let mut none = budget(0);
+        let mut go = |outcome| call.handle_outcome(outcome, &mut none, 0, 0, 0);
+        let missing = Outcome::Refusal(RefusalCode::WrongPartition);
+        for _ in 0..3 * RetryPolicy::default().attempts_max {
+            assert!(matches!(go(Outcome::Redirect { known: true }), Decision::Retry { .. }));
+            assert!(matches!(go(missing), Decision::Retry { .. }));
+        }
+        assert_eq!(go(missing), Decision::GiveUp(GiveUpReason::Busy), "no replica has redirected it there");
     }
 
     #[test]
