@@ -229,6 +229,17 @@ impl Partitions {
         Ok(())
     }
 
+    /// Checks that an entry may follow `earlier_bytes` that are admitted with it. A batch that is small for the budget may
+    /// exceed it, so that followers need not split their leaders' messages.
+    pub(crate) fn check_batch(&self, earlier_bytes: u64) -> Result<(), Refused> {
+        const BATCH_PART: u64 = 16;
+        let max = self.bytes_max();
+        if earlier_bytes > max / BATCH_PART && self.totals.bytes + earlier_bytes > max {
+            return Err(Refused::MemtableFull { used: self.totals.bytes, max });
+        }
+        Ok(())
+    }
+
     /// Checks a partition's WAL share when only the reserve is left.
     pub(crate) fn check_log_share(&self, id: PartitionId, bytes: u64, log_max: u64) -> Result<(), Refused> {
         let kept = self.kept(log_max);

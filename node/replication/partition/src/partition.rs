@@ -49,7 +49,7 @@ use crate::vectors::Codes;
 use evenkeel_host::{Disk, Mutant, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::system_rows::SystemRange;
-use evenkeel_model::{Ballot, Generation, HybridClock, PartitionId, Slot, Timestamp};
+use evenkeel_model::{Ballot, Generation, HybridClock, PartitionId, ShardAddr, Slot, Timestamp};
 use evenkeel_paxos::{Environment, Input, MemberId, MemberKind, Replica, ReplicaRole, Time, Token};
 use evenkeel_storage::{self as storage, ConsistencyPoint, Engine};
 use key_watch::KeyWatch;
@@ -329,6 +329,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             ReplicaRole::Leader => Some(group.replica.member().id),
         };
         Redirect { leader, members: group.addresses.membership(group.replica.configuration()) }
+    }
+
+    /// The shard of the leader that last contacted this follower, even if the follower is too far behind to redirect to it.
+    pub fn last_leader(&self) -> Option<ShardAddr> {
+        let group = self.group.borrow();
+        group.addresses.address(group.replica.last_leader()?)
     }
 
     /// Whether this member knows of an available leader.

@@ -319,7 +319,7 @@ impl Replica {
         self.log.begin(base, configuration);
     }
 
-    fn following_ballot(&self) -> Ballot {
+    pub(crate) fn following_ballot(&self) -> Ballot {
         match &self.role {
             Role::Following(following) => following.leader_ballot(),
             Role::Campaigning(_) | Role::Leading(_) => Ballot::default(),

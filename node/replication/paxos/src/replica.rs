@@ -348,6 +348,13 @@ impl Replica {
         }
     }
 
+    /// The leader that last contacted this follower. Unlike in [`Replica::role`], it need not have promised that leader's
+    /// ballot: a member that has missed an election promises nothing until it can append an entry.
+    pub fn last_leader(&self) -> Option<MemberId> {
+        let ballot = self.following_ballot();
+        (ballot != Ballot::default()).then_some(MemberId(ballot.replica))
+    }
+
     /// The query a follower sends its leader about entries not yet known to be chosen.
     pub fn chosen_query(&self) -> Option<(MemberId, Message)> {
         let ReplicaRole::Follower(Some(leader)) = self.role() else { return None };

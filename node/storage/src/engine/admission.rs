@@ -204,8 +204,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let space = margin.memtable_space(UPSTREAM_SIXTEENTHS);
         // A leader with a similar budget never has more pending.
         let pending_max = self.inner.state.partitions.borrow().bytes_max() / PENDING_MEMORY_PART;
-        // Rounded down, so that few appends change the figure.
-        let rounded = space.checked_ilog2().map_or(0, |bits| 1 << bits);
+        // Rounded down by less than a quarter, so that few appends change the figure.
+        let dropped_bits = space.checked_ilog2().map_or(0, |bits| bits.saturating_sub(2));
+        let rounded = space >> dropped_bits << dropped_bits;
         let is_short = margin.is_kept() && space < pending_max;
         DiskReport { fullness: self.fullness(&margin), available_bytes: is_short.then_some(rounded) }
     }
@@ -371,7 +372,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// `bytes` includes the entries before this one that are admitted with it.
     fn check_memtables(&self, claim: Claim, entry: &Entry, bytes: u64) -> Result<(), Refused> {
         let partitions = self.inner.state.partitions.borrow();
-        let checked = partitions.check_space(claim.id, &entry.operations);
+        let earlier_bytes = bytes - entry.operations.iter().map(cost).sum::<u64>();
+        let checked = partitions
+            .check_space(claim.id, &entry.operations)
+            .and_then(|()| partitions.check_batch(earlier_bytes));
         // That check does not count tombstones.
         if checked.is_ok() && (claim.purpose != Purpose::Free || partitions.is_within_budget()) {
             return Ok(());

@@ -52,6 +52,22 @@ fn a_global_table_recovers_in_whichever_region_fills() {
 }
 
 #[test]
+fn seeds_that_failed_once_pass() {
+    for (case, seed) in [
+        // A follower exceeded its memtable budget by a whole message.
+        (Case::Index, 13),
+        // A snapshot was retried for ever in fragmented free space.
+        (Case::Random, 32),
+        // A leader proposed an entry that was too large for both followers.
+        (Case::Region, 57),
+        // A full follower that had missed an election did not know whom to ask for its replacement.
+        (Case::Follower, 21),
+    ] {
+        assert_eq!(sweep(case, seed..seed + 1, 1, &[], false).failure, None);
+    }
+}
+
+#[test]
 fn the_advice_in_the_errors_frees_disks_of_any_size() {
     check(Case::Random, 1, &["transaction committed"]);
 }

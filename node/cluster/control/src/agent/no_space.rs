@@ -10,7 +10,7 @@ use crate::commands::partition_row;
 use crate::limits::MEMBER_CHECK_TIMEOUT;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::MemberKind;
-use evenkeel_partition::{Partition, Redirect};
+use evenkeel_partition::Partition;
 use evenkeel_wire::message::ReplaceMember;
 
 /// Requests the replacement of the local replica that offers it, if any. The next call repeats a failed request.
@@ -31,9 +31,8 @@ async fn request<D: Disk, R: Runtime>(
     if row.generation != generation || row.unmade.contains(&lost) {
         return None;
     }
-    let Redirect { leader, members } = partition.redirect();
-    let leader = members.descriptors().find(|descriptor| Some(descriptor.member) == leader)?;
+    let leader = partition.last_leader()?;
     let command =
         ReplaceMember { partition: id, generation, lost, to: reconfigurator.own, kind: MemberKind::Storage };
-    reconfigurator.members.replace_member(leader.place, &command).await.ok()
+    reconfigurator.members.replace_member(leader, &command).await.ok()
 }

@@ -583,10 +583,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             && self.global().has_peers()
             && Purpose::of(entry) == Purpose::StreamCopy;
         let admitted_as = if may_use_reserve { Source::Upstream } else { source };
+        let describe = || (Purpose::of(entry), crate::replication::payload_bytes(entry) as u64);
         self.engine
             .admits_from(admitted_as, self.row.id, [entry])
             .map_err(ProposalRejected::Engine)
-            .and_then(|()| self.check_quorum_space(group, admitted_as, || Purpose::of(entry)))
+            .and_then(|()| self.check_quorum_space(group, admitted_as, describe))
             .map_err(|rejected| rejected.explain(source, Purpose::of(entry)))
     }
 

@@ -19,25 +19,28 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.engine.is_disk_full() || self.is_quorum_at(&self.group.borrow(), Fullness::Full)
     }
 
-    /// Checks that a quorum has disk space for an entry, apart from this leader, whose engine decides that. `purpose` is
-    /// called only if some disk is full.
+    /// Checks that a quorum has disk space for an entry, apart from this leader, whose engine decides that. `describe`
+    /// returns the entry's purpose and bytes, and is called only if some disk is short of space.
     #[inline]
     pub(crate) fn check_quorum_space(
         &self,
         group: &Group,
         source: Source,
-        purpose: impl FnOnce() -> Purpose,
+        describe: impl FnOnce() -> (Purpose, u64),
     ) -> Result<(), ProposalRejected> {
         if self.hub.peers.full_disks.borrow().is_empty() {
             return Ok(());
         }
-        let purpose = purpose();
+        let (purpose, bytes) = describe();
         let Some(limit) = self.engine.rejected_from(self.row().id, source, purpose) else { return Ok(()) };
         if !self.is_quorum_at(group, limit) {
-            if limit < Fullness::RejectsStreamKeys && self.exceeds_disk_space(group, limit) {
+            if limit >= Fullness::RejectsStreamKeys || !self.exceeds_disk_space(group, limit, bytes) {
+                return Ok(());
+            }
+            if self.exceeds_disk_space(group, limit, 0) || self.engine.has_pending_above(self.row().id, 0) {
                 return Err(ProposalRejected::Engine(self.engine.count_refusal(Refused::TooManyPending)));
             }
-            return Ok(());
+            // The entry alone is too large. If no follower could take it, it would block the deletes behind it for ever.
         }
         self.engine.count_refusal(Refused::DiskFull);
         Err(ProposalRejected::QuorumFull)
@@ -47,12 +50,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     #[inline]
     pub(crate) fn awaits_disk_space(&self) -> bool {
         !self.hub.peers.full_disks.borrow().is_empty()
-            && self.exceeds_disk_space(&self.group.borrow(), Fullness::Full)
+            && self.exceeds_disk_space(&self.group.borrow(), Fullness::Full, 0)
     }
 
-    /// Whether there are followers below this fullness, but none is known to have room for the pending entries. What is in
-    /// flight when a follower turns full must fit into its reserve. One follower is enough for a quorum.
-    fn exceeds_disk_space(&self, group: &Group, limit: Fullness) -> bool {
+    /// Whether there are followers below this fullness, but none is known to have space for the pending entries and
+    /// `new_bytes`. What is in flight when a follower turns full must fit into its reserve. One follower is enough for a quorum.
+    fn exceeds_disk_space(&self, group: &Group, limit: Fullness, new_bytes: u64) -> bool {
         let disks = self.hub.peers.full_disks.borrow();
         let mut is_exceeded = false;
         for &id in group.replica.configuration().ids() {
@@ -61,7 +64,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 continue;
             }
             // The report of a follower that lags does not include all chosen entries.
-            let fits = |bytes| is_current(group, id) && !self.engine.has_pending_above(self.row().id, bytes);
+            let fits = |bytes: u64| {
+                is_current(group, id)
+                    && new_bytes <= bytes
+                    && !self.engine.has_pending_above(self.row().id, bytes - new_bytes)
+            };
             if report.available_bytes.is_none_or(fits) {
                 return false;
             }

@@ -32,6 +32,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const OFFER_NS: u64 = 10_000_000_000;
 /// A snapshot must fit with 1/N to spare, because it may grow, and some of the freed gaps are too short for a page.
 const MARGIN_PART: u64 = 8;
+/// After this many retries, free space that should have sufficed counts as too fragmented.
+const FRAGMENTED_AFTER: u32 = 2;
 
 const WAITING: &str = "the replica is behind, and waits for disk space; delete items, or enlarge the disk";
 
@@ -99,13 +101,15 @@ impl Failure {
         let has_more_space = surplus_bytes / 2 > self.attempt.surplus_bytes;
         now_ns >= self.ended_ns + if has_more_space { PAUSE_NS } else { pause_ns }
     }
-}
 
-impl SnapshotSize {
     /// The bytes to set aside, if the snapshot fits in place of the old tree but not beside it.
-    fn bytes_in_place(self, surplus_bytes: u64) -> Option<u64> {
-        let bytes = self.new_bytes + self.new_bytes / MARGIN_PART;
-        (self.new_bytes > surplus_bytes && bytes <= self.old_bytes + surplus_bytes).then_some(bytes)
+    fn bytes_in_place(&self, surplus_bytes: u64) -> Option<u64> {
+        let SnapshotSize { new_bytes, old_bytes } = self.size?;
+        let bytes = new_bytes + new_bytes / MARGIN_PART;
+        // A partition's state and a large item each need one extent, which the count of free bytes does not promise.
+        let is_fragmented = self.earlier_count >= FRAGMENTED_AFTER && new_bytes <= self.attempt.surplus_bytes;
+        let fits_beside = new_bytes <= surplus_bytes && !is_fragmented;
+        (!fits_beside && bytes <= old_bytes + surplus_bytes).then_some(bytes)
     }
 }
 
@@ -192,13 +196,11 @@ impl<D: Disk, R: Runtime> SpaceWait<'_, D, R> {
     /// Whether this replica could be replaced in place. Leaders of earlier releases would not check the other replicas
     /// first. A node recreates a missing initial member of the catalogue, which would have lost its promises.
     pub(crate) fn is_replaceable(self) -> bool {
-        let redirect = self.partition.redirect();
-        let mut members = redirect.members.descriptors();
-        let leader = members.find(|descriptor| Some(descriptor.member) == redirect.leader);
+        let reads_disk_space = |leader| self.hub().config.outbox.reads_disk_space(leader);
         self.id() != PartitionId::CATALOGUE
             && self.engine().log_version() >= DISK_SPACE_FROM
-            && leader.is_some_and(|leader| self.hub().config.outbox.reads_disk_space(leader.place))
-            && redirect.members.configuration.contains(self.partition.member())
+            && self.partition.last_leader().is_some_and(reads_disk_space)
+            && self.partition.redirect().members.configuration.contains(self.partition.member())
             && !self.partition.is_removed()
             && self.partition.is_reusable()
     }
@@ -237,9 +239,8 @@ impl<D: Disk, R: Runtime> SpaceWait<'_, D, R> {
     /// Offers this replica for replacement, if that lets its snapshot fit. Returns whether it did.
     fn make_offer(self) -> bool {
         let surplus_bytes = self.engine().trees().surplus_bytes();
-        let Some(bytes) = self.size().and_then(|size| size.bytes_in_place(surplus_bytes)) else {
-            return false;
-        };
+        let Some(failure) = self.current().and_then(|shortage| shortage.failure) else { return false };
+        let Some(bytes) = failure.bytes_in_place(surplus_bytes) else { return false };
         if !self.is_replaceable() {
             return false;
         }
@@ -302,13 +303,23 @@ mod tests {
 
     #[test]
     fn a_tree_is_given_up_only_if_the_snapshot_fits_in_its_place_and_not_beside_it() {
-        let bytes = |new_bytes, surplus_bytes| {
-            SnapshotSize { new_bytes, old_bytes: 900 }.bytes_in_place(surplus_bytes)
+        let after_retries = |earlier_count, new_bytes, surplus_bytes| {
+            let attempt = Attempt { started_ns: 0, surplus_bytes: 500 };
+            let size = Some(SnapshotSize { new_bytes, old_bytes: 900 });
+            Failure { attempt, ended_ns: 0, earlier_count, size }.bytes_in_place(surplus_bytes)
         };
+        let bytes = |new_bytes, surplus_bytes| after_retries(0, new_bytes, surplus_bytes);
         assert_eq!(bytes(800, 0), Some(900));
         assert_eq!(bytes(801, 0), None);
         assert_eq!(bytes(1600, 900), Some(1800));
         assert_eq!(bytes(800, 800), None);
+        assert_eq!(bytes(400, 500), None);
+        assert_eq!(
+            after_retries(FRAGMENTED_AFTER, 400, 500),
+            Some(450),
+            "it keeps failing with enough space"
+        );
+        assert_eq!(after_retries(FRAGMENTED_AFTER, 800, 800), None, "the space has appeared since");
     }
 
     #[test]

@@ -103,11 +103,13 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             commit_bytes += commit.bytes + (EXTRA_ROWS * (key.len() + ROW_OVERHEAD_BYTES)) as u64;
         }
         let prepared_bytes: u64 = rows.iter().map(|row| (row.len() + ROW_OVERHEAD_BYTES) as u64).sum();
+        let bytes = prepared_bytes + commit_bytes;
         self.engine()
-            .admits_reservation(self.id(), purpose, prepared_bytes + commit_bytes)
+            .admits_reservation(self.id(), purpose, bytes)
             .map_err(|refused| self.partition.engine_error(refused))?;
         let quorum =
-            self.partition.check_quorum_space(&self.partition.group.borrow(), Source::Proposal, || purpose);
+            self.partition
+                .check_quorum_space(&self.partition.group.borrow(), Source::Proposal, || (purpose, bytes));
         quorum.map_err(|refused| self.partition.propose_error(refused.explain(Source::Proposal, purpose)))?;
         Ok(commit_bytes)
     }
