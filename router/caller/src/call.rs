@@ -110,7 +110,7 @@ pub struct Call {
     /// Whether the free retry of this kind has been used.
     redirected: bool,
     moved: bool,
-    /// Whether the last attempt ended in a redirect.
+    /// Whether the last attempt ended in a redirect to a leader.
     follows_redirect: bool,
     /// Whether a replica has reported a corrupt page.
     corrupt: bool,
@@ -171,7 +171,7 @@ impl Call {
         random: u64,
     ) -> Decision {
         let follows_redirect = self.follows_redirect;
-        self.follows_redirect = matches!(outcome, Outcome::Redirect { .. });
+        self.follows_redirect = outcome == Outcome::Redirect { known: true };
         let decision = match outcome {
             Outcome::Redirect { known } => self.follow(known, now_us, random),
             Outcome::Refusal(RefusalCode::WrongPartition) if !self.redirected => {
