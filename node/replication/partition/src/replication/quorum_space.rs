@@ -37,7 +37,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             if limit >= Fullness::RejectsStreamKeys || !self.exceeds_disk_space(group, limit, bytes) {
                 return Ok(());
             }
-            if self.exceeds_disk_space(group, limit, 0) || self.engine.has_pending_above(self.row().id, 0) {
+            if self.has_follower_with_space(group, limit, bytes) {
                 return Err(ProposalRejected::Engine(self.engine.count_refusal(Refused::TooManyPending)));
             }
             // The entry alone is too large. If no follower could take it, it would block the deletes behind it for ever.
@@ -75,6 +75,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             is_exceeded = true;
         }
         is_exceeded && !self.mutant_enabled(mutants::FULL_FOLLOWERS_IGNORED)
+    }
+
+    /// Whether a follower below this fullness reports space for `bytes`, whatever is pending.
+    fn has_follower_with_space(&self, group: &Group, limit: Fullness, bytes: u64) -> bool {
+        let disks = self.hub.peers.full_disks.borrow();
+        group.replica.configuration().ids().iter().any(|&id| {
+            let report = disks.report(group.addresses.core(id));
+            report.fullness < limit
+                && report.available_bytes.is_none_or(|available| bytes <= available)
+                && self.is_storage_follower(group, id)
+        })
     }
 
     /// Whether this replica leads, and has no quorum without a follower that is at least this full.

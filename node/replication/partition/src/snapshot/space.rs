@@ -32,8 +32,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const OFFER_NS: u64 = 10_000_000_000;
 /// A snapshot must fit with 1/N to spare, because it may grow, and some of the freed gaps are too short for a page.
 const MARGIN_PART: u64 = 8;
-/// After this many retries, free space that should have sufficed counts as too fragmented.
-const FRAGMENTED_AFTER: u32 = 2;
+/// Free space counts as too fragmented after this many failures in a row for which it should have sufficed.
+const FRAGMENTED_AFTER: u32 = 3;
 
 const WAITING: &str = "the replica is behind, and waits for disk space; delete items, or enlarge the disk";
 
@@ -56,6 +56,8 @@ struct Failure {
     ended_ns: u64,
     /// How many have failed before it.
     earlier_count: u32,
+    /// How many in a row, with this one, have failed although the free bytes sufficed.
+    unexplained_count: u32,
     size: Option<SnapshotSize>,
 }
 
@@ -98,8 +100,11 @@ impl Failure {
     fn is_retry_due(&self, now_ns: u64, surplus_bytes: u64) -> bool {
         let backoff_ns = PAUSE_NS << self.earlier_count.min(DOUBLINGS_MAX);
         let pause_ns = backoff_ns.max(PAUSE_PER_ATTEMPT * (self.ended_ns - self.attempt.started_ns));
-        let has_more_space = surplus_bytes / 2 > self.attempt.surplus_bytes;
-        now_ns >= self.ended_ns + if has_more_space { PAUSE_NS } else { pause_ns }
+        now_ns >= self.ended_ns + if self.has_more_space(surplus_bytes) { PAUSE_NS } else { pause_ns }
+    }
+
+    fn has_more_space(&self, surplus_bytes: u64) -> bool {
+        surplus_bytes / 2 > self.attempt.surplus_bytes
     }
 
     /// The bytes to set aside, if the snapshot fits in place of the old tree but not beside it.
@@ -107,7 +112,10 @@ impl Failure {
         let SnapshotSize { new_bytes, old_bytes } = self.size?;
         let bytes = new_bytes + new_bytes / MARGIN_PART;
         // A partition's state and a large item each need one extent, which the count of free bytes does not promise.
-        let is_fragmented = self.earlier_count >= FRAGMENTED_AFTER && new_bytes <= self.attempt.surplus_bytes;
+        // Only dropping a larger tree is likely to leave such extents.
+        let is_fragmented = self.unexplained_count >= FRAGMENTED_AFTER
+            && !self.has_more_space(surplus_bytes)
+            && old_bytes >= bytes;
         let fits_beside = new_bytes <= surplus_bytes && !is_fragmented;
         (!fits_beside && bytes <= old_bytes + surplus_bytes).then_some(bytes)
     }
@@ -187,7 +195,11 @@ impl<D: Disk, R: Runtime> SpaceWait<'_, D, R> {
     pub(crate) fn record_failure(self, attempt: Attempt, size: Option<SnapshotSize>) {
         let last = self.current().and_then(|shortage| shortage.failure);
         let earlier_count = last.map_or(0, |last| last.earlier_count.saturating_add(1));
-        self.record(Some(Failure { attempt, ended_ns: self.hub().runtime.now_ns(), earlier_count, size }));
+        let should_fit = size.is_some_and(|size| size.new_bytes <= attempt.surplus_bytes);
+        let unexplained_count =
+            if should_fit { last.map_or(0, |last| last.unexplained_count).saturating_add(1) } else { 0 };
+        let ended_ns = self.hub().runtime.now_ns();
+        self.record(Some(Failure { attempt, ended_ns, earlier_count, unexplained_count, size }));
         if size.is_some() {
             self.hub().transfers.replacements.candidates.borrow_mut().insert(self.id());
         }
@@ -303,30 +315,29 @@ mod tests {
 
     #[test]
     fn a_tree_is_given_up_only_if_the_snapshot_fits_in_its_place_and_not_beside_it() {
-        let after_retries = |earlier_count, new_bytes, surplus_bytes| {
-            let attempt = Attempt { started_ns: 0, surplus_bytes: 500 };
+        let after_failures = |unexplained_count, new_bytes, surplus_bytes| {
+            let attempt = Attempt { started_ns: 0, surplus_bytes: 1000 };
             let size = Some(SnapshotSize { new_bytes, old_bytes: 900 });
-            Failure { attempt, ended_ns: 0, earlier_count, size }.bytes_in_place(surplus_bytes)
+            Failure { attempt, ended_ns: 0, earlier_count: 9, unexplained_count, size }
+                .bytes_in_place(surplus_bytes)
         };
-        let bytes = |new_bytes, surplus_bytes| after_retries(0, new_bytes, surplus_bytes);
+        let bytes = |new_bytes, surplus_bytes| after_failures(0, new_bytes, surplus_bytes);
         assert_eq!(bytes(800, 0), Some(900));
         assert_eq!(bytes(801, 0), None);
         assert_eq!(bytes(1600, 900), Some(1800));
         assert_eq!(bytes(800, 800), None);
-        assert_eq!(bytes(400, 500), None);
-        assert_eq!(
-            after_retries(FRAGMENTED_AFTER, 400, 500),
-            Some(450),
-            "it keeps failing with enough space"
-        );
-        assert_eq!(after_retries(FRAGMENTED_AFTER, 800, 800), None, "the space has appeared since");
+        assert_eq!(after_failures(FRAGMENTED_AFTER - 1, 400, 1000), None);
+        assert_eq!(after_failures(FRAGMENTED_AFTER, 400, 1000), Some(450), "the free space is fragmented");
+        assert_eq!(after_failures(FRAGMENTED_AFTER, 400, 3000), None, "space has appeared since");
+        assert_eq!(after_failures(FRAGMENTED_AFTER, 900, 1000), None, "the old tree would free too little");
     }
 
     #[test]
     fn a_failed_transfer_is_retried_after_a_backoff_or_when_space_appears() {
         let pause_s = |earlier_count, took_ns, surplus_bytes| {
             let attempt = Attempt { started_ns: 0, surplus_bytes: 100 };
-            let failure = Failure { attempt, ended_ns: took_ns, earlier_count, size: None };
+            let failure =
+                Failure { attempt, ended_ns: took_ns, earlier_count, unexplained_count: 0, size: None };
             (0..).find(|seconds| failure.is_retry_due(took_ns + seconds * PAUSE_NS, surplus_bytes)).unwrap()
         };
         assert_eq!([0, 1, 4, 99].map(|earlier_count| pause_s(earlier_count, 0, 200)), [1, 2, 16, 16]);
