@@ -25,6 +25,9 @@ use std::path::Path;
 
 const MAGIC: u64 = 0x006A_7366_7773_6872;
 const SECTOR_BYTES: u64 = 512;
+/// The second half of ext4's superblock, which has the checksum of both. ext4 relies on the drive to write them together,
+/// and needs `e2fsck` otherwise.
+const SUPERBLOCK_LAST_SECTOR: u64 = 3;
 const FLUSH: u64 = 1;
 const DURABLE: u64 = 2;
 const DISCARD: u64 = 4;
@@ -141,8 +144,12 @@ impl Recording {
                 }
                 4..7 if entry.sectors > 1 => {
                     fates.torn += 1;
+                    let mut lands = false;
                     for (sector, bytes) in (entry.sector..).zip(data.chunks(SECTOR_BYTES as usize)) {
-                        if random.below(2) == 0 {
+                        if sector != SUPERBLOCK_LAST_SECTOR {
+                            lands = random.below(2) == 0;
+                        }
+                        if lands {
                             disk.write_all_at(bytes, sector * SECTOR_BYTES)?;
                         }
                     }
@@ -220,6 +227,16 @@ mod tests {
             seen.dropped += fates.dropped;
         }
         assert!(seen.kept > 5 && seen.torn > 5 && seen.dropped > 5, "{seen:?}");
+    }
+
+    #[test]
+    fn the_superblock_is_never_torn() {
+        let recording = recording(&[(0, &[7; 8], 0)]);
+        for seed in 0..40 {
+            let disk = disk();
+            recording.tear(0..1, &disk, &mut Random::from_seed(seed)).unwrap();
+            assert_eq!(sectors(&disk)[2], sectors(&disk)[3], "seed={seed}");
+        }
     }
 
     #[test]
