@@ -6,11 +6,12 @@ use evenkeel_process::keys::{Section, find};
 
 /// Every command, flag, flag value, configuration key and metric of each release, one per line, and the number of
 /// lines. Never edit these files.
-const SURFACES: [(&str, usize); 4] = [
+const SURFACES: [(&str, usize); 5] = [
     (include_str!("../surface/564a2dec.txt"), 882),
     (include_str!("../surface/412d0969.txt"), 1602),
     (include_str!("../surface/580c4158.txt"), 1730),
     (include_str!("../surface/583b6268.txt"), 1840),
+    (include_str!("../surface/403cd2e3.txt"), 1887),
 ];
 
 /// Command lines that have each flag once at least.

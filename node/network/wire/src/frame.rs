@@ -33,7 +33,7 @@ pub const HEADER_BYTES: usize = 48;
 /// Largest body: a page of items at DynamoDB's page limit, in its worst archive, with keys.
 pub const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The versions of requests and responses.
-pub const REQUESTS: VersionSupport = VersionSupport { lowest: 2, highest: 9, written: 2 };
+pub const REQUESTS: VersionSupport = VersionSupport { lowest: 2, highest: 10, written: 2 };
 /// The highest protocol version that this program speaks.
 pub const PROTOCOL_VERSION: u16 = REQUESTS.highest;
 /// The lowest protocol version that this program speaks.
@@ -59,7 +59,7 @@ pub const LINKS: VersionSupport = VersionSupport { lowest: 3, highest: 3, writte
 
 /// The previous release's [`REQUESTS`] and [`LINKS`]. Both releases must interoperate during an upgrade.
 const PREVIOUS: [VersionSupport; 2] = [
-    VersionSupport { lowest: 2, highest: 8, written: 2 },
+    VersionSupport { lowest: 2, highest: 9, written: 2 },
     VersionSupport { lowest: 3, highest: 3, written: 3 },
 ];
 
@@ -300,13 +300,13 @@ mod tests {
             assert!(open(frame.into()).is_ok(), "{kind:#x}");
         }
         let mut frame = sealed();
-        for (version, understood) in [(0, false), (1, false), (2, true), (3, true), (9, true), (10, false)] {
+        for (version, understood) in [(0, false), (1, false), (2, true), (3, true), (10, true), (11, false)] {
             frame[4..6].copy_from_slice(&u16::to_le_bytes(version));
             let header = parse_header(frame[..HEADER_BYTES].try_into().unwrap());
             assert_eq!(header.is_ok(), understood, "{version}");
             let error = header.err().map(|error| error.to_string()).unwrap_or_default();
             let expected =
-                format!("frame of protocol version {version}; this program speaks versions 2 to 9");
+                format!("frame of protocol version {version}; this program speaks versions 2 to 10");
             assert!(understood || error == expected, "{error}");
         }
     }

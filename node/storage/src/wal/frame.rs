@@ -3,7 +3,7 @@
 //! ```text
 //! offset  bytes  field
 //!      0      4  magic                0x45_4B_57_46, "FWKE" on disk
-//!      4      2  format version       9; 2 to 8 are read too
+//!      4      2  format version       10; 2 to 9 are read too
 //!      6      2  flags                bit 0: first frame of a session; bit 1: the same within a segment; others 0
 //!      8      4  key id               0: plain; otherwise each block ends in a seal, with this key or a later one
 //!     12      4  shard
@@ -45,7 +45,7 @@ pub const FRAME_HEADER_BYTES: usize = 128;
 /// The first four bytes of a frame.
 pub const FRAME_MAGIC: u32 = 0x454B_5746;
 /// The latest version, used for new WALs.
-pub const FRAME_VERSION: u16 = 9;
+pub const FRAME_VERSION: u16 = 10;
 /// The earliest version that this release reads and writes.
 pub const FRAME_VERSION_MIN: u16 = 2;
 /// The first version in which a partition can be split.
