@@ -354,6 +354,7 @@ fn node_config(
             io_backend: config.written_backend(),
             busy_poll_microseconds: Some(config.busy_poll_microseconds).filter(|&time| time > 0),
             stall_threshold_microseconds: None,
+            lease: Default::default(),
             replaces: None,
         },
         cluster: ClusterSection {

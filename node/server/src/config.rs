@@ -4,6 +4,7 @@
 mod archive;
 mod data;
 mod entries;
+mod lease;
 mod own_entry;
 mod regions;
 mod sizing;
@@ -23,6 +24,7 @@ pub use evenkeel_process::{AdminSection, ConfigError, LogFormat, TlsSection};
 use evenkeel_process::{Changes, Overrides};
 use evenkeel_storage::limits::SEGMENT_BYTES_MIN;
 use evenkeel_wire::message::NodeAddress;
+pub use lease::LeaseMode;
 pub(crate) use own_entry::host_and_port;
 pub use regions::RegionsSection;
 use serde::{Deserialize, Serialize};
@@ -105,6 +107,8 @@ pub struct NodeSection {
     pub client_connections_max: Option<u32>,
     #[serde(default, skip_serializing_if = "IoBackend::is_default")]
     pub io_backend: IoBackend,
+    #[serde(default, skip_serializing_if = "LeaseMode::is_default")]
+    pub lease: LeaseMode,
     /// How long a shard polls after its last datagram. Written only if set, so that earlier releases can read the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_poll_microseconds: Option<u32>,

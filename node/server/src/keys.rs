@@ -101,6 +101,13 @@ const NODE: &[Key] = &[
     ),
     IO_BACKEND,
     Key::optional(
+        "lease",
+        ValueKind::Text,
+        "\"auto\"",
+        "\"trust\" serves consistent reads by the leader's clock. \"confirm\" first waits one round trip for a \
+         quorum. \"auto\" confirms unless the machine can detect that it was paused.",
+    ).defaults_to("\"auto\""),
+    Key::optional(
         "busy_poll_microseconds",
         ValueKind::Number,
         "1000",

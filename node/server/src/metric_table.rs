@@ -342,6 +342,11 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         "Machine or core pauses long enough to invalidate leader leases.",
         |s| s.shard.pause_count(),
     ),
+    counter(
+        "evenkeel_lease_confirmations_total",
+        "Requests to peers to confirm leader leases. Concurrent reads share them.",
+        |s| s.shard.confirmation_count(),
+    ),
     counter("evenkeel_replica_comparisons_total", "Replica consistency checks run by local leaders.", |s| {
         s.shard.comparison_counts().0
     }),

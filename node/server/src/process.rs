@@ -129,6 +129,7 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
         version = env!("CARGO_PKG_VERSION"),
         commit = config.commit,
         shards = config.own().shards,
+        trusts_lease = config.node.lease.trusts_lease(),
         memory_bytes = config.node.memory_bytes,
         ?limits,
         "node starting"

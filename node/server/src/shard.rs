@@ -141,6 +141,7 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
         snapshot_bytes_per_second: Rc::new(move || settings.snapshot_bytes_per_second()),
         verifier: archive.verifier(),
         epoch: plan.storage().epoch,
+        trusts_lease: plan.config.node.lease.trusts_lease(),
         ..defaults
     };
     let shard = Rc::new(Shard::open(engine.clone(), runtime, config, &recovery)?);

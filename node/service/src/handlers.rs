@@ -270,7 +270,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     async fn dispatch_stream(&self, session: &Session, kind: StreamKind, frame: &Frame) -> Response {
         let context = &*self.context;
         match kind {
-            StreamKind::AskFeed => changes::feed_state(context, frame),
+            StreamKind::AskFeed => changes::feed_state(context, frame).await,
             StreamKind::ListStreamShards => changes::list_stream_shards(context, frame).await,
             StreamKind::SeekStream => changes::seek_stream(context, frame).await,
             StreamKind::ReadChanges => changes::read_changes(context, session, frame).await,
@@ -290,7 +290,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             ClusterKind::Enroll => member::enroll(&self.control, frame).await,
             ClusterKind::LocateNode => locate_node(context, frame),
             ClusterKind::ComparePerformance => self.slowness.compare_performance(session, frame),
-            ClusterKind::PartitionState => replicas::partition_state(context, frame),
+            ClusterKind::PartitionState => replicas::partition_state(context, frame).await,
             ClusterKind::AskRuns => replicas::run_count(context, frame).await,
             ClusterKind::AskPeerTrust => self.gateway.ask_peer_trust(frame).await,
             ClusterKind::CreatePartition => members::create_partition(&self.control, frame).await,
@@ -300,7 +300,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             ClusterKind::GrowGroup => members::grow_group(&self.control, frame),
             ClusterKind::PassLead => members::pass_lead(&self.control, frame),
             ClusterKind::SplitPartition => members::split_partition(context, frame).await,
-            ClusterKind::TakeBack => members::take_back(&self.control, session, frame),
+            ClusterKind::TakeBack => members::take_back(&self.control, session, frame).await,
             ClusterKind::Rejoin => data_loss::rejoin(&self.control, session, frame).await,
             ClusterKind::HealthReport => batch::health_report(&self.control, session, frame, &mut None).await,
             ClusterKind::RequestBatch => self.request_batch(session, frame).await,

@@ -8,6 +8,7 @@ mod change_images;
 mod closed_time;
 mod commit_notices;
 mod compare;
+mod confirmations;
 mod consistency_points;
 mod costly_items;
 mod cursors;

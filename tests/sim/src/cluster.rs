@@ -88,6 +88,8 @@ pub struct Shape {
     pub throttle: Throttle,
     /// Whether all nodes but the second encrypt their disks, as during a conversion.
     pub is_encrypted: bool,
+    /// Whether the machines have no second clock, so that they cannot detect pauses and must confirm their leases.
+    pub hides_pauses: bool,
     /// If the zones are regions, the round trip between each zone's two others.
     pub round_trips_ms: Option<[u64; REPLICAS]>,
     /// The bandwidth of each zone's replication links, if it is limited. A link has that of its slower end.

@@ -22,6 +22,9 @@ const STRANDED_NS: u64 = 1_500_000_000;
 /// How long disks are slow when that begins, so that much is in progress.
 const SLOW_FIRST_NS: u64 = 300_000_000;
 
+/// How long after a hidden pause its machine still hears no other node.
+const RECONNECT_NS: u64 = 800_000_000;
+
 /// The table that comes and goes.
 const OTHER_TABLE: u32 = CLIENTS_TABLE + 1;
 
@@ -204,7 +207,15 @@ pub fn inject<C: Core>(world: &mut World<C>, fault: Fault) {
             }
         }
         Fault::Stall(place, for_ns) => world.stall(place, for_ns),
-        Fault::Pause(node, for_ns) => world.pause(node, for_ns),
+        Fault::Pause(node, for_ns) => {
+            world.pause(node, for_ns);
+            if world.shape.hides_pauses {
+                // Otherwise the node would hear of its successors before it serves a client.
+                for other in (0..world.shape.nodes).filter(|other| *other != node) {
+                    world.cut(End::Node(other), End::Node(node), for_ns + RECONNECT_NS);
+                }
+            }
+        }
         Fault::LateTransfers(after_ns) => {
             for place in world.shape.places() {
                 world.degrade_disk(place, false, 4 * after_ns);

@@ -99,6 +99,8 @@ pub struct Report {
 
 /// One seed in this many encrypts its disks.
 const ENCRYPTED_EVERY: u64 = 7;
+/// One seed in this many has machines that cannot detect pauses.
+const HIDDEN_PAUSES_EVERY: u64 = 23;
 /// One seed in this many reads streams through routers of this release.
 const UPGRADED_ROUTERS_EVERY: u64 = 3;
 /// One seed in this many has zones that are up to 200 ms apart.
@@ -203,6 +205,7 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
         padding_bytes: if plan.has_extra(LARGE_ITEMS_EVERY, 5) { OUTCOMES_BYTES_MAX / 4 } else { 0 },
         items: None,
         is_encrypted: plan.is_encrypted(),
+        hides_pauses: plan.scenario.is_none() && plan.has_extra(HIDDEN_PAUSES_EVERY, 21),
         round_trips_ms: plan.round_trips_ms(),
         link_bytes_per_second: None,
         region: None,
@@ -516,7 +519,9 @@ impl<C: Core> Simulation<C> {
         let mut serving: BTreeMap<usize, CoreAddr> = BTreeMap::new();
         for (other, replica) in &copies {
             let (other, partition) = (*other, replica.partition);
+            // A lease outlives a hidden pause. The clients' history shows whether it was relied on.
             if replica.serves
+                && !self.world.shape.hides_pauses
                 && let Some(one) = serving.insert(partition, other)
             {
                 let at_ns = self.world.now_ns();

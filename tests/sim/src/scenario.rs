@@ -44,6 +44,8 @@ pub enum Scenario {
     CatchUp,
     /// Paused machines.
     Pauses,
+    /// The same on machines that cannot detect it.
+    HiddenPauses,
     /// Leader changes while writes are in flight and being retried.
     Failovers,
     /// Lost responses, so that old writes are retried on restarted or new leaders.
@@ -162,7 +164,8 @@ impl Scenario {
                 shape.padding_bytes = shape.padding_bytes.max(1000);
                 (workload.reads, workload.conditional, workload.increments, workload.deletes) = (4, 0, 0, 6);
             }
-            Scenario::Pauses => {
+            Scenario::Pauses | Scenario::HiddenPauses => {
+                shape.hides_pauses = self == Scenario::HiddenPauses;
                 (swarm.pauses, swarm.down_ns_max, workload.think_ns_max) = (true, 10_000_000, 300_000_000);
                 // Longer than a failover.
                 (swarm.fault_ns_min, swarm.fault_pause_ns) = (2_500_000_000, 1_000_000_000);

@@ -1,6 +1,7 @@
 //! A scripted three-node cluster with an archive and no random faults.
 
 pub mod orphans;
+pub mod pauses;
 pub mod progress;
 
 use crate::archives::{Archive, wanted};
@@ -59,6 +60,7 @@ fn shape(nodes: usize) -> Shape {
         padding_bytes: 0,
         items: None,
         is_encrypted: false,
+        hides_pauses: false,
         round_trips_ms: None,
         link_bytes_per_second: None,
         region: None,

@@ -82,9 +82,13 @@ pub async fn configure_replication<D: Disk, R: Runtime>(
 }
 
 /// The partition's feed state, if the local replica leads.
-pub fn feed_state<D: Disk, R: Runtime>(shard: &Shard<D, R>, query: &AskFeed) -> Result<FeedState, ReadError> {
+pub async fn feed_state<D: Disk, R: Runtime>(
+    shard: &Shard<D, R>,
+    query: &AskFeed,
+) -> Result<FeedState, ReadError> {
     let partition = shard.serving(query.partition, query.generation);
     let partition = partition.ok_or(ReadError::NotOwned(query.partition))?;
+    partition.confirm_lease().await?;
     let lower = partition.row().lower.clone();
     let Some(report) = partition.changelog().feed_report()? else {
         return Ok(FeedState { lower, ..FeedState::default() });
@@ -150,13 +154,13 @@ fn current_row<D: Disk, R: Runtime>(child: &Partition<D, R>) -> Vec<u8> {
 }
 
 /// The state of a partition's local replica, if an intact one exists.
-pub fn member_state<D: Disk, R: Runtime>(
+pub async fn member_state<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     id: PartitionId,
     generation: Generation,
 ) -> Option<MemberState> {
     let partition = shard.serving(id, generation)?;
-    let (state, members) = (partition.report(), partition.redirect().members);
+    let (state, members) = (partition.confirmed_report().await, partition.redirect().members);
     let items = partition.counts().items;
     Some(MemberState {
         member: state.member,

@@ -251,7 +251,7 @@ impl<'a> GroupController<'a> {
         row: &PartitionRow,
     ) -> Result<Option<MemberState>, StepError> {
         if at == self.control.own {
-            return Ok(self.control.shard.member_state(row.id, row.generation));
+            return Ok(self.control.shard.member_state(row.id, row.generation).await);
         }
         let query = PartitionState { partition: row.id, generation: row.generation };
         Ok(self.control.members.query_member(at, &query).await?)

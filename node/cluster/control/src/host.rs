@@ -58,8 +58,8 @@ pub(crate) trait LocalShard {
     fn is_silent(&self, node: NodeId) -> bool;
     fn log_version(&self) -> u16;
     fn may_lack_replicas(&self) -> bool;
-    fn member_state(&self, id: PartitionId, generation: Generation) -> Option<MemberState>;
-    fn feed_state(&self, request: &AskFeed) -> Result<FeedState, ReadError>;
+    fn member_state(&self, id: PartitionId, generation: Generation) -> BoxFuture<'_, Option<MemberState>>;
+    fn feed_state<'a>(&'a self, request: &'a AskFeed) -> Fallible<'a, FeedState, ReadError>;
     fn create_member<'a>(
         &'a self,
         id: PartitionId,
@@ -116,7 +116,9 @@ impl<D: Disk, R: Runtime> CatalogueReplica for Partition<D, R> {
 
     fn confirm_lease(&self) -> Fallible<'_, (), ReadError> {
         // Any consistent read waits for the lease.
-        Box::pin(async { if self.serves() { Ok(()) } else { self.get(&sequence_key()).await.map(drop) } })
+        Box::pin(async {
+            if self.serves() { self.confirm_lease().await } else { self.get(&sequence_key()).await.map(drop) }
+        })
     }
 
     fn reads_features(&self) -> bool {
@@ -183,12 +185,12 @@ impl<D: Disk, R: Runtime> LocalShard for Local<D, R> {
         self.shard.may_lack_replicas()
     }
 
-    fn member_state(&self, id: PartitionId, generation: Generation) -> Option<MemberState> {
-        commands::member_state(&self.shard, id, generation)
+    fn member_state(&self, id: PartitionId, generation: Generation) -> BoxFuture<'_, Option<MemberState>> {
+        Box::pin(commands::member_state(&self.shard, id, generation))
     }
 
-    fn feed_state(&self, request: &AskFeed) -> Result<FeedState, ReadError> {
-        commands::feed_state(&self.shard, request)
+    fn feed_state<'a>(&'a self, request: &'a AskFeed) -> Fallible<'a, FeedState, ReadError> {
+        Box::pin(commands::feed_state(&self.shard, request))
     }
 
     fn create_member<'a>(

@@ -4,6 +4,7 @@
 
 pub(crate) mod clocks;
 pub(crate) mod conditions;
+mod confirmations;
 pub(crate) mod elections;
 pub(crate) mod failure_detector;
 pub(crate) mod full_disks;

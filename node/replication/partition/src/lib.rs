@@ -9,8 +9,9 @@
 //! - A condition is evaluated on the newest proposed image, under the key's latch. A response with an old image or a
 //!   failed condition may reveal an in-flight write, so it waits until that write is chosen.
 //! - A write retried with the same token is applied once and returns the first outcome.
-//! - A strongly consistent read is served under the lease, which is checked again after reading the data. An eventually
-//!   consistent read is served from the applied state of any storage replica.
+//! - A strongly consistent read is served under the lease, which is checked again after reading the data. On a machine
+//!   that cannot detect pauses, a quorum confirms the lease first. An eventually consistent read is served from the
+//!   applied state of any storage replica.
 //! - A non-leader responds with the leader and the membership.
 //!
 //! A single-member group elects itself immediately, and whatever is durable there is chosen. This crate does no IO

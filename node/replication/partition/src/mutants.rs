@@ -10,6 +10,12 @@ pub const LEASE_NOT_CHECKED_AGAIN: Mutant = Mutant("partition: the lease is not 
 /// A lease is relied on after its clock has stood still.
 pub const PAUSE_UNNOTICED: Mutant =
     Mutant("partition: a lease outlives a pause that the clock has not counted");
+/// As up to release 0.4.0: a machine that cannot detect pauses relies on its leases.
+pub const LEASE_NOT_CONFIRMED: Mutant = Mutant("partition: a lease is trusted without a second clock");
+/// An answer to a request from before a read's arrival confirms the lease for it.
+pub const EARLIER_ROUND_CONFIRMS: Mutant = Mutant("partition: an earlier round confirms a lease");
+/// Reads keep renewing the support of a leader whose WAL is stuck.
+pub const STUCK_LEADER_CONFIRMS: Mutant = Mutant("partition: confirmations renew a stuck leader's support");
 /// An eventually consistent read sees entries that are not chosen.
 pub const EVENTUAL_READ_OF_ACCEPTED: Mutant =
     Mutant("partition: an eventual read sees accepted but unchosen state");

@@ -396,6 +396,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
     }
 
+    /// The same for another process, which may act on it: `leased` is [confirmed](Self::confirm_lease).
+    pub async fn confirmed_report(&self) -> State {
+        let is_confirmed = self.confirm_lease().await.is_ok();
+        let state = self.report();
+        State { leased: state.leased && is_confirmed, ..state }
+    }
+
     /// Stops all writes after the engine has dropped its records. In-flight writes have an unknown outcome.
     pub(crate) fn retire(&self) {
         self.lifecycle.drain();

@@ -223,6 +223,11 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.hub.peers.pause_count()
     }
 
+    /// How many requests to confirm its leases this core has sent.
+    pub fn confirmation_count(&self) -> u64 {
+        self.core.hub.peers.confirmation_count()
+    }
+
     /// The elections that replicas here have won.
     pub fn leader_changes(&self) -> crate::LeaderChanges {
         *self.core.hub.leader_changes.borrow()
@@ -447,6 +452,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             self.hub.peers.witness.borrow_mut().persist_soon();
             self.liveness_changed(core);
         }
+        self.hub.peers.check_confirmations();
         let due = self.hub.timers.due(self.hub.now());
         if due.is_empty() {
             // All candidates are queued by now, so elections start in priority order.
@@ -543,7 +549,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 async fn run_timers<D: Disk, R: Runtime>(core: Weak<Inner<D, R>>, hub: Rc<Hub<R>>) {
     hub.runtime.set_task_name("replica_timers");
     while !hub.timers.is_closed() {
-        let due = hub.timers.next_due(hub.now(), hub.peers.support_due());
+        let due = hub.timers.next_due(hub.now(), hub.peers.next_due());
         let pause_ns = due.0.saturating_sub(hub.now().0);
         if pause_ns == 0 {
             let Some(core) = core.upgrade() else { return };

@@ -22,6 +22,15 @@ impl Replica {
         (is_current || trap!(env, ReadBeforeNoop)) && self.supported(self.clock(now, env), env)
     }
 
+    /// The other members that are bound to this leader and support it.
+    pub fn supporters(&self, now: Time, env: &impl Environment) -> impl Iterator<Item = MemberId> {
+        let peers = match &self.role {
+            Role::Leading(leading) => &leading.peers[..],
+            Role::Following(_) | Role::Campaigning(_) => &[],
+        };
+        peers.iter().map(|peer| peer.member.id).filter(move |&id| self.supports(now, env, id))
+    }
+
     /// If this member follows the leader that it is bound to: until when their cores support each other. That time may
     /// be past. Until then this member helps elect no other leader.
     pub fn bound_until(&self, env: &impl Environment) -> Option<Time> {

@@ -194,6 +194,8 @@ pub enum Mutation {
     LapseForgotten,
     /// The clock stops while the machine is paused.
     ClockStopsInPause,
+    /// A request that was sent before a read arrived, at the same clock reading, confirms the lease for it.
+    EarlierRequestConfirms,
     /// A leader that has handed over continues to serve reads.
     LeaseOutlivesTransfer,
     /// A core renews its support while its log is stuck.

@@ -6,6 +6,9 @@
 //! clock drift, so it always expires first on the requester. Lapsed support is never revived: new support has a new
 //! epoch, which invalidates earlier bindings.
 //!
+//! A requester that cannot trust its clock uses the same messages to *confirm* its support. An answer to a request shows
+//! that its epoch lasted until the request arrived, whatever the clocks did.
+//!
 //! This module is unaware of groups and ballots; `lease.rs` defines what support means to a group.
 
 #[cfg(feature = "traps")]
@@ -48,7 +51,7 @@ pub struct Support {
     /// Send time on the sender's clock, if it requests support. A core whose WAL is stalled does not.
     pub request: Option<Time>,
     /// The response to the latest request received. A request without one comes from a core that does not know this one
-    /// yet, or any more, and is waiting for a response.
+    /// yet, or any more, or that confirms its support. It is waiting for a response.
     pub answer: Option<Answer>,
 }
 
@@ -133,6 +136,28 @@ impl SupportTable {
             peer.received.until = Time::default();
             peer.is_doubted = true;
         }
+    }
+
+    /// A time that no request has carried yet. Requests that carry it, or a later one, are sent after this call, even
+    /// if the clock stands still.
+    pub fn next_request(&self, now: Time) -> Time {
+        self.now.max(now).after(u64::from(!self.mutant_earlier_request()))
+    }
+
+    /// The time at which only the support that was requested at `since` or later is live. A lease that holds then is
+    /// confirmed by a quorum.
+    pub fn confirmed_at(&self, since: Time) -> Time {
+        since.after(self.settings.lease_ns - 1)
+    }
+
+    /// Whether `peer` has answered a request of `since` or later.
+    pub fn has_answered(&self, peer: usize, since: Time) -> bool {
+        self.peers[peer].received.live(self.confirmed_at(since))
+    }
+
+    /// A request of `since` or later. It has no answer, so peers of every release respond at once.
+    pub fn confirmation_request(&mut self, since: Time) -> Support {
+        Support { incarnation: self.incarnation, request: Some(self.clock(since)), answer: None }
     }
 
     /// The support that `peer` gives to this core.
@@ -238,6 +263,10 @@ impl SupportTable {
         self.has_mutant(Mutation::StuckDiskRenews)
     }
 
+    fn mutant_earlier_request(&self) -> bool {
+        self.has_mutant(Mutation::EarlierRequestConfirms)
+    }
+
     fn mutant_lapse(&self, other: &Peer) -> bool {
         self.has_mutant(Mutation::LapseForgotten) && other.given.epoch != 0
     }
@@ -254,6 +283,10 @@ impl SupportTable {
 #[cfg(not(feature = "traps"))]
 impl SupportTable {
     fn mutant_stuck(&self) -> bool {
+        false
+    }
+
+    fn mutant_earlier_request(&self) -> bool {
         false
     }
 
@@ -359,6 +392,21 @@ mod tests {
         exchange(&mut pair, 1020, 5030, 1025);
         assert!(pair[0].received(0).live(Time(1025)));
         assert_eq!(pair[0].received(0).epoch, before.epoch, "the giver has supported it all the while");
+    }
+
+    #[test]
+    fn only_a_later_request_confirms_support_although_the_clock_stands_still() {
+        let mut pair = pair();
+        for _ in 0..3 {
+            exchange(&mut pair, 1000, 5000, 1000);
+            let since = pair[0].next_request(Time(1000));
+            assert!(!pair[0].has_answered(0, since));
+            let request = pair[0].confirmation_request(since);
+            pair[1].receive(Time(5000), 0, &request);
+            let answer = pair[1].message(Time(5000), 0, false);
+            pair[0].receive(Time(1000), 0, &answer);
+            assert!(pair[0].has_answered(0, since));
+        }
     }
 
     #[test]

@@ -56,7 +56,9 @@ pub use quinn_udp::{EcnCodepoint, Transmit};
 pub use runtime::CoreRuntime;
 pub use self_test::SelfTest;
 pub use stall::Stall;
-pub use system::{Limits, free_bytes, is_memory_backed, kernel_release, processors, raise_limits};
+pub use system::{
+    Limits, detects_pauses, free_bytes, is_memory_backed, kernel_release, processors, raise_limits,
+};
 pub use tasks::is_core_thread;
 pub use timer::Timer;
 pub use topology::Topology;

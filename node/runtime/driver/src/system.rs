@@ -190,11 +190,8 @@ pub fn is_clock_synchronised() -> Option<bool> {
     (result >= 0).then_some(clock.status & libc::STA_UNSYNC == 0)
 }
 
-/// The CPU's timestamp counter, if invariant. It keeps running while a VM and its clocks are paused. Falls back to
-/// nanoseconds on the clock that excludes suspend.
-///
-/// aarch64 has no such counter. The only one that Linux lets a process read, `CNTVCT_EL0`, is the source of the kernel's
-/// clocks, so a hypervisor that hides a pause from them hides it from the counter too.
+/// The CPU's timestamp counter, if invariant. It may keep running while a VM and its clocks are paused
+/// ([`detects_pauses`]). Falls back to nanoseconds on the clock that excludes suspend.
 pub fn ticks() -> u64 {
     #[cfg(target_arch = "x86_64")]
     if has_invariant_tsc() {
@@ -202,6 +199,34 @@ pub fn ticks() -> u64 {
         return unsafe { core::arch::x86_64::_rdtsc() };
     }
     clock_ns(libc::CLOCK_MONOTONIC)
+}
+
+/// Whether this machine is known to notice its pauses. It asks only the CPU, so a container gets its host's answer.
+#[cfg(target_arch = "x86_64")]
+pub fn detects_pauses() -> bool {
+    use core::arch::x86_64::__cpuid;
+    const HAS_HYPERVISOR: u32 = 1 << 31;
+    const HYPERVISOR_NAME: u32 = 0x4000_0000;
+    let hypervisor = (__cpuid(1).ecx & HAS_HYPERVISOR != 0).then(|| {
+        let name = __cpuid(HYPERVISOR_NAME);
+        [name.ebx, name.ecx, name.edx].map(u32::to_le_bytes).concat()
+    });
+    counts_pauses(has_invariant_tsc(), hypervisor.as_deref())
+}
+
+/// aarch64 has no second clock. The only counter that Linux lets a process read, `CNTVCT_EL0`, is the source of the
+/// kernel's clocks, so a hypervisor that hides a pause from them hides it from the counter too. A process also cannot
+/// prove that there is no hypervisor.
+#[cfg(not(target_arch = "x86_64"))]
+pub fn detects_pauses() -> bool {
+    false
+}
+
+/// Whether the timestamp counter runs during a pause. KVM derives it from the host's counter, which does not stop.
+/// Other hypervisors may stop it with the guest.
+#[cfg(target_arch = "x86_64")]
+fn counts_pauses(is_invariant: bool, hypervisor: Option<&[u8]>) -> bool {
+    is_invariant && hypervisor.is_none_or(|name| name == b"KVMKVMKVM\0\0\0")
 }
 
 #[cfg(target_arch = "x86_64")]
@@ -269,6 +294,17 @@ pub fn holes(file: &File) -> io::Result<Vec<Range<u64>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[cfg(target_arch = "x86_64")]
+    fn only_an_invariant_counter_on_bare_metal_or_kvm_counts_pauses() {
+        for known in [None, Some(&b"KVMKVMKVM\0\0\0"[..])] {
+            assert!(counts_pauses(true, known) && !counts_pauses(false, known), "{known:?}");
+        }
+        for other in [b"Microsoft Hv", b"VMwareVMware", b"XenVMMXenVMM", b"TCGTCGTCGTCG", &[0; 12]] {
+            assert!(!counts_pauses(true, Some(other)), "{other:?}");
+        }
+    }
 
     #[test]
     fn the_allowed_cpus_are_known() {

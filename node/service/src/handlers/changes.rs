@@ -40,9 +40,9 @@ pub(super) async fn apply_changes<D: Disk, R: Runtime>(
     Ok(taken.reply(&frame.header, owner.rejects_puts()))
 }
 
-pub(super) fn feed_state<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
+pub(super) async fn feed_state<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
     let request = AskFeed::from(decode::<AskFeed>(frame)?);
-    Ok(reply(&frame.header, &commands::feed_state(&context.shard, &request)?))
+    Ok(reply(&frame.header, &commands::feed_state(&context.shard, &request).await?))
 }
 
 pub(super) async fn read_changes<D: Disk, R: Runtime>(

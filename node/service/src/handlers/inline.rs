@@ -93,15 +93,18 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let ready = owner.try_write(request.target.key, request.change, &options)?;
         let served =
             match self.admission.try_admit(session, &owner, AccessKind::Write, request.units_min())? {
-                Ok(charge) => match ready.propose().map_err(Rejection::from) {
+                Ok(charge) => match ready.propose() {
                     Ok(write) => {
                         let (channel, sizes) = (Rc::clone(channel), SizesWanted::new(session, &options));
                         let record = WriteRecord { channel, header: frame.header, began_ns, charge, sizes };
                         self.pending_writes.push(&owner, write, record);
                         Served::Proposed
                     }
-                    Err(rejection) if rejection.is_redirect() => return None,
-                    Err(rejection) => Served::Rejected(rejection),
+                    Err(error) if request.change.is_rejected_for_item(&error) => return None,
+                    Err(error) => match Rejection::from(error) {
+                        rejection if rejection.is_redirect() => return None,
+                        rejection => Served::Rejected(rejection),
+                    },
                 },
                 Err(rejection) => {
                     if self.context.runtime.mutant_enabled(THROTTLED_WRITE_APPLIED) {

@@ -86,7 +86,7 @@ pub(super) fn pass_lead<D: Disk, R: Runtime>(host: &ControlHost<D, R>, frame: &F
     Ok(reply(&frame.header, &Done {}))
 }
 
-pub(super) fn take_back<D: Disk, R: Runtime>(
+pub(super) async fn take_back<D: Disk, R: Runtime>(
     host: &ControlHost<D, R>,
     session: &Session,
     frame: &Frame,
@@ -94,9 +94,14 @@ pub(super) fn take_back<D: Disk, R: Runtime>(
     let request = decode::<TakeBack>(frame)?;
     let at = ShardAddr::from(&request.at);
     only_from(session, at.node)?;
+    let (partition, generation) = ((&request.partition).into(), (&request.generation).into());
+    // The sender drops its replica if this succeeds, so the membership must be current.
+    if let Ok(leader) = host.context.leader(partition, generation) {
+        leader.confirm_lease().await?;
+    }
     host.reconfigurator.take_back(&TakeBack {
-        partition: (&request.partition).into(),
-        generation: (&request.generation).into(),
+        partition,
+        generation,
         member: (&request.member).into(),
         kind: (&request.kind).into(),
         at,

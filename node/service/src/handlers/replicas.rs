@@ -41,10 +41,13 @@ pub(crate) fn partition_statistics<D: Disk, R: Runtime>(
     Ok(reply(&frame.header, &PartitionCounts { items: counts.items, bytes: counts.bytes }))
 }
 
-pub(crate) fn partition_state<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
+pub(crate) async fn partition_state<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    frame: &Frame,
+) -> Response {
     let request = decode::<PartitionState>(frame)?;
     let partition = context.partition((&request.partition).into(), (&request.generation).into())?;
-    let (state, counts) = (partition.report(), partition.counts());
+    let (state, counts) = (partition.confirmed_report().await, partition.counts());
     let answer = ReplicaState {
         member: state.member.0,
         leads: state.leads,

@@ -155,6 +155,7 @@ impl Simulation {
             items: Some(items.clone()),
             throttle: Throttle::None,
             is_encrypted: false,
+            hides_pauses: false,
             round_trips_ms: None,
             link_bytes_per_second: None,
             region: Some((number, setup.clone())),

@@ -122,6 +122,7 @@ impl Node {
                 round_trip,
             },
         );
+        config.trusts_lease = !start.shape.hides_pauses;
         config.epoch = start.epoch;
         if start.shape.link_bytes_per_second.is_some() {
             // As in production, a follower may lag by seconds without needing a snapshot.

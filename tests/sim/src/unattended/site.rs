@@ -345,6 +345,7 @@ fn shape() -> Shape {
         items: None,
         throttle: Throttle::None,
         is_encrypted: false,
+        hides_pauses: false,
         round_trips_ms: None,
         link_bytes_per_second: None,
         region: None,

@@ -149,14 +149,17 @@ impl<C: Core> World<C> {
         self.queue(for_ns, Event::Wake { to: place });
     }
 
-    /// Stops a machine for a while, as a hypervisor does: it does nothing, and its clock does not notice.
+    /// Stops a machine for a while, as a hypervisor does: it does nothing, and its clock does not notice. Its
+    /// second clock does, if it has one.
     pub fn pause(&mut self, node: usize, for_ns: u64) {
         let now_ns = self.now_ns;
         let until_ns = self.machines[node].clock.pause(now_ns, for_ns);
         for index in self.slots_of(node) {
             let slot = &mut self.slots[index];
             slot.stalled_until = slot.stalled_until.max(until_ns);
-            slot.runtime.lose_time(for_ns);
+            if !self.shape.hides_pauses {
+                slot.runtime.lose_time(for_ns);
+            }
             let to = slot.place;
             self.queue(until_ns - now_ns, Event::Wake { to });
         }

@@ -5,10 +5,11 @@
 
 use evenkeel_control::mutants;
 use evenkeel_host::memory::seeds;
+use evenkeel_partition::mutants::{EARLIER_ROUND_CONFIRMS, LEASE_NOT_CONFIRMED};
 use evenkeel_sim::Plan;
 use evenkeel_sim::replicas::Replicas;
 use evenkeel_sim::scenario::Scenario;
-use evenkeel_sim::scripted::orphans;
+use evenkeel_sim::scripted::{orphans, pauses};
 use std::time::Instant;
 
 const SEEDS: u64 = 300;
@@ -66,4 +67,17 @@ fn transactions_between_regions_are_atomic() {
     let (scenario, focus) = (Some(Scenario::Stretched), Some(evenkeel_sim::focus::Focus::Transactions));
     let plan = Plan { scenario, focus, has_features: true, omits_extras: true, ..Plan::default() };
     assert_eq!(Replicas::sweep(seeds(4), 1, &plan).failure, None);
+}
+
+#[test]
+fn a_leader_that_resumes_from_a_hidden_pause_serves_no_stale_read() {
+    assert!(pauses::serves_a_stale_read(&[LEASE_NOT_CONFIRMED]));
+    assert!(pauses::serves_a_stale_read(&[EARLIER_ROUND_CONFIRMS]));
+    assert!(!pauses::serves_a_stale_read(&[]));
+}
+
+#[test]
+fn hidden_pauses_break_no_promise() {
+    let plan = Plan { scenario: Some(Scenario::HiddenPauses), omits_extras: true, ..Plan::default() };
+    assert_eq!(Replicas::sweep(seeds(2), 1, &plan).failure, None);
 }

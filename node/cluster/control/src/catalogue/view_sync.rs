@@ -13,9 +13,10 @@ use tokio::sync::MutexGuard;
 impl Catalogue {
     /// The current view. Other readers wait for the guard, so its holder must not take a lock or call a shard.
     pub(crate) async fn view(&self) -> Result<MutexGuard<'_, CatalogueView>, ControlError> {
+        // Before the lock, so that concurrent readers share a round of confirmation.
+        self.partition.confirm_lease().await?;
         let mut view = self.view.lock().await;
         loop {
-            self.partition.confirm_lease().await?;
             let tenure = self.tenure()?;
             match self.partition.take_writes().filter(|_| view.tenure == Some(tenure)) {
                 Some(writes) => break view.pending.extend(writes),

@@ -233,11 +233,11 @@ impl LocalShard for Host {
         false
     }
 
-    fn member_state(&self, _: PartitionId, _: Generation) -> Option<MemberState> {
-        None
+    fn member_state(&self, _: PartitionId, _: Generation) -> BoxFuture<'_, Option<MemberState>> {
+        Box::pin(ready(None))
     }
 
-    fn feed_state(&self, _: &AskFeed) -> Result<FeedState, ReadError> {
+    fn feed_state<'a>(&'a self, _: &'a AskFeed) -> Fallible<'a, FeedState, ReadError> {
         no_replica()
     }
 

@@ -294,7 +294,11 @@ impl IndexController<'_> {
         let request = AskFeed { partition: row.id, generation: row.generation };
         let call = async |at: ShardAddr| {
             if at == self.control.own {
-                self.control.shard.feed_state(&request).map_err(|error| waiting(row, &error.to_string()))
+                self.control
+                    .shard
+                    .feed_state(&request)
+                    .await
+                    .map_err(|error| waiting(row, &error.to_string()))
             } else {
                 self.control.members.query_feed(at, &request).await.map_err(StepError::from)
             }

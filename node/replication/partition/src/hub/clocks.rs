@@ -2,7 +2,7 @@
 //!
 //! When a hypervisor pauses a VM, its clock may stop while other machines wait out the lease and elect a new leader.
 //! The CPU's cycle counter often keeps running. Each lease check therefore reads both clocks. If they have diverged,
-//! all earlier leases are void.
+//! all earlier leases are void. A machine without such a counter confirms its leases instead (`confirmations.rs`).
 
 use std::cell::Cell;
 
@@ -26,6 +26,7 @@ pub(crate) struct Clocks {
     ns_per_tick: Cell<Option<f64>>,
     /// Whether they had diverged at the last comparison.
     diverged: Cell<bool>,
+    is_recalibrating: Cell<bool>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +43,14 @@ impl Clocks {
             begun: Cell::new(begun),
             ns_per_tick: Cell::default(),
             diverged: Cell::default(),
+            is_recalibrating: Cell::default(),
         }
+    }
+
+    /// Whether the rate was discarded, and no new one has held for a window yet. A pause may then go unnoticed.
+    #[inline]
+    pub fn is_recalibrating(&self) -> bool {
+        self.is_recalibrating.get()
     }
 
     /// Whether the clocks have advanced equally since the last reading.
@@ -57,6 +65,7 @@ impl Clocks {
                 // Twice in a row: this may be another machine, whose counter has another rate.
                 if self.diverged.replace(true) {
                     self.ns_per_tick.set(None);
+                    self.is_recalibrating.set(true);
                 }
                 self.origin.set(now);
                 self.begun.set(now);
@@ -68,7 +77,13 @@ impl Clocks {
             let origin = self.origin.get();
             let measured_ns = now_ns - origin.now_ns;
             let prefixed = ticks.wrapping_sub(origin.ticks);
-            self.ns_per_tick.set((prefixed > 0).then(|| measured_ns as f64 / prefixed as f64));
+            if self
+                .ns_per_tick
+                .replace((prefixed > 0).then(|| measured_ns as f64 / prefixed as f64))
+                .is_some()
+            {
+                self.is_recalibrating.set(false);
+            }
             self.diverged.set(false);
             self.begun.set(now);
         }
@@ -129,6 +144,11 @@ mod tests {
             machine.ticks += 10 * 1000 * 2_900;
             assert!(!machine.agrees_after(MS, 2_900));
         }
+        machine.ticks += 5_000 * 1000 * 2_900;
+        assert!(machine.agrees_after(30 * MS, 2_900), "without a rate, a third pause goes unnoticed");
+        assert!(machine.clocks.is_recalibrating(), "so the clocks vouch for no lease");
+        (0..60).for_each(|_| _ = machine.agrees_after(10 * MS, 2_900));
+        assert!(!machine.clocks.is_recalibrating());
     }
 
     #[test]

@@ -9,6 +9,7 @@
 use super::NullOutbox;
 use super::timers::Timers;
 use crate::hub::clocks::Clocks;
+use crate::hub::confirmations::{Confirmations, retry_ns};
 use crate::hub::failure_detector::FailureDetector;
 use crate::hub::full_disks::FullDisks;
 use crate::hub::registry::GroupRegistry;
@@ -24,6 +25,7 @@ use evenkeel_storage::{DiskReport, LogEnd};
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::task::Waker;
 
 /// Interval of the check for idle peers, and the least time for which a named peer or a used link is kept.
 const IDLE_CHECK_NS: u64 = 5_000_000_000;
@@ -54,6 +56,9 @@ pub(crate) struct Peers<R> {
     idle_check_due: Cell<Time>,
     supports: RefCell<SupportTable>,
     support_due: Cell<Time>,
+    /// Whether the last heartbeats requested support.
+    wal_was_live: Cell<bool>,
+    confirmations: RefCell<Confirmations>,
     clocks: Clocks,
     pauses: Cell<u64>,
     round_trip_ns: Cell<u64>,
@@ -75,6 +80,8 @@ struct PeerCore {
     named: Time,
     /// When it last sent a heartbeat or WAL position.
     last_seen: Time,
+    /// The time of the latest request that one of its periodic heartbeats has answered.
+    answered_by_heartbeat: Time,
     credit: u8,
     slow_until: Time,
     /// Whether support given and support received were live at the last check.
@@ -101,6 +108,8 @@ impl<R: Runtime> Peers<R> {
             idle_check_due: Cell::new(now),
             supports: RefCell::new(SupportTable::new(config.support.clone(), incarnation, 0, votes_from)),
             support_due: Cell::new(now),
+            wal_was_live: Cell::new(true),
+            confirmations: RefCell::default(),
             clocks: Clocks::new(clocks),
             pauses: Cell::new(0),
             round_trip_ns: Cell::new(0),
@@ -128,6 +137,11 @@ impl<R: Runtime> Peers<R> {
     /// When the next heartbeat is due, if there are peers.
     pub fn support_due(&self) -> Option<Time> {
         (!self.cores.borrow().is_empty()).then(|| self.support_due.get())
+    }
+
+    /// When the next heartbeat or check of confirmations is due.
+    pub fn next_due(&self) -> Option<Time> {
+        self.support_due().into_iter().chain(self.confirmations.borrow().check_due).min()
     }
 
     /// The longest round trip to a peer in another region, or 0.
@@ -161,6 +175,74 @@ impl<R: Runtime> Peers<R> {
             self.timers.wake_by(now);
         }
         now
+    }
+
+    /// Whether the clock alone can show that a lease holds. Valid after [`now_for_lease`](Self::now_for_lease).
+    #[inline]
+    pub fn trusts_lease(&self) -> bool {
+        self.config.trusts_lease && !self.clocks.is_recalibrating()
+            || self.runtime.mutant_enabled(mutants::LEASE_NOT_CONFIRMED)
+    }
+
+    /// The time from which support requests confirm a lease for a reader that has just arrived.
+    pub fn next_request(&self) -> Time {
+        if self.runtime.mutant_enabled(mutants::EARLIER_ROUND_CONFIRMS) {
+            return Time(self.now().0.saturating_sub(self.config.support.period_ns));
+        }
+        self.supports.borrow().next_request(self.now())
+    }
+
+    /// Requests a peer's support at `since` or later. Wakes the reader once it has answered, or seems not to.
+    pub fn await_confirmation(&self, core: usize, since: Time, waker: &Waker) {
+        if !self.supports.borrow().has_answered(core, since) {
+            let now = self.now();
+            let check_due = self.confirmations.borrow_mut().add(core, since, now, waker);
+            self.timers.wake_by(check_due);
+            self.request_confirmation(core, now);
+        }
+    }
+
+    /// Sends the requests for confirmation that were delayed or seem lost.
+    pub fn check_confirmations(&self) {
+        let now = self.now();
+        let count = self.confirmations.borrow_mut().begin_check(now);
+        (0..count).for_each(|core| self.advance_confirmations(core, now));
+    }
+
+    fn advance_confirmations(&self, core: usize, now: Time) {
+        self.confirmations.borrow_mut().wake(core, &self.supports(), now, retry_ns(self.round_trip_ns()));
+        self.request_confirmation(core, now);
+    }
+
+    fn request_confirmation(&self, core: usize, now: Time) {
+        // The request renews support. With a stuck WAL that would prevent the failover.
+        let may_renew =
+            self.wal_was_live.get() || self.runtime.mutant_enabled(mutants::STUCK_LEADER_CONFIRMS);
+        if !may_renew || !self.witness.borrow().may_send_to(core) {
+            return;
+        }
+        let retry_ns = retry_ns(self.round_trip_ns());
+        let due = self.confirmations.borrow_mut().take_request(core, &self.supports(), now, retry_ns);
+        let Some(since) = due else { return };
+        let to = self.cores.borrow()[core].address;
+        // Release 0.4.0 counts the request as a heartbeat, and those end a report that is not repeated.
+        self.repeat_disk_report(to);
+        let support = self.supports.borrow_mut().confirmation_request(since);
+        self.config.outbox.send(to, CoreMessage::Support { support, chosen: Vec::new() });
+    }
+
+    /// How many requests for confirmation were sent.
+    pub fn confirmation_count(&self) -> u64 {
+        self.confirmations.borrow().request_count
+    }
+
+    /// Limits the time of a request that a peer has answered to one that its heartbeats have answered. Unlike them, its
+    /// confirmations name no chosen slots.
+    pub fn limit_to_heartbeats(&self, core: usize, answered: Time) -> Time {
+        if self.config.trusts_lease {
+            return answered;
+        }
+        answered.min(self.cores.borrow()[core].answered_by_heartbeat)
     }
 
     /// One responsive core on each of up to `count_max` other nodes.
@@ -333,9 +415,16 @@ impl<R: Runtime> Peers<R> {
         if support.request.is_some() {
             let credit = &mut self.cores.borrow_mut()[core].credit;
             *credit = (*credit + CREDIT_EARNED).min(CREDIT_MAX);
+        }
+        // Requests for confirmation and their responses are not periodic, and have only one of the two parts.
+        if let (Some(_), Some(answer)) = (support.request, support.answer) {
+            self.cores.borrow_mut()[core].answered_by_heartbeat = answer.asked;
             self.full_disks.borrow_mut().heartbeat(core, now);
         }
         let began = self.supports.borrow_mut().receive(now, core, support);
+        if support.answer.is_some() {
+            self.advance_confirmations(core, now);
+        }
         if support.request.is_some() && self.supports.borrow().received(core).live(now) {
             self.detector.borrow_mut().heartbeat(core, now);
         }
@@ -391,6 +480,7 @@ impl<R: Runtime> Peers<R> {
         let now = self.now_for_lease();
         self.support_due.set(now.after(self.config.support.period_ns));
         let wal_is_live = wal_is_live();
+        self.wal_was_live.set(wal_is_live);
         let recipients = self.recipients();
         self.measure_paths(&recipients);
         for (core, address) in recipients {
@@ -513,6 +603,9 @@ pub struct CoreConfig {
     pub settings: Settings,
     /// Lease support timing.
     pub support: SupportSettings,
+    /// Whether leaders rely on the clock for their leases. That is safe only if the machine can detect its pauses.
+    /// Otherwise a quorum confirms the lease for each use.
+    pub trusts_lease: bool,
     /// Bytes of applied entries that each replicated group keeps in memory for catch-up. Members further behind are
     /// served from the WAL, or by a snapshot if that is smaller.
     pub tail_bytes_max: u64,
@@ -546,6 +639,7 @@ impl CoreConfig {
             epoch: 0,
             settings: Settings::default(),
             support: SupportSettings::default(),
+            trusts_lease: true,
             tail_bytes_max: 4 * 1024 * 1024,
             read_back_bytes: 1024 * 1024,
             catch_up_bytes_max: 64 * 1024 * 1024,

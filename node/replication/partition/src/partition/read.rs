@@ -1,6 +1,9 @@
 //! The read path: strongly consistent under the lease, eventually consistent from the applied state.
 //!
 //! Whether this replica may serve the read is checked before reading the data and again just before responding.
+//!
+//! Every response that rests on the lease passes [`Partition::readable`] after its request has arrived. On a machine that
+//! cannot detect pauses, that waits until a quorum has confirmed the lease.
 
 use super::{Image, Partition};
 use crate::error::ReadError;
@@ -14,7 +17,7 @@ use evenkeel_model::{Generation, Slot};
 use evenkeel_paxos::{MemberKind, Time};
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 /// How long a read waits for the leader to obtain its lease.
@@ -74,9 +77,18 @@ pub struct Counts {
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Whether a strongly consistent read would be answered at this moment.
+    /// Whether this member holds the lease by its own clock. After a hidden pause that may be wrong, so a response that
+    /// must be current needs [`confirm_lease`](Self::confirm_lease).
     pub fn serves(&self) -> bool {
         self.may_read().is_some()
+    }
+
+    /// Succeeds if the applied state has every write that was acknowledged before this call.
+    ///
+    /// # Errors
+    /// [`ReadError::NotLeader`]; at once if this member does not hold the lease.
+    pub async fn confirm_lease(&self) -> Result<(), ReadError> {
+        if self.serves() { self.readable().await.map(drop) } else { Err(self.redirect().into()) }
     }
 
     /// Whether its table was deleted. It then serves only stream records.
@@ -94,7 +106,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         !self.is_closed() && self.has_content().is_ok()
     }
 
-    /// The current tenure, if this member may serve strongly consistent reads now.
+    /// The current tenure, if this member holds the lease by its own clock.
     pub(crate) fn may_read(&self) -> Option<u64> {
         // The children accept writes from now on, whatever is left of the parent's lease.
         if self.is_split() {
@@ -107,13 +119,45 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         group.replica.may_read(now, &environment).then(|| self.lifecycle.tenure())
     }
 
-    /// If this member leads, waits briefly for the lease.
+    /// The same if the lease needs no confirmation.
+    #[inline]
+    fn may_read_at_once(&self) -> Option<u64> {
+        self.may_read().filter(|_| self.hub.peers.trusts_lease() || self.group.borrow().replica.is_sole())
+    }
+
+    /// If this member leads, waits briefly for the lease, and for its confirmation if it needs one. From then on the
+    /// applied state has every write that was acknowledged before this call.
     pub(crate) async fn readable(&self) -> Result<u64, ReadError> {
-        if let Some(tenure) = self.may_read() {
+        if let Some(tenure) = self.may_read_at_once() {
             return Ok(tenure);
         }
+        let peers = &self.hub.peers;
+        self.await_lease((!peers.trusts_lease()).then(|| peers.next_request())).await
+    }
+
+    /// Whether a quorum has answered requests of `since` or later. If not, asks the members that have not.
+    fn poll_confirmation(&self, since: Time, waker: &Waker) -> bool {
+        let (group, peers) = (self.group.borrow(), &self.hub.peers);
+        let environment = self.environment(&group.addresses);
+        let confirmed_at = peers.supports().confirmed_at(since);
+        if group.replica.may_read(confirmed_at, &environment) {
+            return true;
+        }
+        let supporters = group.replica.supporters(self.hub.now(), &environment);
+        for core in supporters.filter_map(|member| group.addresses.core(member)) {
+            peers.await_confirmation(core, since, waker);
+        }
+        false
+    }
+
+    /// Waits for the lease. With `since`, only support that was requested from then on counts.
+    async fn await_lease(&self, since: Option<Time>) -> Result<u64, ReadError> {
         let sure = poll_fn(|context| {
             let tenure = self.may_read();
+            if tenure.is_some() && since.is_some_and(|since| !self.poll_confirmation(since, context.waker()))
+            {
+                return Poll::Pending;
+            }
             let group = self.group.borrow();
             let may_be = !self.lifecycle.is_stopped() && (group.leads() || group.replica.is_sole());
             if tenure.is_some() || !may_be {
@@ -127,12 +171,18 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         tenure.ok_or_else(|| self.redirect().into())
     }
 
-    /// Whether a read that began in `tenure` may be answered, now that the data is read; waits like
-    /// [`readable`](Self::readable).
+    /// Whether a read that began in `tenure` may be answered, now that the data is read; waits briefly for the lease.
+    /// The confirmation in [`readable`](Self::readable) covers the whole read.
     pub(crate) async fn still_readable(&self, tenure: u64) -> Result<(), ReadError> {
-        let unchecked = self.mutant_enabled(mutants::LEASE_NOT_CHECKED_AGAIN);
+        if self.mutant_enabled(mutants::LEASE_NOT_CHECKED_AGAIN) {
+            return Ok(());
+        }
+        let current = match self.may_read() {
+            Some(current) => current,
+            None => self.await_lease(None).await?,
+        };
         // Holding a lease again is not enough: another member may have led in between.
-        if unchecked || self.readable().await? == tenure { Ok(()) } else { Err(self.redirect().into()) }
+        if current == tenure { Ok(()) } else { Err(self.redirect().into()) }
     }
 
     /// Whether this member has content from which to answer eventually consistent reads.
@@ -185,7 +235,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         read: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
         let may_serve = if is_consistent {
-            self.serves()
+            self.may_read_at_once().is_some()
         } else {
             self.has_content().is_ok() && !self.mutant_enabled(mutants::EVENTUAL_READ_OF_ACCEPTED)
         };

@@ -44,6 +44,16 @@ pub(crate) enum PreviousItem<'a> {
     Full(Option<&'a Image>, Option<&'a Versioning>),
 }
 
+impl Change<'_> {
+    /// Whether this error depends on the item that the write has read. It then reveals that item, as a failed condition
+    /// does, and only [`Partition::write`] may report it.
+    pub fn is_rejected_for_item(self, error: &WriteError) -> bool {
+        let is_invalid =
+            matches!(error, WriteError::Update(_) | WriteError::Item(_) | WriteError::IndexKey(_));
+        matches!(error, WriteError::CollectionFull) || is_invalid && matches!(self, Change::Update { .. })
+    }
+}
+
 /// The billable sizes of the old and new item in bytes, by DynamoDB's rules. An absent item has size 0; the size is
 /// unknown if the write did not have to read the item.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -241,8 +251,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             } else {
                 PreviousItem::Read(old.as_ref(), versioning.as_ref())
             };
-            let (new, proposal) = self.propose_change(key, change, known, &options, tenure)?;
-            (old, new, proposal)
+            match self.propose_change(key, change, known, &options, tenure) {
+                Ok((new, proposal)) => (old, new, proposal),
+                Err(error) => {
+                    drop(latch);
+                    if change.is_rejected_for_item(&error) {
+                        Box::pin(self.settled(before.pending, tenure)).await?;
+                    }
+                    return Err(error);
+                }
+            }
         } else {
             // This write holds no latch, so nothing may be awaited between finding it free and proposing.
             self.hub.take_turn(change.cost()).await;

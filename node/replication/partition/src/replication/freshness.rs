@@ -13,7 +13,7 @@ use crate::mutants;
 use crate::partition::Partition;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
-use evenkeel_paxos::{Message, Time};
+use evenkeel_paxos::{Message, ReplicaRole, Time};
 use std::cell::Cell;
 
 /// A replica is stale unless it has applied all that was chosen this long ago.
@@ -93,7 +93,11 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         // Support is timed from the request that the leader's last heartbeat has answered.
         let lease_ns = self.hub().config.support.lease_ns;
         let vouched = group.replica.bound_until(&environment).and_then(|until| until.0.checked_sub(lease_ns));
-        freshness.update(applied, vouched.map(Time));
+        let vouched = vouched.and_then(|at| {
+            let ReplicaRole::Follower(Some(leader)) = group.replica.role() else { return None };
+            Some(self.hub().peers.limit_to_heartbeats(group.addresses.core(leader)?, Time(at)))
+        });
+        freshness.update(applied, vouched);
     }
 }
 

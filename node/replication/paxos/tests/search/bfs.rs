@@ -27,6 +27,8 @@ pub struct Bounds {
     pub waits: u8,
     /// Pauses of a machine.
     pub pauses: u8,
+    /// Reads that wait for confirmation.
+    pub reads: u8,
     /// Readings of a clock that are earlier than the last one.
     pub backs: u8,
     /// Exchanges in which support is requested and given at once.
@@ -161,7 +163,7 @@ fn hash(value: &impl Hash) -> u64 {
 }
 
 fn fingerprint(world: &World, bounds: &Bounds) -> u64 {
-    let history = (world.proposals, &world.chosen, world.acknowledged, &world.numbers);
+    let history = (world.proposals, &world.chosen, world.acknowledged, &world.numbers, world.read);
     hash(&(&world.nodes, &world.packets, history, bounds))
 }
 
@@ -210,6 +212,7 @@ fn node_moves(moves: &mut Vec<Move>, at: &Node, node: usize, bounds: &Bounds) {
     some(bounds.ends > 0 && leads, Move::End { node });
     some(bounds.drifts > 0, Move::Drift { node });
     some(bounds.pauses > 0, Move::Pause { node });
+    some(bounds.reads > 0 && leads, Move::Read { node });
     some(bounds.backs > 0, Move::Back { node });
 }
 
@@ -246,6 +249,7 @@ impl Bounds {
             Move::Announce { .. } => self.announcements -= 1,
             Move::Drift { .. } => self.drifts -= 1,
             Move::Pause { .. } => self.pauses -= 1,
+            Move::Read { .. } => self.reads -= 1,
             Move::Back { .. } => self.backs -= 1,
             Move::Exchange { .. } => self.exchanges -= 1,
             Move::Support { .. } => self.supports -= 1,

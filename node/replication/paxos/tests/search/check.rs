@@ -175,6 +175,17 @@ impl World {
         Ok(())
     }
 
+    /// A read that a quorum has confirmed sees everything that was acknowledged before it arrived.
+    pub fn check_confirmed_read(&self) -> Result<(), Violation> {
+        let Some(read) = self.read else { return Ok(()) };
+        let node = &self.nodes[read.node];
+        let is_confirmed = self.may_read_at(read.node, node.supports.confirmed_at(read.since));
+        if is_confirmed && node.replica.chosen().slot < read.acknowledged {
+            return Err(Violation(format!("StaleRead: {} has confirmed a lease that is over", node.id())));
+        }
+        Ok(())
+    }
+
     /// The records of a replica must describe the log that it has in memory.
     pub fn check_log(&self, at: usize) -> Result<(), Violation> {
         let node = &self.nodes[at];

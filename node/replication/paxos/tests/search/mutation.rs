@@ -36,7 +36,7 @@ const BY_WALK: [(Mutation, u64); 22] = [
 ];
 
 /// Mutants caught by breadth-first search from a prepared state.
-const BY_SEARCH: [Mutation; 15] = [
+const BY_SEARCH: [Mutation; 16] = [
     Mutation::PromiseBeforeDurable,
     Mutation::PromiseComesBackOlder,
     Mutation::PrepareBeforeDurable,
@@ -45,6 +45,7 @@ const BY_SEARCH: [Mutation; 15] = [
     Mutation::LapseForgotten,
     Mutation::TimeGoesBack,
     Mutation::ClockStopsInPause,
+    Mutation::EarlierRequestConfirms,
     Mutation::TailKeptOverInstall,
     Mutation::NumberBeforeChosen,
     Mutation::GrowthBeforeLearned,

@@ -181,6 +181,7 @@ pub fn for_mutant(trap: Mutation) -> Option<(World, Bounds)> {
         Mutation::LeaseFromArrival => lapsed(trap, false),
         Mutation::LapseForgotten | Mutation::TimeGoesBack => lapsed(trap, false),
         Mutation::ClockStopsInPause => lapsed(trap, true),
+        Mutation::EarlierRequestConfirms => replaced_in_a_pause(trap),
         Mutation::TailKeptOverInstall => contradicted_tail(trap),
         Mutation::NumberBeforeChosen => numbers(Some(trap)),
         Mutation::GrowthBeforeLearned => (single(Some(trap)), Bounds { growths: 1, ..Bounds::default() }),
@@ -270,6 +271,20 @@ fn lapsed(trap: Mutation, paused: bool) -> (World, Bounds) {
         ..Bounds::default()
     };
     (world, bounds)
+}
+
+/// Node 0 was replaced during a pause that its clock has missed. The answer to its last request is still in flight.
+fn replaced_in_a_pause(trap: Mutation) -> (World, Bounds) {
+    let mut world = supported(Some(trap));
+    world.hides_pauses = true;
+    script(&mut world, &[Move::Tick, Move::Support { from: 0, to: 2 }]);
+    make(&mut world, &[Move::Support { from: 2, to: 0 }, Move::Cut { node: 0 }]);
+    make(&mut world, &[Move::Pause { node: 0 }; 9]);
+    make(&mut world, &[Move::Campaign { node: 1 }]);
+    deliver_reachable(&mut world);
+    assert!(world.may_read(0) && world.nodes[0].replica.chosen().slot < world.acknowledged);
+    make(&mut world, &[Move::Cut { node: 0 }]);
+    (world, Bounds { reads: 1, supports: 2, down: vec![(0, 1)], ..Bounds::default() })
 }
 
 /// Node 0 has a suffix that was never chosen. Node 1 leads and has trimmed its log up to a conflicting chosen entry.

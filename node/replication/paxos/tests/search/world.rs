@@ -72,6 +72,10 @@ pub enum Move {
     Pause {
         node: usize,
     },
+    /// A read arrives at a leader, which requests confirmation of its lease.
+    Read {
+        node: usize,
+    },
     /// A clock jumps back for one reading.
     Back {
         node: usize,
@@ -134,6 +138,16 @@ pub enum Move {
     },
 }
 
+/// A read that waits for a quorum to confirm the lease.
+#[derive(Clone, Copy, Debug, Hash)]
+pub struct Read {
+    pub node: usize,
+    /// Only requests from this time on confirm it.
+    pub since: Time,
+    /// What was acknowledged when it arrived.
+    pub acknowledged: Slot,
+}
+
 #[derive(Clone, Debug)]
 pub struct World {
     pub settings: Rc<Settings>,
@@ -149,6 +163,9 @@ pub struct World {
     pub parents: BTreeMap<u128, u128>,
     /// The last slot that a leader said was chosen: the writes up to it may have been acknowledged.
     pub acknowledged: Slot,
+    /// Whether clocks stop in pauses, so that leases overlap and reads need confirmation.
+    pub hides_pauses: bool,
+    pub read: Option<Read>,
     /// Whether a lagging log replica skips the chosen prefix whenever allowed, rather than only when the leader has
     /// trimmed its log.
     pub skips: bool,
@@ -188,6 +205,8 @@ impl World {
             chosen: BTreeMap::new(),
             parents: BTreeMap::new(),
             acknowledged: Slot(0),
+            hides_pauses: false,
+            read: None,
             skips: false,
             counts_events: true,
             seen: BTreeMap::new(),
@@ -216,7 +235,7 @@ impl World {
                 !cut(from) && !cut(to) && up(to.0 as usize - 1)
             }
             Move::Persist { node } => up(node) && !self.nodes[node].queue.is_empty(),
-            Move::Propose { node } | Move::Reserve { node } | Move::End { node } => {
+            Move::Propose { node } | Move::Reserve { node } | Move::End { node } | Move::Read { node } => {
                 up(node) && self.nodes[node].term().is_some()
             }
             Move::Announce { node } => up(node) && self.nodes[node].replica.announcement().is_some(),
@@ -284,6 +303,7 @@ impl World {
                 self.nodes[node].drifts += 1;
             }
             Move::Pause { node } => self.pause(node),
+            Move::Read { node } => self.begin_read(node),
             Move::Back { node } => self.back(node)?,
             Move::Time { node } => self.input(node, Input::Tick)?,
             Move::Support { from, to } => self.send_support(from, to),
@@ -308,7 +328,7 @@ impl World {
             Move::Trim { node } => self.trim(node),
             Move::Cut { node } => self.nodes[node].cut ^= true,
         }
-        self.check_reads()
+        if self.hides_pauses { self.check_confirmed_read() } else { self.check_reads() }
     }
 
     fn deliver(&mut self, Packet { from, to, body }: Packet) -> Result<(), Violation> {
@@ -387,12 +407,21 @@ impl World {
     }
 
     fn pause(&mut self, at: usize) {
-        let stops = self.settings.trap == Some(Mutation::ClockStopsInPause);
+        let stops = self.hides_pauses || self.settings.trap == Some(Mutation::ClockStopsInPause);
         for (other, node) in self.nodes.iter_mut().enumerate() {
             if other != at || !stops {
                 node.clock += 1;
             }
         }
+    }
+
+    fn begin_read(&mut self, at: usize) {
+        let node = &mut self.nodes[at];
+        let since = node.supports.next_request(node.now());
+        let (from, body) = (node.id(), Body::Support(node.supports.confirmation_request(since)));
+        let others = self.nodes.iter().map(Node::id).filter(|&to| to != from);
+        self.packets.extend(others.map(|to| Packet { from, to, body: body.clone() }));
+        self.read = Some(Read { node: at, since, acknowledged: self.acknowledged });
     }
 
     /// Makes a replica see its clock jump back for one reading.
@@ -543,10 +572,14 @@ impl World {
     }
 
     pub fn may_read(&self, at: usize) -> bool {
+        self.may_read_at(at, self.nodes[at].now())
+    }
+
+    pub fn may_read_at(&self, at: usize, time: Time) -> bool {
         let node = &self.nodes[at];
         let environment =
             TestEnvironment { settings: &self.settings, supports: &node.supports, damaged: self.damaged };
-        !node.lost && node.replica.may_read(node.now(), &environment)
+        !node.lost && node.replica.may_read(time, &environment)
     }
 }
 

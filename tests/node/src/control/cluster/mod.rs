@@ -198,7 +198,7 @@ impl Members for Port {
     fn query_feed<'a>(&'a self, at: ShardAddr, asked: &'a AskFeed) -> Reply<'a, FeedState> {
         Box::pin(async move {
             let machine = self.reach(at).await?;
-            let state = commands::feed_state(&machine.shard, asked);
+            let state = commands::feed_state(&machine.shard, asked).await;
             state.map_err(|error| refusal(at, &error))
         })
     }
@@ -210,7 +210,7 @@ impl Members for Port {
     ) -> Reply<'a, Option<MemberState>> {
         Box::pin(async move {
             let machine = self.reach(at).await?;
-            Ok(commands::member_state(&machine.shard, question.partition, question.generation))
+            Ok(commands::member_state(&machine.shard, question.partition, question.generation).await)
         })
     }
 

@@ -175,7 +175,7 @@ impl Members for Node {
         question: &'a PartitionState,
     ) -> Reply<'a, Option<MemberState>> {
         Box::pin(async move {
-            Ok(commands::member_state(self.shard(at)?, question.partition, question.generation))
+            Ok(commands::member_state(self.shard(at)?, question.partition, question.generation).await)
         })
     }
 }

@@ -17,6 +17,7 @@ fn shape() -> Shape {
         padding_bytes: 0,
         items: None,
         is_encrypted: false,
+        hides_pauses: false,
         round_trips_ms: None,
         link_bytes_per_second: None,
         region: None,

@@ -16,6 +16,7 @@ fn a_partition_is_split_in_the_middle_of_its_keys_until_each_has_its_own() {
         padding_bytes: 0,
         items: None,
         is_encrypted: false,
+        hides_pauses: false,
         round_trips_ms: None,
         link_bytes_per_second: None,
         region: None,
