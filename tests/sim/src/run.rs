@@ -519,9 +519,7 @@ impl<C: Core> Simulation<C> {
         let mut serving: BTreeMap<usize, CoreAddr> = BTreeMap::new();
         for (other, replica) in &copies {
             let (other, partition) = (*other, replica.partition);
-            // A lease outlives a hidden pause. The clients' history shows whether it was relied on.
             if replica.serves
-                && !self.world.shape.hides_pauses
                 && let Some(one) = serving.insert(partition, other)
             {
                 let at_ns = self.world.now_ns();

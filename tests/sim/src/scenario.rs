@@ -164,8 +164,13 @@ impl Scenario {
                 shape.padding_bytes = shape.padding_bytes.max(1000);
                 (workload.reads, workload.conditional, workload.increments, workload.deletes) = (4, 0, 0, 6);
             }
-            Scenario::Pauses | Scenario::HiddenPauses => {
-                shape.hides_pauses = self == Scenario::HiddenPauses;
+            Scenario::HiddenPauses => {
+                (shape.hides_pauses, swarm.pauses, swarm.down_ns_max) = (true, true, 10_000_000);
+                (swarm.fault_ns_min, swarm.fault_pause_ns) = (2_000_000_000, 2_000_000_000);
+                // Some clients sleep through a failover, and then ask the former leader.
+                (workload.think_ns_max, shape.keys) = (2_000_000_000, 1);
+            }
+            Scenario::Pauses => {
                 (swarm.pauses, swarm.down_ns_max, workload.think_ns_max) = (true, 10_000_000, 300_000_000);
                 // Longer than a failover.
                 (swarm.fault_ns_min, swarm.fault_pause_ns) = (2_500_000_000, 1_000_000_000);

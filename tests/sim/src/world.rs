@@ -24,6 +24,8 @@ use machines::Machine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+/// How long a lease lasts on a slow clock.
+const LEASE_NS_MAX: u64 = 1_050_000_000;
 /// A node whose disks were emptied takes part under its old identity.
 pub const IDENTITY_REUSED: Mutant = Mutant("cluster: a node with emptied disks takes part as the one it was");
 
@@ -357,7 +359,7 @@ impl<C: Core> World<C> {
             slot.added_latency_ns = 0;
             slot.disk.set_full(false);
             if slot.stalled_until > now_ns {
-                slot.stalled_until = 0;
+                slot.stalled_until = if self.shape.hides_pauses { now_ns } else { 0 };
                 let to = slot.place;
                 self.queue(0, Event::Wake { to });
             }
@@ -365,8 +367,15 @@ impl<C: Core> World<C> {
     }
 
     /// Every core that lives and is not stalled, at this moment of its own clock.
+    ///
+    /// After a hidden pause a core is left out until its leases have run out, because the checkers take a lease for
+    /// leadership. The clients' history shows whether it has relied on one.
     pub fn cores(&self) -> impl Iterator<Item = (CoreAddr, &C)> {
-        self.slots.iter().filter(|slot| slot.stalled_until <= self.now_ns).filter_map(|slot| {
+        let is_observed = |slot: &&Slot<C>| {
+            let may_be_wrong = self.shape.hides_pauses && slot.stalled_until > 0;
+            slot.stalled_until + if may_be_wrong { LEASE_NS_MAX } else { 0 } <= self.now_ns
+        };
+        self.slots.iter().filter(is_observed).filter_map(|slot| {
             slot.runtime.advance_to(self.machines[slot.place.node].clock.local_ns(self.now_ns));
             slot.core.as_ref().map(|core| (slot.place, core))
         })

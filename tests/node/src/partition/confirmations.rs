@@ -17,12 +17,21 @@ const KEY: [u8; 1] = [11];
 const NO_COUNTER: [u8; 1] = [12];
 const COUNTER: [u8; 1] = [13];
 const TOKEN: RequestToken = RequestToken { session: 1, sequence: 1, lowest: 0 };
+const HOUR_NS: u64 = 3_600_000_000_000;
 const MS: Duration = Duration::from_millis(1);
 
 /// A group that is led by [`LEADER`].
 fn led(tuning: Tuning, mutants: &'static [Mutant]) -> World {
-    let mut world = World::tuned(1, 1 << 20, None, tuning);
+    let mut world = World::without_cores(1, move |engine, config| {
+        // A consistency point is an entry, for which an isolated leader would wait in vain.
+        config.check_interval_ns = HOUR_NS;
+        tuning(engine, config);
+    });
     world.runtime.set_mutants(mutants);
+    for core in 0..3 {
+        world.start(core);
+        world.create(core, descriptor(core).into());
+    }
     let first = world.leader();
     if first != LEADER {
         assert!(world.until(5 * SECOND, |world| world.partition(first).pass_lead(descriptor(LEADER).member)));
@@ -74,7 +83,7 @@ fn a_replaced_leader_whose_lease_seems_to_hold_answers_nothing_that_rests_on_it(
     // All cores share one clock. A lease that never ends for the leader has the effect of a hidden pause.
     let tuning: Tuning = |_, config| {
         if config.place == place(LEADER) {
-            (config.trusts_lease, config.support.lease_ns) = (false, 3_600_000_000_000);
+            (config.trusts_lease, config.support.lease_ns) = (false, HOUR_NS);
         }
     };
     for mutants in [&[][..], &[LEASE_NOT_CONFIRMED]] {
