@@ -62,8 +62,8 @@ impl Bundles {
         let owned = fs::Permissions::from_mode(0o700);
         fs::set_permissions(directory, owned).map_err(file_error(directory))?;
         let authority = CertificateAuthority::create(term).map_err(ca_error(directory))?;
-        write(&key, &authority.key(), 0o600)?;
-        write(&certificates, authority.certificates(), 0o644)?;
+        write(&key, &authority.key())?;
+        write(&certificates, authority.certificates())?;
         Ok(Bundles { directory: directory.to_owned(), authority })
     }
 
@@ -116,9 +116,9 @@ impl Bundles {
         let identity = self.authority.issue(owner, term).map_err(ca_error(&self.directory))?;
         let Identity { certificate, key } = identity;
         create_dir(&bundle).map_err(file_error(&bundle))?;
-        write(&issued.ca, self.authority.certificates(), 0o644)?;
-        write(&issued.key, &key, 0o600)?;
-        write(&issued.certificate, &self.chained(certificate), 0o644)?;
+        write(&issued.ca, self.authority.certificates())?;
+        write(&issued.key, &key)?;
+        write(&issued.certificate, &self.chained(certificate))?;
         Ok(issued)
     }
 
@@ -149,10 +149,10 @@ impl Bundles {
                 continue;
             }
             let certificate = self.authority.renew(&certificate, term);
-            write(&path, &self.chained(certificate.map_err(ca_error(&self.directory))?), 0o644)?;
+            write(&path, &self.chained(certificate.map_err(ca_error(&self.directory))?))?;
             renewed.push(path);
         }
-        write(&ca, self.authority.certificates(), 0o644)?;
+        write(&ca, self.authority.certificates())?;
         renewed.insert(0, ca);
         Ok(renewed)
     }
@@ -226,8 +226,8 @@ fn check_absent(paths: &[&PathBuf]) -> Result<(), BundleError> {
     }
 }
 
-fn write(path: &Path, text: &str, mode: u32) -> Result<(), BundleError> {
-    write_file(path, text.as_bytes(), mode).map_err(file_error(path))
+fn write(path: &Path, text: &str) -> Result<(), BundleError> {
+    write_file(path, text.as_bytes()).map_err(file_error(path))
 }
 
 fn file_error(path: &Path) -> impl FnOnce(io::Error) -> BundleError {
@@ -262,7 +262,7 @@ mod tests {
         assert!(matches!(Bundles::create(&directory, Validity::Days(1000)), Err(BundleError::Exists { .. })));
         let node = Owner::Node(NodeId(1));
         let files = made.add("alpha", &node, Validity::Days(10)).unwrap();
-        assert_eq!((mode(&files.key), mode(&files.certificate)), (0o600, 0o644));
+        assert_eq!((mode(&files.key), mode(&files.certificate)), (0o600, 0o600));
         assert_eq!(fs::read(&files.ca).unwrap(), fs::read(directory.join("ca.pem")).unwrap());
         let opened = Bundles::open(&directory).unwrap();
         assert!(matches!(opened.add("alpha", &node, Validity::Days(10)), Err(BundleError::Exists { .. })));

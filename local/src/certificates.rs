@@ -72,16 +72,16 @@ pub fn create(directory: &Path, nodes: u32) -> Result<(), CertificateError> {
     for (name, owner) in roles.into_iter().chain(nodes) {
         let Identity { certificate, key } = authority.issue(&owner, Validity::Always)?;
         let paths = files(directory, &name);
-        write(&paths.certificate, &certificate, 0o644)?;
-        write(&paths.key, &key, 0o600)?;
+        write(&paths.certificate, &certificate)?;
+        write(&paths.key, &key)?;
     }
-    write(&directory.join("ca.key"), &authority.key(), 0o600)?;
-    write(&of_authority, authority.certificates(), 0o644)
+    write(&directory.join("ca.key"), &authority.key())?;
+    write(&of_authority, authority.certificates())
 }
 
-fn write(path: &Path, text: &str, mode: u32) -> Result<(), CertificateError> {
+fn write(path: &Path, text: &str) -> Result<(), CertificateError> {
     let fault = |source| CertificateError::Write { path: path.to_owned(), source };
-    write_file(path, text.as_bytes(), mode).map_err(fault)
+    write_file(path, text.as_bytes()).map_err(fault)
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ const TOP: &[Key] = &[
         "seeds",
         ValueKind::Texts,
         "`host:port` of seed nodes (any shard). One reachable seed is enough; list several. A router's \
-         admin endpoint also works: `http://host:port` or `http://name:password@host:port`, or `https://` with TLS.",
+         admin endpoint also works: `http://host:port` on loopback, or `https://name:password@host:port`.",
     ),
     Key::optional(
         "cluster",

@@ -49,6 +49,10 @@ pub enum LocalError {
     File { path: PathBuf, source: std::io::Error },
     #[error("{}: {reason}", path.display())]
     Malformed { path: PathBuf, reason: String },
+    #[error(
+        "{0}; it stores who may call the API, so repair it, or delete it and pass --authentication again"
+    )]
+    Protections(Box<LocalError>),
     #[error(transparent)]
     KeyFile(#[from] KeyFileError),
     #[error(transparent)]

@@ -25,7 +25,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
-const SETTINGS_FILE: &str = "local.toml";
+pub const SETTINGS_FILE: &str = "local.toml";
 /// The file that remains if writing it is interrupted.
 const SETTINGS_TEMP_FILE: &str = "local.tmp";
 /// Locked for as long as the cluster runs.
@@ -471,12 +471,14 @@ fn router_config(config: &LocalConfig, saved: &StoredSettings, entries: &[NodeEn
             trace_every: 0,
             slow_request_milliseconds: None,
             allowed_origins: config.allowed_origins.clone(),
+            allow_plain_http: None,
             tls: None,
         },
         // Tutorials create tables with 1 to 5 units.
         admission: router::AdmissionSection { throttle: false },
         admin: AdminSection {
             token_file: None,
+            allow_plain_http: None,
             listen: config.admin,
             tls: None,
             legacy_metrics: (!config.legacy_metrics).then_some(false),
@@ -505,7 +507,7 @@ fn router_config(config: &LocalConfig, saved: &StoredSettings, entries: &[NodeEn
     }
 }
 
-fn read_toml<T: for<'a> Deserialize<'a>>(path: &Path) -> Result<T, LocalError> {
+pub fn read_toml<T: for<'a> Deserialize<'a>>(path: &Path) -> Result<T, LocalError> {
     let text = fs::read_to_string(path).map_err(file_error(path))?;
     toml::from_str(&text)
         .map_err(|error| LocalError::Malformed { path: path.to_owned(), reason: error.to_string() })
@@ -532,7 +534,7 @@ pub fn write(path: &Path, text: &str) -> Result<(), LocalError> {
     if let Some(parent) = path.parent() {
         create_dir(parent).map_err(file_error(parent))?;
     }
-    write_file(path, text.as_bytes(), 0o644).map_err(file_error(path))
+    write_file(path, text.as_bytes()).map_err(file_error(path))
 }
 
 fn file_error(path: &Path) -> impl FnOnce(std::io::Error) -> LocalError {

@@ -10,7 +10,7 @@
 //! DIR/lock                       locked by the process that runs the cluster
 //! DIR/certs/                     the CA certificate and one identity per role
 //! DIR/node-1/node.toml, data/    one directory per node
-//! DIR/router.toml                the router's configuration; router-2.toml for a second one
+//! DIR/router.toml                the router's configuration, which also stores who may call it; router-2.toml for a second one
 //! DIR/metadata-1.toml            a dedicated metadata server's configuration, if any
 //! DIR/client.toml                connection settings for native clients
 //! DIR/users.key                  the key that encrypts user secrets
@@ -36,6 +36,7 @@ mod metadata;
 mod overrides;
 mod ports;
 mod processes;
+mod protections;
 mod routers;
 mod startup_notice;
 mod stretched;
@@ -46,6 +47,7 @@ pub use ephemeral::EphemeralDirectory;
 pub use error::LocalError;
 pub use layout::{new_cluster_id, router_file};
 pub use ports::reserve_port;
+pub use protections::Protections;
 pub use stretched::{Stretch, region_address};
 
 use evenkeel_authentication::SealingKey;
@@ -99,7 +101,7 @@ pub struct LocalConfig {
     pub authentication: AuthenticationMode,
     /// Whether the router accepts settings that would protect data although they have no effect.
     pub accept_without_effect: bool,
-    /// The web origins whose requests the router accepts; `None` for all.
+    /// The web origins whose requests the router accepts; `None` for its default.
     pub allowed_origins: Option<Vec<WebOrigin>>,
     /// Errors on request. They are written to no file, so the routers must run in this process.
     pub injector: Option<Arc<Injector>>,
@@ -215,6 +217,7 @@ impl LocalCluster {
         layout::check_flags(&config)?;
         layout::reject_foreign(&config.data)?;
         let lock = layout::lock(&config.data)?;
+        evenkeel_driver::make_private(&config.data);
         let saved = layout::prepare(&config)?;
         layout::check_zone(config.zone.as_deref(), saved.zone_count())?;
         let key_file = config.data.join(KEY_FILE);

@@ -17,6 +17,9 @@ impl LocalConfig {
             ("node", self.sparse_files, "storage.sparse_files", "true"),
             ("metadata", is_auto, "metadata.io_backend", "auto"),
             ("router", self.consistent_index_reads, "cluster.consistent_index_reads", "true"),
+            // A local cluster has no HTTPS, so the caller's addresses are the choice.
+            ("router", !self.http.ip().is_loopback(), "http.allow_plain_http", "true"),
+            ("router", !self.admin.ip().is_loopback(), "admin.allow_plain_http", "true"),
         ];
         let chosen = settings.into_iter().filter(|&(owner, is_set, ..)| owner == command && is_set);
         chosen.map(|(_, _, key, value)| (variable(key).into(), value.into())).collect()

@@ -6,9 +6,6 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::{fs, io};
 
-/// Results are world-readable.
-const MODE: u32 = 0o644;
-
 /// The header common to all format versions.
 #[derive(Deserialize)]
 struct Head {
@@ -60,7 +57,7 @@ pub(crate) fn write_json(file: &Path, figures: &impl Serialize) -> Result<(), Be
 pub fn write(file: &Path, text: &str) -> Result<(), BenchError> {
     let written = match fs::metadata(file) {
         Ok(known) if !known.is_file() => fs::write(file, text),
-        _ => evenkeel_driver::write_file(file, text.as_bytes(), MODE),
+        _ => evenkeel_driver::write_file(file, text.as_bytes()),
     };
     written.map_err(|source| BenchError::File { path: file.to_owned(), source })
 }

@@ -5,7 +5,6 @@ use crate::ca::{CA_DAYS, Validity, is_role};
 use evenkeel_process::Certificate;
 use evenkeel_trust::Fingerprint;
 use std::fs;
-use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
 const CROSS_CERTIFICATE: &str = "ca.cross";
@@ -20,12 +19,7 @@ pub fn has_role(certificate: &Certificate) -> bool {
 
 /// Atomically replaces a file that a service may be using, keeping its owner and mode. A new file is private.
 pub fn overwrite(path: &Path, text: &str) -> Result<(), BundleError> {
-    let (Ok(target), Ok(before)) = (path.canonicalize(), path.metadata()) else {
-        return write(path, text, 0o600);
-    };
-    write(&target, text, 0o600)?;
-    let owned = chown(&target, Some(before.uid()), Some(before.gid()));
-    owned.and_then(|()| fs::set_permissions(&target, before.permissions())).map_err(file_error(path))
+    write(&path.canonicalize().unwrap_or_else(|_| path.to_owned()), text)
 }
 
 /// The validity period that a certificate was issued with.
@@ -49,7 +43,7 @@ impl Bundles {
         if self.cross_certificate().is_none() {
             let successor = self.authority.successor(Validity::Days(CA_DAYS));
             let (successor, cross) = successor.map_err(ca_error(&self.directory))?;
-            write(&self.directory.join(CROSS_CERTIFICATE), &cross, 0o644)?;
+            write(&self.directory.join(CROSS_CERTIFICATE), &cross)?;
             overwrite(&self.directory.join(CA_FILE), successor.certificates())?;
             // This commits the switch.
             overwrite(&self.directory.join(CA_KEY_FILE), &successor.key())?;

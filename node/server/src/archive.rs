@@ -7,7 +7,7 @@ use crate::config::{ArchiveMode, ArchiveSection, NodeConfig};
 use evenkeel_archive::limits::TAIL_BYTES_MAX;
 use evenkeel_archive::{StoreLimits, StoreProxy, names, store_proxy};
 use evenkeel_archive_encryption::{ArchiveKeys, EncryptedStore, Keyring, ScratchStore};
-use evenkeel_driver::write_file;
+use evenkeel_driver::{make_private, write_file};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
 use evenkeel_model::ClusterId;
@@ -176,9 +176,14 @@ fn load_attachment(data: &Path, cluster: ClusterId, section: &ArchiveSection) ->
     let location = format!("{url}/{}\n", names::marker(cluster));
     let is_attached = std::fs::read_to_string(&file).is_ok_and(|text| text == location);
     let persist = move || {
-        write_file(&file, location.as_bytes(), 0o644).map_err(|error| format!("{}: {error}", file.display()))
+        write_file(&file, location.as_bytes()).map_err(|error| format!("{}: {error}", file.display()))
     };
     let attachment = Attachment::new(cluster, section.when == ArchiveMode::Asked, is_attached, persist);
+    if let Some(directory) = url.strip_prefix("file://") {
+        // On a thread of its own, because a network file system may hang.
+        let directory = Path::new(directory).join(cluster.to_string());
+        drop(std::thread::Builder::new().spawn(move || make_private(&directory)));
+    }
     // Checked before the cores start: with archiving off, they release their WALs.
     let has_switch = |directory: &str| Path::new(directory).join(names::switch(cluster)).exists();
     if !attachment.is_on() && url.strip_prefix("file://").is_some_and(has_switch) {

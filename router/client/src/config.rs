@@ -10,8 +10,8 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
     /// Addresses (`host:port`) of shard 0 of one or more nodes; one reachable seed is enough. A router's admin endpoint
-    /// also works: `http://host:port`, or `http://name:password@host:port` if it requires authentication.
-    /// Use `https://` if it has TLS.
+    /// also works: `http://host:port` on loopback, and otherwise `https://name:password@host:port`. Without TLS, a password
+    /// leaves the machine only if the environment has `EVENKEEL_ALLOW_PLAIN_HTTP=true`.
     pub seeds: Vec<String>,
     /// The trusted CA and the client certificate.
     pub tls: ClientTls,

@@ -18,13 +18,13 @@ use evenkeel_process::https::Https;
 use evenkeel_process::{Guard, RequestHead, Site, WebServer};
 use http_body_util::Full;
 use hyper::header::{
-    ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderName, HeaderValue,
+    ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue,
     REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
-use hyper::{HeaderMap, Method, Response, StatusCode, Uri};
+use hyper::{Method, Response, StatusCode, Uri};
 use serde_json::{Value, json};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -55,7 +55,6 @@ pub struct Console {
     client: Arc<OnceLock<Client>>,
     /// For contacting the nodes directly during an outage.
     config: ClientConfig,
-    requires_auth: bool,
     outage: Cached,
     cluster: Cached,
     versions: Cached,
@@ -85,9 +84,8 @@ enum DataError {
 }
 
 impl Console {
-    /// Serves a cluster's console at an address. `client` is set once the cluster responds. Without a guard, the
-    /// request's host must be an IP address or `localhost`, to prevent DNS rebinding. `router`, an endpoint without
-    /// credentials, enables the table browser.
+    /// Serves a cluster's console at an address. `client` is set once the cluster responds. `router`, an endpoint
+    /// without credentials, enables the table browser.
     ///
     /// # Errors
     /// If it cannot listen at the address, or cannot start its thread.
@@ -106,7 +104,6 @@ impl Console {
             overviews: CachedByKey::new(seconds(1)),
             live_tables: Cached::new(seconds(1)),
             config,
-            requires_auth: guard.is_some(),
             outage: Cached::new(seconds(2)),
             cluster: Cached::new(seconds(2)),
             versions: Cached::new(seconds(60)),
@@ -167,35 +164,32 @@ impl Console {
 
 impl Site for Console {
     async fn answer(&self, head: RequestHead) -> Response<Full<Bytes>> {
-        let mut response = if !self.requires_auth && !is_local_host(&head.headers) {
-            let how = "open the console by the address of this machine, or as localhost\n";
-            plain(StatusCode::FORBIDDEN, "text/plain; charset=utf-8", how.into())
-        } else if let (&Method::POST, Some(operation)) = (&head.method, head.uri.path().strip_prefix("/api/"))
-        {
-            let (status, json) = self.table_browser.respond(operation, &head.headers).await;
-            plain(status, "application/json", json)
-        } else if head.method != Method::GET {
-            let mut refused = plain(
-                StatusCode::METHOD_NOT_ALLOWED,
-                "text/plain; charset=utf-8",
-                "only GET is supported\n".into(),
-            );
-            refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
-            refused
-        } else if let Some(page) = pages::find(head.uri.path()) {
-            page.answer(&head.headers)
-        } else {
-            match self.data(&head.uri).await {
-                Ok(json) => plain(StatusCode::OK, "application/json", json),
-                Err(fault) => {
-                    let mut body = json!({ "error": fault.to_string() });
-                    if head.uri.path() == "/data/cluster" {
-                        body["outage"] = self.outage().await.into();
+        let mut response =
+            if let (&Method::POST, Some(operation)) = (&head.method, head.uri.path().strip_prefix("/api/")) {
+                let (status, json) = self.table_browser.respond(operation, &head.headers).await;
+                plain(status, "application/json", json)
+            } else if head.method != Method::GET {
+                let mut refused = plain(
+                    StatusCode::METHOD_NOT_ALLOWED,
+                    "text/plain; charset=utf-8",
+                    "only GET is supported\n".into(),
+                );
+                refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
+                refused
+            } else if let Some(page) = pages::find(head.uri.path()) {
+                page.answer(&head.headers)
+            } else {
+                match self.data(&head.uri).await {
+                    Ok(json) => plain(StatusCode::OK, "application/json", json),
+                    Err(fault) => {
+                        let mut body = json!({ "error": fault.to_string() });
+                        if head.uri.path() == "/data/cluster" {
+                            body["outage"] = self.outage().await.into();
+                        }
+                        plain(fault.status(), "application/json", body.to_string().into())
                     }
-                    plain(fault.status(), "application/json", body.to_string().into())
                 }
-            }
-        };
+            };
         for (name, value) in HEADERS {
             response.headers_mut().insert(name, HeaderValue::from_static(value));
         }
@@ -219,13 +213,6 @@ fn plain(status: StatusCode, kind: &'static str, body: Bytes) -> Response<Full<B
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
-}
-
-fn is_local_host(headers: &HeaderMap) -> bool {
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok()?.parse::<Uri>().ok());
-    host.as_ref().and_then(Uri::host).is_some_and(|host| {
-        host.eq_ignore_ascii_case("localhost") || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-    })
 }
 
 /// A raw query argument. Table names and request IDs contain no characters that browsers escape.
@@ -296,17 +283,6 @@ async fn availability(client: &Client, days: &Days, hours: u64) -> Result<Value,
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn unauthenticated_access_requires_a_local_host() {
-        let names = |host: &'static str| {
-            is_local_host(&[(HOST, HeaderValue::from_static(host))].into_iter().collect())
-        };
-        let own = ["localhost:8080", "LOCALHOST", "127.0.0.1:8080", "[::1]:8080", "10.0.0.1"];
-        assert!(own.into_iter().all(names));
-        let others = ["evil.example:8080", "localhost.evil.example", "127.0.0.1.evil.example", "", "/"];
-        assert!(!others.into_iter().any(names) && !is_local_host(&HeaderMap::new()));
-    }
 
     #[test]
     fn arguments_are_found_by_their_names() {

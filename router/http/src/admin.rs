@@ -1,6 +1,6 @@
 //! Requests to admin endpoints, with or without TLS.
 
-use crate::connection::{connect, get, handshake};
+use crate::connection::{FetchOptions, connect, fetch, get, get_request, handshake};
 use crate::credentials::{basic, url_credentials};
 use crate::endpoint::{client_config, roots};
 use bytes::Bytes;
@@ -24,6 +24,8 @@ pub struct AdminClient {
     pub credentials: Option<String>,
     /// Files with the CAs to trust besides those of the system.
     pub authorities: Vec<PathBuf>,
+    /// Whether the password may be sent without TLS beyond loopback.
+    pub allows_plain_http: bool,
     pub bytes_max: usize,
 }
 
@@ -35,7 +37,7 @@ impl AdminClient {
             return self.get_over_tls(address, path).await;
         }
         if endpoint.contains("://") {
-            return get(&format!("{endpoint}{path}"), credentials, self.bytes_max).await;
+            return self.get_plain(&format!("{endpoint}{path}")).await;
         }
         let host = endpoint.rsplit('@').next().unwrap_or_default();
         let is_anonymous = credentials.is_none() && host == endpoint;
@@ -46,8 +48,16 @@ impl AdminClient {
         } else if is_anonymous {
             Ok(response)
         } else {
-            get(&format!("http://{endpoint}{path}"), credentials, self.bytes_max).await
+            self.get_plain(&format!("http://{endpoint}{path}")).await
         }
+    }
+
+    async fn get_plain(&self, url: &str) -> io::Result<Response<Bytes>> {
+        let mut request = get_request(url, self.credentials.as_deref())?;
+        request
+            .extensions_mut()
+            .insert(FetchOptions { allows_plain_http: self.allows_plain_http, server_name: None });
+        fetch(request, self.bytes_max).await
     }
 
     async fn get_over_tls(&self, address: &str, path: &str) -> io::Result<Response<Bytes>> {

@@ -3,6 +3,7 @@
 use crate::credentials::{basic, url_credentials};
 use crate::endpoint::{Tls, tls};
 use bytes::Bytes;
+use evenkeel_trust::plain_http::PlainUse;
 use http::header::{AUTHORIZATION, HOST, HeaderValue};
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
@@ -12,6 +13,18 @@ use std::io::{Error, Result};
 use std::path::Path;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+
+const PLAIN: PlainUse =
+    PlainUse { what: "a password or token would be sent to", remedy: "use TLS there", choice: None };
+
+/// An extension of a request, for [`fetch`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FetchOptions {
+    /// Whether credentials may be sent without TLS beyond loopback.
+    pub allows_plain_http: bool,
+    /// The name that the server's certificate must have, if not the URL's host.
+    pub server_name: Option<&'static str>,
+}
 
 /// A connection with one request in flight at a time. Dropping it closes it.
 pub struct Connection(Sender);
@@ -62,13 +75,18 @@ impl Connection {
 
 /// Sends a GET request with [`fetch`]. `credentials` is `name:password`.
 pub async fn get(url: &str, credentials: Option<&str>, bytes_max: usize) -> Result<Response<Bytes>> {
+    fetch(get_request(url, credentials)?, bytes_max).await
+}
+
+pub(crate) fn get_request(url: &str, credentials: Option<&str>) -> Result<Request<Full<Bytes>>> {
     let mut request = Request::get(url).body(Full::default()).map_err(Error::other)?;
     request.headers_mut().extend(credentials.map(|text| (AUTHORIZATION, basic(text.as_bytes()))));
-    fetch(request, bytes_max).await
+    Ok(request)
 }
 
 /// Sends a request to its absolute URL on a new connection. Redirects are not followed. Credentials in the URL are sent
-/// as Basic authentication, unless the request has an Authorization header.
+/// as Basic authentication, unless the request has an Authorization header. Beyond loopback, either needs TLS or an
+/// explicit choice.
 pub async fn fetch(request: Request<Full<Bytes>>, bytes_max: usize) -> Result<Response<Bytes>> {
     fetch_trusting(request, None, bytes_max).await
 }
@@ -88,10 +106,17 @@ pub async fn fetch_trusting(
     if let Some(credentials) = url_credentials(&url) {
         request.headers_mut().entry(AUTHORIZATION).or_insert(basic(&credentials));
     }
+    let options: FetchOptions = request.extensions_mut().remove().unwrap_or_default();
+    if !is_https && request.headers().contains_key(AUTHORIZATION) {
+        PLAIN.check(authority.host(), options.allows_plain_http).map_err(Error::other)?;
+    }
     // Credentials in the URL stay out of the Host header.
     let host = authority.as_str().rsplit('@').next().unwrap_or_default();
     request.headers_mut().insert(HOST, HeaderValue::from_str(host).map_err(Error::other)?);
-    let tls = is_https.then(|| tls(authority.host(), ca)).transpose().map_err(Error::other)?;
+    let tls = is_https
+        .then(|| tls(options.server_name.unwrap_or(authority.host()), ca))
+        .transpose()
+        .map_err(Error::other)?;
     let mut connection = Connection::open(&format!("{}:{port}", authority.host()), tls.as_ref()).await?;
     connection.send(request, bytes_max).await
 }
@@ -109,4 +134,24 @@ pub(crate) async fn handshake(
     // The task ends with the sender, and reports its errors to the request in flight.
     tokio::spawn(driver);
     Ok(Connection(Sender::Http1(sender)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn credentials_are_not_sent_over_plain_http_beyond_loopback() {
+        // The wildcard address is not a loopback address, but leads to this listener.
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let address = format!("0.0.0.0:{}", listener.local_addr().unwrap().port());
+        for (prefix, credentials) in [("ann:sesame@", None), ("", Some("ann:sesame"))] {
+            let url = format!("http://{prefix}{address}/");
+            let sent = tokio::time::timeout(std::time::Duration::from_secs(10), get(&url, credentials, 0));
+            let error = sent.await.unwrap().unwrap_err().to_string();
+            assert!(error.contains("over plain HTTP") && !error.contains("sesame"), "{error}");
+        }
+        assert!(listener.accept().is_err());
+    }
 }

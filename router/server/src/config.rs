@@ -5,7 +5,6 @@ mod archive;
 
 use crate::injection::Injector;
 use crate::keys::KEYS;
-pub use crate::origins::WebOrigin;
 pub use crate::sts::IssuerSection;
 pub use archive::ArchiveSection;
 use evenkeel_client_core::limits::CACHED_ROUTES_DEFAULT;
@@ -13,8 +12,10 @@ use evenkeel_keys::{EncryptionSection, RootKey};
 use evenkeel_model::ClusterId;
 use evenkeel_process::config::{cluster_id, fault, listen_address, number_or_auto};
 pub use evenkeel_process::https::HttpTlsSection;
+pub use evenkeel_process::origin::WebOrigin;
 pub use evenkeel_process::{AdminSection, ConfigError, LogFormat, TlsSection};
 use evenkeel_process::{Changes, Overrides};
+use evenkeel_trust::plain_http::PlainUse;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -28,6 +29,11 @@ const WORKERS_MAX: usize = 1024;
 const MEMORY_BYTES_DEFAULT: u64 = 1 << 30;
 /// Above the 60 s that load balancers commonly use, so that they close idle connections first.
 const IDLE_TIMEOUT_SECONDS_DEFAULT: u32 = 75;
+const PLAIN_API: PlainUse = PlainUse {
+    what: "the API would be served at",
+    remedy: "configure [http.tls], or listen on 127.0.0.1",
+    choice: Some("http.allow_plain_http = true"),
+};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -92,9 +98,12 @@ pub struct HttpSection {
     /// Item requests that take this long are retained; 0 retains none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow_request_milliseconds: Option<u32>,
-    /// The web origins whose requests are accepted; by default, all.
+    /// The web origins whose requests are accepted; by default all if signatures are enforced, else those on loopback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed_origins: Option<Vec<WebOrigin>>,
+    /// Whether it may serve without TLS beyond loopback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allow_plain_http: Option<bool>,
     /// The API's certificate; without one, it serves plain HTTP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<HttpTlsSection>,
@@ -157,7 +166,8 @@ pub struct AuthenticationSection {
     pub issuers: Vec<IssuerSection>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Ordered by strictness.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AuthenticationMode {
     Off,
@@ -277,6 +287,19 @@ impl RouterConfig {
             return fault("http.region", "must be letters, digits and -");
         }
         self.archive.iter().try_for_each(ArchiveSection::check)
+    }
+
+    /// Checks that the API and Vault have TLS where they need it. Loading a file does not, because commands read it
+    /// without the server's environment.
+    ///
+    /// # Errors
+    /// Plain HTTP beyond loopback was not chosen.
+    pub fn check_plain_http(&self) -> Result<(), ConfigError> {
+        let is_allowed = self.http.tls.is_some() || self.http.allow_plain_http == Some(true);
+        let checked = PLAIN_API.check(&self.http.listen.ip().to_string(), is_allowed);
+        checked.map_err(|error| fault("http.listen", error.to_string()))?;
+        let checked = self.encryption.iter().try_for_each(EncryptionSection::check_plain_http);
+        checked.map_err(|error| fault("encryption.vault_address", error.to_string()))
     }
 
     /// The memory for requests and responses in flight. The other half is for connections, caches and the allocator.

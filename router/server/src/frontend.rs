@@ -16,7 +16,6 @@ use crate::invocation::{Attempts, Invocation};
 use crate::latency::Latency;
 use crate::memory::MemoryPool;
 use crate::operations::{self, Call};
-use crate::origins::{self, WebOrigin};
 use crate::readiness::Health;
 use crate::request_id::{RequestId, RequestIds};
 use crate::response::{AMZ_JSON, ApiResponse, JSON, Response, error_response, item_bytes_of, of_retry};
@@ -34,6 +33,7 @@ use evenkeel_authentication::{RequestHead, claimed_region};
 use evenkeel_client_core::{Client, RequestTimes};
 use evenkeel_dynamodb::{ApiError, Operation};
 use evenkeel_policy::Origin;
+use evenkeel_process::origin::{BrowserRule, ForeignPage, WebOrigin};
 use hyper::body::Incoming;
 use hyper::{Method, StatusCode, Version};
 use std::borrow::Cow;
@@ -63,7 +63,7 @@ pub struct Frontend {
     pub archive: Option<Archive>,
     pub audit: Audit,
     pub issuers: Issuers,
-    /// `None` allows all.
+    /// See [`BrowserRule::origins`].
     pub allowed_origins: Option<Vec<WebOrigin>>,
     pub injector: Option<Arc<Injector>>,
     pub is_secure: bool,
@@ -90,11 +90,12 @@ impl Handler for Frontend {
         let traced = (head.method == Method::POST).then(|| self.tracer.begin(head, &id, began)).flatten();
         let request = Request { head, id, began, attempts: Attempts::of(head), traced };
         let has_host = has_one_host(head);
-        let is_allowed =
-            self.allowed_origins.as_ref().is_none_or(|allowed| origins::is_allowed(allowed, head));
+        let has_origin = head.has("origin");
+        // Browsers send no POST without an origin.
+        let is_allowed = !has_origin && head.method == Method::POST || self.check_page(head).is_ok();
         let mut response = match (head.method, content_type(head)) {
             _ if !has_host => self.bad_host(began, &id),
-            _ if !is_allowed => self.bad_origin(&content, began, &id),
+            _ if !is_allowed => self.foreign_page(has_origin, &content, began, &id),
             (&Method::POST, Some(content_type)) => {
                 self.operation(&request, content, content_type, peer, scratch).await
             }
@@ -113,7 +114,7 @@ impl Handler for Frontend {
             self.tracer.keep(&self.client, traced);
         }
         response.date = Some(self.date.text(*response.ready_at.get_or_insert_with(Instant::now)));
-        response.allows_origins |= is_allowed && head.has("origin");
+        response.allows_origins |= is_allowed && has_origin;
         response
     }
 
@@ -329,13 +330,22 @@ impl Frontend {
         plain_text(status, BODY.into(), id)
     }
 
-    fn bad_origin(&self, content: &Content, began: Instant, id: &RequestId) -> Response {
-        const BODY: &str = "this origin is not allowed; add it to http.allowed_origins, or use `evenkeel dev \
-                            --allow-origin`\n";
+    fn check_page(&self, head: &Head<'_>) -> Result<(), ForeignPage> {
+        let (is_authenticated, origins) = (self.live.is_enforced(), self.allowed_origins.as_deref());
+        // No GET returns a table's data.
+        BrowserRule { is_authenticated, origins, is_probe: true }.check(|name| head.values(name))
+    }
+
+    fn foreign_page(&self, has_origin: bool, content: &Content, began: Instant, id: &RequestId) -> Response {
+        let body = if has_origin {
+            "this origin is not allowed; add it to http.allowed_origins, or use `evenkeel dev --allow-origin`\n"
+        } else {
+            "signatures are not enforced, so a browser must call the API as localhost or by its IP address\n"
+        };
         let status = StatusCode::FORBIDDEN;
-        self.counts.answered(None, status.as_u16(), Latency::of(began.elapsed()), (0, BODY.len()));
+        self.counts.answered(None, status.as_u16(), Latency::of(began.elapsed()), (0, body.len()));
         // An unread body makes the connection unusable.
-        Response { closes: matches!(content, Content::Streaming(_)), ..plain_text(status, BODY.into(), id) }
+        Response { closes: matches!(content, Content::Streaming(_)), ..plain_text(status, body.into(), id) }
     }
 
     /// The response to an unsupported method or content type.

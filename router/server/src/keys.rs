@@ -2,7 +2,7 @@
 
 use evenkeel_process::keys::{
     ADMIN, ADMIN_TLS, ENCRYPTION, Key, LOG, STORE_CREDENTIALS, STORE_OPTIONS, STORE_URL, Section, ValueKind,
-    tls,
+    allow_plain_http, tls,
 };
 
 pub const KEYS: &[Section] = &[
@@ -12,7 +12,7 @@ pub const KEYS: &[Section] = &[
         name: "http.tls",
         is_list: false,
         text: "The API's server certificate: PEM files, relative to this file. With this section the router \
-             serves only HTTPS; without it, plain HTTP.",
+             serves only HTTPS; without it, plain HTTP, which beyond loopback requires `http.allow_plain_http`.",
         keys: HTTP_TLS,
     },
     Section {
@@ -139,7 +139,10 @@ const HTTP: &[Key] = &[
         ValueKind::Texts,
         "[\"https://app.example.com\"]",
         "Web origins that may call the API. A request with another Origin header gets status 403. If \
-         omitted, all may.",
+         omitted, all may while signatures are enforced, and otherwise only those on loopback.",
+    ),
+    allow_plain_http(
+        "Serve the API without `[http.tls]` on a non-loopback address, as behind a proxy that ends TLS.",
     ),
 ];
 

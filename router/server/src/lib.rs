@@ -37,7 +37,6 @@ mod memory;
 mod metric_table;
 mod offload;
 mod operations;
-mod origins;
 mod permissions;
 mod process;
 mod readiness;

@@ -79,6 +79,7 @@ pub struct RouterHandle {
 /// # Errors
 /// The first one that cannot.
 pub fn check_files(config: &RouterConfig) -> Result<(), StartError> {
+    config.check_plain_http()?;
     sealing_key(&config.authentication)?;
     config.admin.check_files()?;
     if let Some(section) = &config.http.tls {
@@ -110,6 +111,7 @@ pub fn start_waiting(config: RouterConfig, metrics: MetricsRenderer) -> Result<R
 
 fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result<RouterHandle, StartError> {
     config.check()?;
+    config.check_plain_http()?;
     let key = sealing_key(&config.authentication)?;
     let (tls, renewal) = identity(&config, key.clone())?;
     let client = client_config(&config, tls)?;

@@ -37,7 +37,7 @@ class Server:
         overrides = [f"EVENKEEL__{key.upper().replace('.', '__')}={value}" for key, value in self.settings.items()]
         # As the package's systemd units set it.
         state = f"STATE_DIRECTORY={self.data}"
-        command = ["env", state, *overrides, BINARY, self.role, "--config", str(self.config)]
+        command = ["env", state, "EVENKEEL_ALLOW_PLAIN_HTTP=true", *overrides, BINARY, self.role, "--config", str(self.config)]
         self.child = self.bed.spawn(self.log, command, self.host)
 
     def process(self) -> subprocess.Popen[bytes]:

@@ -30,6 +30,7 @@ async fn the_tools_reach_an_admin_port_and_a_console_that_serve_only_tls() {
     let client = |ca: &str| AdminClient {
         credentials: Some("ann:sesame".to_owned()),
         authorities: vec![PathBuf::from(ca)],
+        allows_plain_http: false,
         bytes_max: usize::MAX,
     };
     assert_eq!(client(&ca).get(address, "/metrics").await.unwrap().status(), 200);

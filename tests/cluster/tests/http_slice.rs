@@ -417,12 +417,12 @@ async fn a_request_outside_the_api_is_rejected() {
 }
 
 #[tokio::test]
-async fn cross_origin_requests_are_allowed() {
+async fn loopback_origins_are_allowed() {
     let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     let request = |method: &str| {
         let request = Request::builder().method(method).uri("/").header("host", dev.address());
-        request.header("origin", "https://example.com")
+        request.header("origin", "http://localhost:3000")
     };
     let preflight = request("OPTIONS")
         .header("access-control-request-method", "POST")

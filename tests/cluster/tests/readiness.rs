@@ -80,7 +80,7 @@ fn node_at(cluster: &Path, id: u32, (listen, admin): (SocketAddr, SocketAddr)) -
     let file = cluster.join(format!("node-{id}/node.toml"));
     let mut text = std::fs::read_to_string(&file).expect("dev wrote it");
     let watched = file.with_file_name("watched.toml");
-    text.push_str(&format!("\n[admin]\nlisten = \"{listen}\"\n"));
+    text.push_str(&format!("\n[admin]\nlisten = \"{listen}\"\nallow_plain_http = true\n"));
     std::fs::write(&watched, text).expect("dev wrote beside it");
     Process::spawn(&["node"], &watched, admin)
 }
@@ -221,6 +221,7 @@ fn router_file(cluster: &Path, admin: SocketAddr) -> PathBuf {
     let text = std::fs::read_to_string(cluster.join("router.toml")).expect("dev wrote it");
     let mut file: toml::Table = text.parse().expect("dev wrote TOML");
     file["admin"]["listen"] = admin.to_string().into();
+    file["admin"].as_table_mut().expect("a section").insert("allow_plain_http".into(), true.into());
     let path = cluster.join("another.toml");
     std::fs::write(&path, file.to_string()).expect("dev wrote beside it");
     path

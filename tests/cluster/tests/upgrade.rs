@@ -248,8 +248,8 @@ async fn shard_counts_stay_fixed_and_a_console_works_until_the_upgrade_is_finali
         former.display()
     );
     // The other commands must not reach this machine's own packages and services.
-    let stubs =
-        ["bring", "install", "restart", "ready", "status"].map(|name| format!("commands.{name} = 'false'\n"));
+    let stubs = ["bring", "install", "restart", "ready", "status", "environment"]
+        .map(|name| format!("commands.{name} = 'false'\n"));
     std::fs::write(&machines, list + &stubs.concat()).expect("a file of the test");
     set_shards(2);
     let rollout = format!("rollout {package} --rollback-to {package} --machines {}", machines.display());

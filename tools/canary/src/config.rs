@@ -3,7 +3,8 @@
 
 use crate::keys::KEYS;
 use evenkeel_client_core::ClientFile;
-use evenkeel_http::{Address, Protocol, redact_url};
+use evenkeel_http::plain_http::PlainUse;
+use evenkeel_http::{Address, Protocol, redact_url, url_credentials};
 use evenkeel_model::ClusterId;
 use evenkeel_process::config::{cluster_id, fault, is_host};
 use evenkeel_process::{AdminSection, Changes, ConfigError, LogFormat, Overrides, TlsSection};
@@ -18,6 +19,11 @@ const PER_SECOND_MAX: u32 = 100;
 const DEFAULT_PAUSE: Duration = Duration::from_secs(5);
 /// Maximum length of a canary's name, which is part of item keys.
 const NAME_CHARACTERS_MAX: usize = 200;
+const PLAIN_WEBHOOK: PlainUse = PlainUse {
+    what: "the webhook's credentials would be sent to",
+    remedy: "use an https:// URL",
+    choice: Some("alarms.allow_plain_http = true"),
+};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -94,6 +100,24 @@ pub struct AlarmsSection {
     /// Base URL of the manual, for links in alarms. Default: paths within the documentation.
     #[serde(skip_serializing_if = "Option::is_none", alias = "docs_url")]
     pub manual: Option<String>,
+    /// Whether passwords and tokens may be sent without TLS beyond loopback.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allow_plain_http: Option<bool>,
+}
+
+impl AlarmsSection {
+    pub(crate) fn allows_plain_http(&self) -> bool {
+        self.allow_plain_http == Some(true)
+    }
+
+    /// Rejects a webhook that could never be called, before an alarm depends on it.
+    pub(crate) fn check_plain_http(&self) -> Result<(), ConfigError> {
+        let Some(url) = self.webhook.as_ref().and_then(|url| url.parse::<Uri>().ok()) else { return Ok(()) };
+        let has_secret = self.webhook_token_file.is_some() || url_credentials(&url).is_some();
+        let is_allowed = !has_secret || url.scheme_str() == Some("https") || self.allows_plain_http();
+        let checked = PLAIN_WEBHOOK.check(url.host().unwrap_or_default(), is_allowed);
+        checked.map_err(|error| fault("alarms.webhook", error.to_string()))
+    }
 }
 
 /// The cluster that a canary watches.
@@ -218,8 +242,9 @@ impl CanaryConfig {
     /// Applies the reloadable settings. Returns what changed and what needs a restart.
     ///
     /// # Errors
-    /// If a value cannot be compared, such as a non-UTF-8 path. Nothing is applied then.
+    /// If a value cannot be compared, such as a non-UTF-8 path, or the webhook needs TLS. Nothing is applied then.
     pub fn take_over(&mut self, new: &CanaryConfig) -> Result<Changes, ConfigError> {
+        new.alarms.check_plain_http()?;
         let mut now = self.clone();
         now.canary.per_second = new.canary.per_second;
         now.alarms = new.alarms.clone();
@@ -302,6 +327,7 @@ mod tests {
             webhook: None,
             webhook_token_file: Some("token".into()),
             manual: Some("https://manual.example".to_owned()),
+            allow_plain_http: Some(true),
         };
         let live = KEYS.iter().flat_map(|section| {
             section.keys.iter().filter(|key| key.is_live).map(|key| section.path(key.name))
@@ -349,5 +375,20 @@ mod tests {
         let endpoints = vec!["http://db1:8000".to_owned()];
         let config = CanaryConfig::inside(&client_file(), "rollout", endpoints, 10);
         assert!(config.check().is_ok() && config.admin.is_none() && config.alarms.watch.is_empty());
+    }
+
+    #[test]
+    fn a_webhook_with_credentials_needs_tls_or_a_choice() {
+        for (settings, is_valid) in [
+            ("webhook = 'http://hooks.invalid'", true),
+            ("webhook = 'https://ann:sesame@hooks.invalid'", true),
+            ("webhook = 'http://ann:sesame@localhost'", true),
+            ("webhook = 'http://ann:sesame@hooks.invalid'", false),
+            ("webhook = 'http://hooks.invalid'\nwebhook_token_file = 'token'", false),
+            ("webhook = 'http://ann:sesame@hooks.invalid'\nallow_plain_http = true", true),
+        ] {
+            let alarms: AlarmsSection = toml::from_str(settings).unwrap();
+            assert_eq!(alarms.check_plain_http().is_ok(), is_valid, "{settings}");
+        }
     }
 }

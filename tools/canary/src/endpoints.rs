@@ -5,10 +5,10 @@ use crate::config::AlarmsSection;
 use crate::scrape::Samples;
 use crate::{cluster, legacy, web};
 use evenkeel_http::AdminClient;
+use evenkeel_http::plain_http::is_loopback;
 use http::StatusCode;
 use std::collections::{BTreeMap, HashSet};
 use std::mem;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -89,7 +89,9 @@ async fn scrape(
     settings: &AlarmsSection,
     authorities: Vec<PathBuf>,
 ) -> Result<Samples, String> {
-    let mut client = AdminClient { credentials: None, authorities, bytes_max: web::ANSWER_BYTES_MAX };
+    let allows_plain_http = settings.allows_plain_http();
+    let mut client =
+        AdminClient { credentials: None, authorities, allows_plain_http, bytes_max: web::ANSWER_BYTES_MAX };
     if let Some(file) = &settings.pass_file {
         let pass = std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
         client.credentials = Some(pass.trim().to_owned());
@@ -113,12 +115,7 @@ async fn scrape(
 fn instance(target: &str, own: &str) -> String {
     let target = target.trim_start_matches("https://");
     let (host, port) = target.rsplit_once(':').unwrap_or((target, ""));
-    let address = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
-    if host == "localhost" || address.is_ok_and(|address| address.is_loopback()) {
-        format!("{own}:{port}")
-    } else {
-        target.to_owned()
-    }
+    if is_loopback(host) { format!("{own}:{port}") } else { target.to_owned() }
 }
 
 #[cfg(test)]
@@ -215,5 +212,31 @@ mod tests {
             called.map(|target| instance(target, "db1")),
             ["db1:9101", "db1:9101", "db1:9101", "db2:9101"]
         );
+    }
+
+    #[tokio::test]
+    async fn a_remote_port_without_tls_gets_the_password_only_by_choice() {
+        let (listener, file) =
+            (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::NamedTempFile::new().unwrap());
+        std::fs::write(&file, "ann:open").unwrap();
+        // The wildcard address is not a loopback address, but leads to this listener.
+        let target = format!("0.0.0.0:{}", listener.local_addr().unwrap().port());
+        for (allow_plain_http, requests) in [(None, 1), (Some(true), 2)] {
+            let settings = AlarmsSection {
+                pass_file: Some(file.path().to_owned()),
+                allow_plain_http,
+                ..AlarmsSection::default()
+            };
+            let serve = async {
+                for request in 0..requests {
+                    let (mut stream, _) = listener.accept().await.unwrap();
+                    assert_eq!(testing::head(&mut stream).await.contains("Basic"), request == 1);
+                    testing::answer(&mut stream, 200, "").await;
+                }
+            };
+            let ((), scraped) = tokio::join!(serve, scrape(&target, &settings, Vec::new()));
+            let is_refused = scraped.err().map(|error| error.contains("over plain HTTP"));
+            assert_eq!(is_refused, allow_plain_http.is_none().then_some(true));
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! The keys of a canary's configuration file, `canary.toml`.
 
-use evenkeel_process::keys::{ADMIN, ADMIN_TLS, Key, LOG, Section, ValueKind};
+use evenkeel_process::keys::{ADMIN, ADMIN_TLS, Key, LOG, Section, ValueKind, allow_plain_http};
 
 pub const KEYS: &[Section] = &[
     Section { name: "", is_list: false, text: "", keys: &[LOG] },
@@ -130,6 +130,7 @@ const ALARMS: &[Key] = &[
         "Base URL for documentation links in alarms. By default alarms give file names.",
     )
     .live(),
+    allow_plain_http("Send the password and the webhook's credentials without TLS to non-loopback addresses.").live(),
 ];
 
 const CLUSTER: &[Key] = &[

@@ -83,6 +83,7 @@ fn check_identity(pem: &Pem) -> Result<(), String> {
 /// # Errors
 /// The first one that cannot.
 pub fn check_files(config: &CanaryConfig) -> Result<(), ConfigError> {
+    config.alarms.check_plain_http()?;
     check_identity(&Files::read(config)?.pem).map_err(at("tls.certificate"))
 }
 
@@ -92,6 +93,7 @@ pub fn check_files(config: &CanaryConfig) -> Result<(), ConfigError> {
 /// Only local ones: configuration, files or thread creation.
 pub fn start(config: CanaryConfig) -> Result<CanaryHandle, ConfigError> {
     config.check()?;
+    config.alarms.check_plain_http()?;
     let Files { pem, tls, names, regions, sealing, spool } = Files::read(&config)?;
     let (sealing, trust) = (sealing.map(Arc::new), Arc::clone(tls.trust()));
     trust.set_role("a canary");

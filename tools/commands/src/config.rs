@@ -96,6 +96,7 @@ fn check_all(files: &[PathBuf], overrides: &Overrides) -> Result<(), CommandErro
 
 /// Vault is not contacted: the file may be another machine's.
 fn check_root_key_file(section: &EncryptionSection) -> Result<(), KeyError> {
+    section.check_plain_http()?;
     section.key_file.iter().try_for_each(|path| KeyFile::read(path).map(drop))
 }
 

@@ -11,11 +11,17 @@ use evenkeel_console::Console;
 use evenkeel_http::{Address, Endpoint, Protocol};
 use evenkeel_process::https::{HTTP1, HttpTlsSection, Https};
 use evenkeel_router::admin_access::{self, UserSource};
+use evenkeel_trust::plain_http::PlainUse;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// Reconnect backoff.
 const BACKOFF: Duration = Duration::from_secs(1);
+const PLAIN: PlainUse = PlainUse {
+    what: "the console would take passwords at",
+    remedy: "pass --tls-certificate and --tls-key, or listen on 127.0.0.1",
+    choice: Some("pass --allow-plain-http"),
+};
 
 #[derive(Args)]
 pub struct ConsoleArguments {
@@ -27,7 +33,7 @@ pub struct ConsoleArguments {
     #[arg(long, value_name = "PORT", default_value_t = 8080)]
     console_port: u16,
     /// Address to listen on, as IP or IP:PORT. A non-loopback address requires the name and password of a user with read
-    /// permission on all tables.
+    /// permission on all tables, and --tls-certificate or --allow-plain-http.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
     listen: ListenAddress,
     /// Serve only HTTPS, with this PEM certificate and its chain. It is reloaded when it changes.
@@ -36,6 +42,9 @@ pub struct ConsoleArguments {
     /// Private key of --tls-certificate.
     #[arg(long, value_name = "FILE", requires = "tls_certificate")]
     tls_key: Option<PathBuf>,
+    /// Take passwords without TLS on a non-loopback address, for a trusted network.
+    #[arg(long, conflicts_with = "tls_certificate")]
+    allow_plain_http: bool,
     /// Enable the table browser, which calls the router at this URL with each user's own access key. On a non-loopback
     /// address it requires --tls-certificate.
     #[arg(long, value_name = "URL", value_parser = router_url)]
@@ -63,6 +72,10 @@ pub fn run(arguments: &ConsoleArguments) -> Result<(), CommandError> {
             "--table-browser on a non-loopback address requires --tls-certificate, to protect access keys"
         ));
     }
+    PLAIN.check(
+        &address.ip().to_string(),
+        arguments.tls_certificate.is_some() || arguments.allow_plain_http,
+    )?;
     let ca = arguments.router_ca.as_deref();
     let router = arguments
         .table_browser

@@ -24,7 +24,8 @@ use evenkeel_client_core::{Client, ClientConfig};
 use evenkeel_driver::IoBackend;
 use evenkeel_http::users::{UserKeyError, get_or_add_key};
 use evenkeel_local::{
-    EphemeralDirectory, LocalCluster, LocalConfig, LocalError, REGION_DEFAULT, memory_mib_default,
+    EphemeralDirectory, LocalCluster, LocalConfig, LocalError, Protections, REGION_DEFAULT,
+    memory_mib_default,
 };
 use evenkeel_process::MetricsRenderer;
 use evenkeel_router::config::AuthenticationMode;
@@ -99,9 +100,10 @@ pub struct DevArguments {
     /// them, so applications under test read their own writes.
     #[arg(long)]
     zone: Option<String>,
-    /// Whether requests must be signed with an access key of the cluster: off, warn or enforce.
-    #[arg(long, value_name = "MODE", default_value = "off")]
-    authentication: AuthenticationMode,
+    /// Whether requests must be signed with an access key of the cluster: off, warn or enforce. The directory stores the
+    /// mode [default: the stored one, or off].
+    #[arg(long, value_name = "MODE")]
+    authentication: Option<AuthenticationMode>,
     /// Accept and show an SSESpecification or resource policy that cannot take effect, so that templates written for
     /// DynamoDB work.
     #[arg(long)]
@@ -182,9 +184,9 @@ impl DevArguments {
             zone: self.zone.clone(),
             stretch: None,
             processes: self.processes,
-            authentication: self.authentication,
+            authentication: self.authentication.unwrap_or(AuthenticationMode::Off),
             accept_without_effect: self.accept_without_effect,
-            allowed_origins: self.addresses.allowed_origins(),
+            allowed_origins: self.addresses.allowed_origins(None),
             injector: (!self.inject.is_empty()).then(|| Arc::new(Injector::new(&self.inject))),
             memory_mib: self.memory_mib,
             replace_after_seconds: None,
@@ -203,6 +205,30 @@ impl DevArguments {
             cancel: Arc::default(),
         })
     }
+
+    /// Keeps the protections of an existing directory, where no flag says otherwise.
+    fn keep_protections(&self, config: &mut LocalConfig) -> Result<(), CommandError> {
+        if self.ephemeral {
+            return Ok(());
+        }
+        let directories = match &self.regions {
+            RegionArguments { regions, stretched: false, .. } if !regions.is_empty() => {
+                regions.iter().map(|name| config.data.join(name)).collect()
+            }
+            _ => vec![config.data.clone()],
+        };
+        let stored = Protections::read(&directories)?;
+        config.authentication =
+            self.authentication.or(stored.authentication).unwrap_or(AuthenticationMode::Off);
+        config.allowed_origins = self.addresses.allowed_origins(stored.allowed_origins);
+        match directories.iter().find(|directory| !directory.exists()) {
+            Some(new) if stored.is_encrypted && config.encryption.is_none() => Err(failure!(
+                "{} would hold replicas of encrypted regions in plain text; pass --encrypt",
+                new.display()
+            )),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Runs the cluster until a stop signal.
@@ -216,13 +242,16 @@ pub fn run(arguments: &DevArguments) -> Result<(), CommandError> {
         crate::build_info::warn_if_unoptimised();
         return demo::run(config).context("demonstration");
     }
+    arguments.addresses.check_plain_http(arguments.beside.console_port.is_some())?;
+    arguments.keep_protections(&mut config)?;
+    let authentication = config.authentication;
     let (runtime, region_index) = (waiting_runtime().context(SETUP)?, arguments.regions.select(&mut config));
     let is_supervised = region_index.is_some();
     let seed = Seed::read(&arguments.seed, arguments.data.as_deref().unwrap_or(DATA_DEFAULT.as_ref()))?;
     if !is_supervised {
         seed.warnings.iter().for_each(|text| eprint(format_args!("warning: {text}")));
         crate::build_info::warn_if_unoptimised();
-        arguments.addresses.warning(arguments.authentication).into_iter().for_each(eprint);
+        arguments.addresses.warning(authentication).into_iter().for_each(eprint);
         if !arguments.regions.regions.is_empty() && !arguments.regions.stretched {
             return runtime.block_on(regions::supervise(
                 &arguments.regions,
@@ -269,7 +298,9 @@ pub fn run(arguments: &DevArguments) -> Result<(), CommandError> {
         if !arguments.inject.is_empty() {
             announce(format_args!("errors:      some requests fail on purpose (--inject)"));
         }
-        let rest = async { announce_rest(&cluster, arguments, region_index.unwrap_or(0), &key?).await };
+        let rest = async {
+            announce_rest(&cluster, arguments, authentication, region_index.unwrap_or(0), &key?).await
+        };
         let beside = match rest.await {
             Ok(beside) => beside,
             Err(error) => {
@@ -325,6 +356,7 @@ fn announce_cluster(
 async fn announce_rest(
     cluster: &LocalCluster,
     arguments: &DevArguments,
+    authentication: AuthenticationMode,
     region_index: u16,
     key: &AccessKey,
 ) -> Result<Sidecars, CommandError> {
@@ -334,7 +366,7 @@ async fn announce_rest(
     if let Some(address) = beside.console() {
         announce(format_args!("console:     http://{address}"));
     }
-    announce_access(cluster, arguments.authentication, region, key);
+    announce_access(cluster, authentication, region, key);
     Ok(beside)
 }
 

@@ -317,9 +317,7 @@ fn read(file: &Path) -> Result<Cluster, CommandError> {
 /// Writes a configuration in which each key is explained.
 fn write(path: &Path, keys: &[Section], values: &Value) -> Result<(), CommandError> {
     let text = documented(keys, values).map_err(malformed(path))?;
-    // The options may hold credentials.
-    let mode = if values["archive"]["options"].is_null() { 0o644 } else { 0o600 };
-    evenkeel_driver::write_file(path, text.as_bytes(), mode).map_err(file_error(path))
+    evenkeel_driver::write_file(path, text.as_bytes()).map_err(file_error(path))
 }
 
 fn file_error(path: &Path) -> impl FnOnce(io::Error) -> CommandError {
@@ -546,6 +544,7 @@ mod tests {
             assert_eq!(read("db4", file)[section][key] == value, is_inherited, "{file}: {section}.{key}");
         }
         assert!(directory.join("db4/token").exists());
+        assert_eq!(read("db4", "node.toml")["admin"]["tls"]["key"], "http.key", "plain HTTP was not chosen");
         let added = NodeConfig::load(&directory.join("db4/node.toml")).unwrap();
         assert_eq!((added.node.id, added.node.replaces, added.own().shards), (5, None, 4));
         assert_eq!(read("db4", "node.toml")["storage"]["table_bytes_max"], 1 << 29, "its original name");
@@ -664,5 +663,21 @@ mod tests {
         }
         let has_key = ["db1", "db2", "m1", "app"].map(|host| directory.join(host).join(KEY_FILE).exists());
         assert_eq!(has_key, [false, false, false, true]);
+    }
+
+    #[test]
+    fn added_machines_inherit_the_choice_of_plain_http() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().join("cluster");
+        init(&directory, &["db1", "db2", "db3"]).unwrap();
+        for machine in ["db1", "db2", "db3"].map(|host| directory.join(host)) {
+            let text = fs::read_to_string(machine.join("node.toml")).unwrap();
+            fs::write(machine.join("node.toml"), text.replace("127.0.0.1:9101", "0.0.0.0:9101")).unwrap();
+            fs::write(machine.join("environment"), "EVENKEEL_ALLOW_PLAIN_HTTP=true\n").unwrap();
+        }
+        init(&directory, &["db4", "--add"]).unwrap();
+        let admin = NodeConfig::load(&directory.join("db4/node.toml")).unwrap().admin.unwrap();
+        assert!(admin.listen.ip().is_unspecified() && admin.tls.is_none());
+        assert!(directory.join("db4/environment").exists());
     }
 }

@@ -217,6 +217,10 @@ pub fn run() -> ExitCode {
         _ => telemetry::DEFAULT_FILTER,
     });
     evenkeel_node::exit_on_core_panic();
+    // Manual pages are the only files that are meant for all users.
+    if !matches!(command, Command::Manual(_)) {
+        evenkeel_driver::create_private_files();
+    }
     let result = match command {
         Command::Dev(arguments) => dev::run(&arguments),
         Command::Node(arguments) => node::run(&arguments),

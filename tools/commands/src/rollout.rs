@@ -8,6 +8,7 @@ mod executor;
 mod finish;
 mod health_check;
 mod kubernetes;
+pub mod plain_http;
 mod shards;
 mod shell;
 mod steps;
@@ -141,6 +142,7 @@ async fn upgrade(arguments: &RolloutArguments, packages: Packages) -> Result<(),
     let endpoints = arguments.machines.endpoints(&fleet);
     let shell = Shell { fleet, packages };
     shell.check_shards(&FixedCounts::read(&client).await?).await.map_err(refused)?;
+    shell.check_plain_http().await.map_err(refused)?;
     execute(arguments, shell, steps, client, endpoints).await
 }
 

@@ -15,7 +15,7 @@
 
 use crate::caching::Caching;
 use crate::disk::holder;
-use crate::durable::{create_dir, sync_directory};
+use crate::durable::{create_dir, make_private, sync_directory};
 use crate::{diagnostics, system};
 use evenkeel_host::FileId;
 use std::{
@@ -38,6 +38,7 @@ const PAGES: &str = "pages.dat";
 pub fn open_directory(directory: &Path) -> Result<File, OpenError> {
     let failed = |source| OpenError::Directory { directory: directory.to_owned(), source };
     create_dir(&wal(directory)).map_err(failed)?;
+    make_private(directory);
     let mut options = OpenOptions::new();
     let mut lock = options
         .read(true)

@@ -47,7 +47,7 @@ pub use caching::has_direct_io;
 pub use core::{Core, CoreConfig, CoreError, CoreHandle, Placement, run_core};
 pub use device::DeviceQueue;
 pub use disk::{CoreDisk, DiskConfig, SyncStrategy};
-pub use durable::{create_dir, write_file};
+pub use durable::{create_dir, create_replacement, make_private, write_file};
 pub use files::OpenError;
 pub use machine::{Requirements, diagnose};
 pub use memory::{memory_bytes, memory_share_bytes};
@@ -57,7 +57,8 @@ pub use runtime::CoreRuntime;
 pub use self_test::SelfTest;
 pub use stall::Stall;
 pub use system::{
-    Limits, detects_pauses, free_bytes, is_memory_backed, kernel_release, processors, raise_limits,
+    Limits, create_private_files, detects_pauses, free_bytes, is_memory_backed, kernel_release, processors,
+    raise_limits,
 };
 pub use tasks::is_core_thread;
 pub use timer::Timer;

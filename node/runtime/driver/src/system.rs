@@ -34,6 +34,14 @@ pub fn raise_limits() -> Limits {
     limits
 }
 
+/// Makes all that this process and its children create private, whatever umask it inherited: directories get mode 0700
+/// and files 0600. Only the umask also covers the files that libraries create. A directory's default ACL takes
+/// precedence, so an operator can still share an archive with another account.
+pub fn create_private_files() {
+    // SAFETY: the call takes an integer and cannot fail.
+    unsafe { libc::umask(0o077) };
+}
+
 /// Grows the descriptor table to `count` entries; it never shrinks. A failure is harmless, and ignored.
 ///
 /// The kernel doubles the table on demand. In a process with threads it then waits for an RCU grace period, which blocks

@@ -12,6 +12,7 @@ use crate::renewal::Renewal;
 pub use error::{ConfigError, fault};
 use evenkeel_model::ClusterId;
 use evenkeel_model::redact::toml_error;
+use evenkeel_trust::plain_http::PlainUse;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fs;
@@ -40,9 +41,17 @@ pub struct AdminSection {
     pub legacy_metrics: Option<bool>,
     /// A file with a token that grants access without a user.
     pub token_file: Option<PathBuf>,
+    /// Whether it may take passwords without TLS beyond loopback.
+    pub allow_plain_http: Option<bool>,
     /// Its certificate; without one, it serves plain HTTP.
     pub tls: Option<HttpTlsSection>,
 }
+
+const PLAIN_ADMIN: PlainUse = PlainUse {
+    what: "the admin port would take passwords at",
+    remedy: "configure [admin.tls], or listen on 127.0.0.1",
+    choice: Some("admin.allow_plain_http = true"),
+};
 
 fn admin_tls_fault(error: HttpsError) -> ConfigError {
     fault("admin.tls", error.to_string())
@@ -71,11 +80,18 @@ impl AdminSection {
         Ok(guard.map(|guard| accept_token(guard, file)))
     }
 
+    fn check_plain_http(&self) -> Result<(), ConfigError> {
+        let is_allowed = self.tls.is_some() || self.allow_plain_http == Some(true);
+        let checked = PLAIN_ADMIN.check(&self.listen.ip().to_string(), is_allowed);
+        checked.map_err(|error| fault("admin.listen", error.to_string()))
+    }
+
     /// Checks its certificate and token, if it has them.
     ///
     /// # Errors
-    /// The files cannot be used, or the certificate has expired.
+    /// The files cannot be used, or the certificate has expired or is required.
     pub fn check_files(&self) -> Result<(), ConfigError> {
+        self.check_plain_http()?;
         self.with_token(None)?;
         self.tls.iter().try_for_each(|tls| https::check(&https::read(tls)?)).map_err(admin_tls_fault)
     }
@@ -83,8 +99,9 @@ impl AdminSection {
     /// Loads and watches its certificate, if it has one.
     ///
     /// # Errors
-    /// The files cannot be used. An expired certificate only causes a warning.
+    /// The files cannot be used, or a certificate is required. An expired certificate only causes a warning.
     pub fn https(&self) -> Result<Option<(Https, Renewal)>, ConfigError> {
+        self.check_plain_http()?;
         self.tls.as_ref().map(|tls| Https::watch(tls, HTTP1)).transpose().map_err(admin_tls_fault)
     }
 

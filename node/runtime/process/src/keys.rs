@@ -26,7 +26,7 @@ pub const ADMIN: &[Key] = &[
         "listen",
         ValueKind::Text,
         "HOST:PORT for `/metrics`, `/livez`, `/readyz` and `/status`. Port 0 picks a free port. A non-loopback \
-         address requires a user name and password.",
+         address requires a user name and password, and `[admin.tls]` or `allow_plain_http`.",
     ),
     Key::optional(
         "token_file",
@@ -43,6 +43,7 @@ pub const ADMIN: &[Key] = &[
          `/metrics` passes `promtool check metrics`.",
     )
     .defaults_to("true"),
+    allow_plain_http("Accept passwords and the token without `[admin.tls]` on a non-loopback address."),
 ];
 pub const ADMIN_TLS: Section = Section {
     name: "admin.tls",
@@ -113,7 +114,14 @@ pub const ENCRYPTION: &[Key] = &[
         "\"vault-ca.pem\"",
         "The CA of Vault's certificate. If omitted, the system's CAs are used.",
     ),
+    allow_plain_http("Accept a `vault_address` with `http://` that is not a loopback address.")
+        .only_with("vault_address"),
 ];
+
+/// The key that chooses plain HTTP for a section. Generated files omit it, because 0.4.0 rejects it.
+pub const fn allow_plain_http(text: &'static str) -> Key {
+    Key::optional("allow_plain_http", ValueKind::Bool, "true", text).defaults_to("false")
+}
 
 /// The section `[tls]` of any process; the text says which certificate it needs.
 pub const fn tls(certificate: &'static str) -> [Key; 3] {

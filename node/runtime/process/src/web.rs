@@ -3,12 +3,14 @@
 
 use crate::guard::{self, Guard, Visit};
 use crate::https::Https;
+use crate::origin::BrowserRule;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
+use hyper::header::HeaderValue;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{HeaderMap, Method, Request, Response, Uri};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::convert::Infallible;
 use std::io;
@@ -53,7 +55,7 @@ pub struct WebServer {
 
 impl WebServer {
     /// Listens on a thread of this name. Closes connections that send no complete request within `max_wait`. Without a
-    /// guard, all requests are allowed.
+    /// guard, it serves everyone but foreign web pages.
     ///
     /// # Errors
     /// If it cannot listen at the address, or cannot start its thread.
@@ -73,11 +75,6 @@ impl WebServer {
             let _entered = runtime.enter();
             TcpListener::from_std(listener)?
         };
-        if guard.is_some() && https.is_none() {
-            tracing::warn!(
-                "the {name} port {address} takes passwords over plain HTTP; for TLS, see docs/users.md"
-            );
-        }
         let scheme = if https.is_some() { "https" } else { "http" };
         let shown = Arc::new(GuardedSite { name: name.to_owned(), site, guard, max_wait });
         let (stop, stopped) = oneshot::channel();
@@ -165,6 +162,13 @@ impl<S: Site> GuardedSite<S> {
     /// Serves the page to authorised callers, and only public information to others.
     async fn answer(&self, head: RequestHead, address: Option<SocketAddr>) -> Response<Full<Bytes>> {
         let (path, is_probe) = (head.uri.path(), self.site.is_probe_path(head.uri.path()));
+        let rule = BrowserRule { is_authenticated: self.guard.is_some(), origins: None, is_probe };
+        if let Err(foreign) = rule.check(|name| head.headers.get_all(name).iter().map(HeaderValue::as_bytes))
+        {
+            let mut response = Response::new(Full::new(Bytes::from(format!("{foreign}\n"))));
+            *response.status_mut() = StatusCode::FORBIDDEN;
+            return response;
+        }
         let query = head.uri.query().unwrap_or_default();
         let visit = Visit { credentials: None, address, site: &self.name, path, query, is_probe };
         match guard::admit(self.guard.as_ref(), &head.headers, visit) {
@@ -179,8 +183,7 @@ impl<S: Site> GuardedSite<S> {
 mod tests {
     use super::*;
     use http_body_util::BodyExt;
-    use hyper::StatusCode;
-    use hyper::header::{AUTHORIZATION, HeaderValue};
+    use hyper::header::{AUTHORIZATION, HOST, ORIGIN};
 
     /// A page that names an address.
     struct Secret;
@@ -220,5 +223,19 @@ mod tests {
         assert_eq!(fetch("/metrics", None).await.0, 401);
         let (status, body) = fetch("/readyz", None).await;
         assert_eq!((status, &body[..]), (503, &b"Service Unavailable\n"[..]));
+    }
+
+    #[tokio::test]
+    async fn a_site_without_passwords_rejects_foreign_pages() {
+        let shown = GuardedSite { name: String::new(), site: Secret, guard: None, max_wait: Duration::ZERO };
+        for (name, value, status) in [
+            (HOST, "localhost:9101", 503),
+            (HOST, "rebound.example:9101", 403),
+            (ORIGIN, "https://a.example", 403),
+        ] {
+            let headers = HeaderMap::from_iter([(name, HeaderValue::from_static(value))]);
+            let head = RequestHead { method: Method::GET, uri: Uri::from_static("/metrics"), headers };
+            assert_eq!(shown.answer(head, None).await.status(), status, "{value}");
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! Why a key cannot be used.
 
+use evenkeel_trust::plain_http::PlainHttpError;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -33,6 +34,8 @@ pub enum KeyError {
     VaultUnavailable { url: String, reason: String },
     #[error("Vault rejected {url}: {reason}; check the transit mount, its key, the token and its policy")]
     VaultRejected { url: String, reason: String },
+    #[error(transparent)]
+    PlainHttp(PlainHttpError),
 }
 
 impl KeyError {

@@ -26,6 +26,8 @@ pub struct EncryptionSection {
     pub vault_token_file: Option<PathBuf>,
     /// The CA of Vault's certificate, instead of the system's.
     pub vault_ca_file: Option<PathBuf>,
+    /// Whether Vault may be reached over plain HTTP beyond loopback.
+    pub allow_plain_http: Option<bool>,
 }
 
 impl EncryptionSection {
@@ -41,6 +43,11 @@ impl EncryptionSection {
             Err(KeyError::Setting { key, reason }) => Err((format!("encryption.{key}"), reason)),
             _ => Err(("encryption".to_owned(), "must have key_file, or vault_address and vault_key")),
         }
+    }
+
+    /// Checks that no token or key would travel in plain text. Commands that never call Vault can skip this.
+    pub fn check_plain_http(&self) -> Result<(), KeyError> {
+        Vault::new(self).map_or(Ok(()), |vault| vault.check_plain_http())
     }
 
     /// Resolves relative paths against `base`.

@@ -3,6 +3,7 @@
 use crate::error::{KeyError, failed};
 use crate::{EncryptionSection, Wrapped};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use evenkeel_trust::plain_http::{PlainHttpError, PlainUse};
 use reqwest::{Certificate, Client, StatusCode, Url, redirect};
 use serde_json::{Value, json};
 use std::error::Error;
@@ -14,6 +15,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Bounds on the time between two renewals of the token. Its file may get one with a shorter lease at any time.
 const RENEWAL_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RENEWAL_PAUSE_MAX: Duration = Duration::from_secs(60);
+const PLAIN: PlainUse = PlainUse {
+    what: "Vault's token and the data keys would be sent to",
+    remedy: "give an https:// address",
+    choice: Some("encryption.allow_plain_http = true"),
+};
 
 #[derive(Debug)]
 pub struct Vault {
@@ -24,6 +30,8 @@ pub struct Vault {
     namespace: Option<String>,
     token_file: Option<PathBuf>,
     ca_file: Option<PathBuf>,
+    /// Why no request may be sent.
+    plain_http: Option<Box<PlainHttpError>>,
 }
 
 impl Vault {
@@ -43,7 +51,10 @@ impl Vault {
         if !mount.split('/').all(is_name) {
             return Err(KeyError::Setting { key: "vault_mount", reason: "must be a path such as transit" });
         }
+        let plain_host = address.host_str().filter(|_| address.scheme() == "http");
+        let is_chosen = section.allow_plain_http == Some(true);
         Ok(Vault {
+            plain_http: plain_host.and_then(|host| PLAIN.check(host, is_chosen).err()).map(Box::new),
             engine: format!("{}/v1/{mount}", address.as_str().trim_end_matches('/')),
             renewal_url: format!("{}/v1/auth/token/renew-self", address.as_str().trim_end_matches('/')),
             key,
@@ -51,6 +62,10 @@ impl Vault {
             token_file: section.vault_token_file.clone(),
             ca_file: section.vault_ca_file.clone(),
         })
+    }
+
+    pub fn check_plain_http(&self) -> Result<(), KeyError> {
+        self.plain_http.clone().map_or(Ok(()), |error| Err(KeyError::PlainHttp(*error)))
     }
 
     pub fn wrap(&self, secret: &[u8]) -> Result<Wrapped, KeyError> {
@@ -131,6 +146,7 @@ impl Vault {
 
     /// Read for each request, since an agent may renew it. A Vault proxy needs none.
     fn token(&self) -> Result<Option<String>, KeyError> {
+        self.check_plain_http()?;
         match &self.token_file {
             Some(path) => {
                 std::fs::read_to_string(path).map(Some).map_err(failed("read the Vault token", path))
@@ -232,5 +248,18 @@ mod tests {
             assert_eq!(error.is_transient(), is_transient);
             assert!(error.to_string().contains("the reason"), "{error}");
         }
+    }
+
+    #[test]
+    fn no_token_is_read_for_plain_http_beyond_loopback() {
+        let token = |address: &str, allow_plain_http| {
+            let (vault_address, vault_key) = (Some(address.to_owned()), Some("key".to_owned()));
+            let section =
+                EncryptionSection { vault_address, vault_key, allow_plain_http, ..Default::default() };
+            Vault::new(&section).unwrap().token()
+        };
+        assert!(matches!(token("http://vault.invalid", None), Err(KeyError::PlainHttp(_))));
+        assert!(token("http://vault.invalid", Some(true)).is_ok());
+        assert!(token("https://vault.invalid", None).is_ok() && token("http://[::1]:8200", None).is_ok());
     }
 }

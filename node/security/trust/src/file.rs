@@ -42,6 +42,8 @@ pub(crate) fn write(path: &Path, list: &List, writer: u64) -> io::Result<()> {
     let text: String = header.chain(list.keys.iter().map(|key| format!("{key}\n"))).collect();
     let temporary = path.with_extension(format!("{writer:x}.tmp"));
     let mut file = File::create(&temporary)?;
+    // Processes of other users may have to read it. A file system without modes has none to keep.
+    let _ = fs::metadata(path).and_then(|former| file.set_permissions(former.permissions()));
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
     written.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| drop(fs::remove_file(&temporary)))?;
     #[cfg(unix)]

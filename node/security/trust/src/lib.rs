@@ -3,10 +3,13 @@
 //! Nodes copy the list from the catalogue, and all other processes poll nodes for it. It only grows, so a stale source
 //! cannot undo a revocation. Each poll carries the caller's [`Credentials`], so that a command can wait until a secret is
 //! unused before it retires it. Nothing here is on the request path.
+//!
+//! [`plain_http`] says when a network may be trusted without TLS.
 
 mod credentials;
 mod file;
 mod fingerprint;
+pub mod plain_http;
 
 pub use credentials::{Credentials, Registry};
 pub use file::default_path;

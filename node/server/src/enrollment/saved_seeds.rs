@@ -38,7 +38,7 @@ impl SavedSeeds {
             {
                 let (path, text) = (self.path.clone(), seeds.join("\n"));
                 let write = move || {
-                    if let Err(error) = write_file(&path, text.as_bytes(), 0o644) {
+                    if let Err(error) = write_file(&path, text.as_bytes()) {
                         tracing::warn!(
                             "cannot save {}, so keep cluster.seeds current: {error}",
                             path.display()

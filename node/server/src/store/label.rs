@@ -113,7 +113,7 @@ impl Label {
         let layout = toml::Value::try_from(&self.layout).expect("it has only strings and small integers");
         let text = format!("store = \"{:032x}\"\ndrive = {}\nlayout = {layout}\n", self.store, self.drive);
         let path = data.join(FILE);
-        write_file(&path, text.as_bytes(), 0o644).map_err(at(&path))
+        write_file(&path, text.as_bytes()).map_err(at(&path))
     }
 }
 

@@ -13,7 +13,7 @@ const FILE: &str = "rebuilding";
 /// Marks all drives of an empty node; durable on return.
 pub(super) fn mark(drives: &[PathBuf]) -> Result<(), StoreError> {
     let mut files = drives.iter().map(|drive| drive.join(FILE));
-    files.try_for_each(|file| write_file(&file, &[], 0o644).map_err(at(&file)))
+    files.try_for_each(|file| write_file(&file, &[]).map_err(at(&file)))
 }
 
 /// The rebuild that the node must complete before it is ready, if any.

@@ -8,6 +8,7 @@ use crate::limits::{CONNECT_TIMEOUT, ROUTER_ANSWER_BYTES_MAX};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_caller::SeedFailure;
+use evenkeel_trust::plain_http::PlainUse;
 use rustls::pki_types::ServerName;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -19,6 +20,8 @@ use tokio_rustls::TlsConnector;
 /// The expected seed format, for error messages.
 const FORM: &str =
     "a seed must be HOST:PORT of a node, or http[s]://NAME:PASSWORD@HOST:PORT of a router's admin endpoint";
+const PLAIN: PlainUse =
+    PlainUse { what: "the seed's password would be sent to", remedy: "use an https:// seed", choice: None };
 /// Maximum characters quoted from a router's error response.
 const SHOWN_CHARACTERS_MAX: usize = 200;
 
@@ -70,10 +73,13 @@ impl Router<'_> {
         if self.address.contains('/') || !self.address.contains(':') {
             return Err(FORM.to_owned());
         }
+        let (host, _) = self.address.rsplit_once(':').unwrap_or_default();
+        if tls.is_none() && self.credentials.is_some() {
+            PLAIN.check(host, false).map_err(|error| error.to_string())?;
+        }
         let unreachable = |error| format!("the router cannot be reached: {error}");
         let stream = TcpStream::connect(self.address).await.map_err(unreachable)?;
         let Some(tls) = tls else { return self.exchange(stream).await };
-        let (host, _) = self.address.rsplit_once(':').unwrap_or_default();
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(|_| FORM)?;
         let mut config = Arc::unwrap_or_clone(tls.get());
         config.alpn_protocols.clear();
@@ -199,5 +205,13 @@ mod tests {
                 Err(SeedFailure { address: address.to_owned(), reason: FORM.to_owned(), cause: None })
             );
         }
+    }
+
+    #[tokio::test]
+    async fn a_password_is_not_sent_over_plain_http_beyond_loopback() {
+        // The wildcard address is not a loopback address, but leads to this server.
+        let (address, asked) = serve_once(String::new()).await;
+        let failure = nodes(&format!("http://ann:sesame@0.0.0.0:{}", address.port())).await.unwrap_err();
+        assert!(failure.reason.contains("over plain HTTP") && !asked.is_finished(), "{failure}");
     }
 }

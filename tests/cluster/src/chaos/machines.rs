@@ -395,8 +395,9 @@ impl Machines {
     fn write_router_file(&self, cached_routes: usize) -> Result<(), ChaosError> {
         let (seeds, cluster, host) = (Machines::seeds(), &self.cluster, End::Router.address());
         let router = format!(
-            "[http]\nlisten = \"{host}:{HTTP_PORT}\"\nregion = \"us-east-1\"\nworkers = 2\n\n[admin]\n\
-             listen = \"{host}:{ADMIN_PORT}\"\n\n[cluster]\nid = \"{cluster}\"\nseeds = {seeds:?}\n\
+            "[http]\nlisten = \"{host}:{HTTP_PORT}\"\nregion = \"us-east-1\"\nworkers = 2\nallow_plain_http = true\n\n\
+             [admin]\nlisten = \"{host}:{ADMIN_PORT}\"\nallow_plain_http = true\n\n\
+             [cluster]\nid = \"{cluster}\"\nseeds = {seeds:?}\n\
              zone = \"{ROUTER_ZONE}\"\ncached_routes = {cached_routes}\n\n[authentication]\nmode = \"off\"\n{}",
             tls("certs", "router")
         );

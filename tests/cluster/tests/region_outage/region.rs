@@ -64,7 +64,7 @@ impl Region {
         });
         nodes.into_iter().for_each(|node| region.adopt(node));
         let config = format!(
-            "[http]\nlisten = '{host}:{HTTP_PORT}'\nregion = '{name}'\nworkers = 1\n\
+            "[http]\nlisten = '{host}:{HTTP_PORT}'\nregion = '{name}'\nworkers = 1\nallow_plain_http = true\n\
              [admin]\nlisten = '127.0.0.1:8001'\n\
              [cluster]\nid = '{cluster}'\nseeds = {seeds:?}\n[authentication]\nmode = 'off'\n"
         );

@@ -11,7 +11,7 @@ use crate::web;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use evenkeel_http::{REDACTED, redact_url, url_credentials};
+use evenkeel_http::{FetchOptions, REDACTED, redact_url, url_credentials};
 use evenkeel_model::text::date::rfc3339;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use http::{Request, StatusCode};
@@ -250,7 +250,8 @@ impl SendError {
 /// Sends a message to the webhook, if there is still one.
 async fn send(text: &Bytes, settings: &AlarmsSection) -> Result<(), SendError> {
     let Some(url) = &settings.webhook else { return Ok(()) };
-    let mut request = Request::post(url).header(CONTENT_TYPE, "application/json");
+    let options = FetchOptions { allows_plain_http: settings.allows_plain_http(), server_name: None };
+    let mut request = Request::post(url).extension(options).header(CONTENT_TYPE, "application/json");
     if let Some(file) = &settings.webhook_token_file {
         let token = std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
         let mut token = HeaderValue::from_str(&format!("Bearer {}", token.trim()))

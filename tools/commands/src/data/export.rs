@@ -239,7 +239,9 @@ impl NewFile {
             PathBuf::from(name)
         };
         let fault = |source| failure!("{}: {source}", partial.display());
-        let file = BufWriter::new(File::create(&partial).map_err(fault)?);
+        let file =
+            if is_special { File::create(path) } else { evenkeel_driver::create_replacement(&partial, path) };
+        let file = BufWriter::new(file.map_err(fault)?);
         let writer = if path.extension().is_some_and(|extension| extension == "gz") {
             Writer::Gzip(GzEncoder::new(file, Compression::default()))
         } else {

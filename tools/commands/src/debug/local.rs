@@ -55,7 +55,8 @@ pub async fn collect(arguments: &BundleArguments, missing: &Missing) -> Value {
     let password = async { password_file.map(fs::read_to_string).transpose() };
     let password = missing.collect("admin password", password).await.flatten();
     let credentials = password.map(|text| text.trim().to_owned());
-    let client = AdminClient { credentials, authorities, bytes_max: RESPONSE_BYTES_MAX };
+    let client =
+        AdminClient { credentials, authorities, allows_plain_http: false, bytes_max: RESPONSE_BYTES_MAX };
     let scrapes = addresses.iter().map(|address| scrape(address, &client, missing));
     json!({
         "version": crate::build_info::version(),

@@ -3,10 +3,16 @@
 use clap::Args;
 use clap::error::ErrorKind;
 use evenkeel_router::config::{AuthenticationMode, WebOrigin};
+use evenkeel_trust::plain_http::{PlainHttpError, PlainUse};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+const PLAIN: PlainUse = PlainUse {
+    what: "the console or admin port would take passwords at",
+    remedy: "omit --console-port and --admin-port, or listen on 127.0.0.1",
+    choice: Some("pass --allow-plain-http"),
+};
 
 #[derive(Args)]
 pub struct ListenArguments {
@@ -20,21 +26,33 @@ pub struct ListenArguments {
     /// port on 127.0.0.1.
     #[arg(long, default_value_t = 0)]
     admin_port: u16,
-    /// Accept browsers' requests only from this origin, such as `http://localhost:3000`, or from `none`; may be repeated
-    /// [default: from any web page].
+    /// Accept browsers' requests only from this origin, such as `http://localhost:3000`, or from `none`; may be repeated.
+    /// The directory stores the list, until you pass `default` [default: loopback origins, or all if signatures are
+    /// enforced].
     #[arg(long, value_name = "ORIGIN")]
     allow_origin: Vec<AllowedOrigin>,
+    /// Let the console and the admin port take passwords on a non-loopback address, although `dev` has no TLS.
+    #[arg(long)]
+    allow_plain_http: bool,
 }
 
 /// The value of `--allow-origin`.
 #[derive(Clone)]
-struct AllowedOrigin(Option<WebOrigin>);
+enum AllowedOrigin {
+    None,
+    Default,
+    One(WebOrigin),
+}
 
 impl FromStr for AllowedOrigin {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Ok(AllowedOrigin(if text == "none" { None } else { Some(text.parse()?) }))
+        match text {
+            "none" => Ok(AllowedOrigin::None),
+            "default" => Ok(AllowedOrigin::Default),
+            _ => text.parse().map(AllowedOrigin::One),
+        }
     }
 }
 
@@ -70,8 +88,14 @@ impl FromStr for ListenAddress {
 }
 
 impl ListenArguments {
-    /// Rejects two different ports for the API.
+    /// Rejects flags that contradict each other.
     pub fn check(&self) -> Result<(), clap::Error> {
+        if self.allow_origin.len() > 1
+            && self.allow_origin.iter().any(|one| matches!(one, AllowedOrigin::Default))
+        {
+            let reason = "--allow-origin default cannot be combined with other origins\n";
+            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, reason));
+        }
         match self.listen.port.zip(self.port) {
             Some((listen, port)) if listen != port => Err(clap::Error::raw(
                 ErrorKind::ArgumentConflict,
@@ -79,6 +103,12 @@ impl ListenArguments {
             )),
             _ => Ok(()),
         }
+    }
+
+    /// Checks the ports that take passwords. The API takes none and has no TLS to choose, so `--listen` suffices for it.
+    pub fn check_plain_http(&self, has_console: bool) -> Result<(), PlainHttpError> {
+        let exposed = if has_console { self.listen.ip } else { self.admin().ip() };
+        PLAIN.check(&exposed.to_string(), self.allow_plain_http)
     }
 
     /// The address of the DynamoDB API.
@@ -91,10 +121,17 @@ impl ListenArguments {
         SocketAddr::new(if self.admin_port == 0 { LOOPBACK } else { self.listen.ip }, self.admin_port)
     }
 
-    /// The web origins that may call the API; `None` for all.
-    pub fn allowed_origins(&self) -> Option<Vec<WebOrigin>> {
-        let origins = self.allow_origin.iter().filter_map(|origin| origin.0.clone());
-        (!self.allow_origin.is_empty()).then(|| origins.collect())
+    /// The web origins that may call the API; `None` for the router's default.
+    pub fn allowed_origins(&self, stored: Option<Vec<WebOrigin>>) -> Option<Vec<WebOrigin>> {
+        let listed = |origin: &AllowedOrigin| match origin {
+            AllowedOrigin::One(origin) => Some(origin.clone()),
+            AllowedOrigin::None | AllowedOrigin::Default => None,
+        };
+        match &self.allow_origin[..] {
+            [] => stored,
+            [AllowedOrigin::Default] => None,
+            given => Some(given.iter().filter_map(listed).collect()),
+        }
     }
 
     /// A warning if other machines can use the API without credentials.
@@ -123,7 +160,13 @@ mod tests {
     use super::*;
 
     fn arguments(listen: &str, port: Option<u16>) -> ListenArguments {
-        ListenArguments { listen: listen.parse().unwrap(), port, admin_port: 0, allow_origin: Vec::new() }
+        ListenArguments {
+            listen: listen.parse().unwrap(),
+            port,
+            admin_port: 0,
+            allow_origin: Vec::new(),
+            allow_plain_http: false,
+        }
     }
 
     #[test]
@@ -152,5 +195,14 @@ mod tests {
         let warns = |listen| [Off, Warn, Enforce].map(|mode| arguments(listen, None).warning(mode).is_some());
         assert_eq!(["0.0.0.0", "::", "192.0.2.1:80"].map(warns), [[true, true, false]; 3]);
         assert_eq!(["127.0.0.2", "::1", "::ffff:127.0.0.1"].map(warns), [[false; 3]; 3]);
+    }
+
+    #[test]
+    fn exposed_ports_that_take_passwords_need_a_choice() {
+        let exposed = || arguments("0.0.0.0", None);
+        assert!(exposed().check_plain_http(false).is_ok() && exposed().check_plain_http(true).is_err());
+        assert!(ListenArguments { admin_port: 9102, ..exposed() }.check_plain_http(false).is_err());
+        assert!(ListenArguments { allow_plain_http: true, ..exposed() }.check_plain_http(true).is_ok());
+        assert!(arguments("::1", None).check_plain_http(true).is_ok());
     }
 }

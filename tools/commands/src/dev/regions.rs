@@ -224,6 +224,7 @@ fn lock(data: &Path, regions: &[String]) -> Result<File, CommandError> {
             data.display()
         ));
     }
+    evenkeel_driver::make_private(data);
     let file = File::create(data.join(LOCK_FILE)).map_err(unusable)?;
     match file.try_lock() {
         Ok(()) => Ok(file),

@@ -51,6 +51,7 @@ impl RootKeyOptions {
             vault_namespace: self.vault_namespace.clone(),
             vault_token_file: self.vault_token_file.clone(),
             vault_ca_file: self.vault_ca_file.clone(),
+            allow_plain_http: None,
         };
         section.locate(&std::env::current_dir().unwrap_or_default());
         section

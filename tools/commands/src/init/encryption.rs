@@ -82,5 +82,5 @@ pub fn update_routers(section: &Value, source: &Path, cluster: &Cluster) -> Resu
 
 fn copy(from: &Path, to: &Path) -> Result<(), CommandError> {
     let content = fs::read(from).map_err(file_error(from))?;
-    evenkeel_driver::write_file(to, &content, 0o600).map_err(file_error(to))
+    evenkeel_driver::write_file(to, &content).map_err(file_error(to))
 }

@@ -3,6 +3,7 @@
 use super::cluster::Cluster;
 use super::{OPERATOR, encryption, file_error, malformed, write};
 use crate::error::CommandError;
+use crate::rollout::plain_http::is_allowed_by;
 use clap::Args;
 use evenkeel_keys::EncryptionSection;
 use evenkeel_model::redact::toml_error;
@@ -10,6 +11,7 @@ use evenkeel_objects::{Store, StoreError, StoreSection};
 use evenkeel_process::aliases;
 use evenkeel_process::config::AUTO;
 use evenkeel_process::keys::Section;
+use evenkeel_trust::plain_http::is_loopback;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,6 +19,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 const FILES: [&str; 4] = ["node.toml", "router.toml", "metadata.toml", "canary.toml"];
+/// The variables of a machine's services, which the package's units read.
+const ENVIRONMENT: &str = "environment";
 /// Keys that describe one machine, or the cluster's membership when that machine was added.
 const NOT_INHERITED: [(&str, &[&str]); 5] = [
     ("node", &["id", "data", "replaces"]),
@@ -104,7 +108,7 @@ impl Settings {
 
     /// Turns on TLS for all admin endpoints that inherit no certificate, if `is_on`.
     pub fn with_admin_tls(mut self, is_on: bool) -> Settings {
-        let value = json!({ "tls": { "certificate": "http.pem", "key": "http.key" } });
+        let value = json!({ "tls": admin_tls() });
         let setting =
             |file| Setting { file, name: "admin".to_owned(), value: value.clone(), source: PathBuf::new() };
         self.settings.extend(FILES.into_iter().filter(|_| is_on).map(setting));
@@ -142,7 +146,25 @@ impl Settings {
         // This may be the cluster's first server of its kind.
         let mut admins = inherited.settings.iter().filter(|setting| setting.name == "admin");
         let is_tls = inherited.has_admin_tls() && admins.all(|setting| !setting.value["tls"].is_null());
+        inherited.protect_admin_ports();
         Ok(inherited.with_admin_tls(is_tls))
+    }
+
+    /// Gives TLS to admin ports that could not start without it, because no file here chooses plain HTTP.
+    fn protect_admin_ports(&mut self) {
+        for setting in self.settings.iter_mut().filter(|setting| setting.name == "admin") {
+            let Setting { file, value, source, .. } = setting;
+            let host = value["listen"].as_str().and_then(|listen| Some(listen.rsplit_once(':')?.0));
+            let is_chosen = value["allow_plain_http"] == true
+                || fs::read_to_string(source.join(ENVIRONMENT)).is_ok_and(|text| is_allowed_by(&text));
+            if host.is_some_and(|host| !is_loopback(host)) && value["tls"].is_null() && !is_chosen {
+                value["tls"] = admin_tls();
+                self.notes += &format!(
+                    "# The admin port in the new {file} uses TLS, because no file here chooses plain HTTP: see \
+                     docs/security.md#plain-http.\n"
+                );
+            }
+        }
     }
 
     /// Encrypts the new nodes. Unless a root key is named, an inherited one is kept.
@@ -187,7 +209,9 @@ impl Settings {
             if setting.name == encryption::SECTION {
                 encryption::copy_files(&setting.value, &setting.source, path)?;
             }
-            for name in FILE_KEYS.iter().filter_map(|key| section.get(*key)?.as_str()) {
+            // A new cluster's settings have no source.
+            let environment = (!setting.source.as_os_str().is_empty()).then_some(ENVIRONMENT);
+            for name in FILE_KEYS.iter().filter_map(|key| section.get(*key)?.as_str()).chain(environment) {
                 let (from, to) = (setting.source.join(name), path.with_file_name(name));
                 if !name.contains('/') && from.exists() && !to.exists() {
                     fs::copy(&from, &to).map_err(file_error(&from))?;
@@ -196,6 +220,10 @@ impl Settings {
         }
         write(path, keys, &config)
     }
+}
+
+fn admin_tls() -> Value {
+    json!({ "certificate": "http.pem", "key": "http.key" })
 }
 
 fn read_inheritable(path: &Path) -> Result<Map<String, Value>, CommandError> {

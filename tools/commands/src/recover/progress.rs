@@ -47,7 +47,7 @@ impl ProgressFile {
     pub fn save(&mut self, table: &str, progress: &TableProgress) -> Result<(), CommandError> {
         self.tables.insert(table.to_owned(), progress.clone());
         let bytes = serde_json::to_vec(&self.tables).expect("all keys are strings");
-        evenkeel_driver::write_file(&self.path, &bytes, 0o644)
+        evenkeel_driver::write_file(&self.path, &bytes)
             .map_err(|source| failure!("cannot use the progress file {}: {source}", self.path.display()))
     }
 }

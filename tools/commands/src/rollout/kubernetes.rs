@@ -16,7 +16,7 @@ use super::{RolloutArguments, execute, refused};
 use crate::error::{CommandError, failure};
 use crate::output::announce;
 use api::{Api, Kind};
-use evenkeel_client_core::{Client, ClientConfig};
+use evenkeel_client_core::{Client, ClientConfig, ClientFile};
 use evenkeel_machines::Machine;
 use objects::{Pod, StatefulSet};
 use serde_json::{Value, json};
@@ -51,7 +51,8 @@ pub async fn run(
     }
     let steps = Steps::new(&plan.outdated, None, usize::from(arguments.at_once), arguments.watch);
     let steps = steps.expect("no machine to resume at was given");
-    let driver = Kubernetes { api, token_file: token_file.to_owned(), plan };
+    let ca = ClientFile::read(&arguments.machines.cluster)?.tls.ca;
+    let driver = Kubernetes { api, token_file: token_file.to_owned(), ca, plan };
     let result = execute(arguments, driver, steps, client, arguments.machines.endpoints.clone()).await;
     result.map_err(|error| match error.downcast_ref() {
         Some(Stopped(pod)) => failure!("stopped before {pod}; run it again to resume"),
@@ -95,6 +96,8 @@ impl Plan {
 struct Kubernetes {
     api: Api,
     token_file: PathBuf,
+    /// The cluster's CA.
+    ca: PathBuf,
     plan: Plan,
 }
 
@@ -175,10 +178,12 @@ impl Driver for Kubernetes {
     async fn router_metrics(&self, machines: &[Machine]) -> Result<Vec<(Machine, String)>, String> {
         let mut pages = Vec::new();
         for machine in machines {
-            let address = self.pod(machine).await?.admin_address();
-            let address =
-                address.ok_or_else(|| format!("{} has no address with a port named admin", machine.host))?;
-            pages.push((machine.clone(), api::metrics(address, &self.token_file).await?));
+            let pod = self.pod(machine).await?;
+            let ca = pod.has_admin_tls().then_some(self.ca.as_path());
+            let address = pod
+                .admin_address()
+                .ok_or_else(|| format!("{} has no address with a port named admin", machine.host))?;
+            pages.push((machine.clone(), api::metrics(address, &self.token_file, ca).await?));
         }
         Ok(pages)
     }

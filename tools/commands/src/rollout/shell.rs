@@ -3,7 +3,7 @@
 use super::driver::{Driver, until};
 use super::shards::{self, FixedCounts};
 use super::steps::Package;
-use super::{Packages, commands};
+use super::{Packages, commands, plain_http};
 use crate::error::CommandError;
 use crate::output::announce;
 use evenkeel_machines::{Action, Fleet, FleetError, Machine};
@@ -101,6 +101,34 @@ impl Shell {
             }
         }
         Ok(())
+    }
+
+    /// Checks that no service would refuse to start for lack of TLS. Reports all such services at once.
+    pub async fn check_plain_http(&self) -> Result<(), String> {
+        let mut faults = Vec::new();
+        for machine in self.machines() {
+            for unit in &machine.units {
+                let (host, service) =
+                    (&machine.host, [Machine { units: vec![unit.clone()], ..machine.clone() }]);
+                let output = async |action| {
+                    let shown = self.on_all(&service, action, None, QUERY_TIMEOUT).await?;
+                    Ok::<String, String>(shown.into_iter().map(|(_, text)| text).collect())
+                };
+                let action = if unit == "evenkeel-node" { Action::NodeConfig } else { Action::ServiceConfig };
+                let (config, environment) = tokio::join!(output(action), output(Action::Environment));
+                match plain_http::faults(config, &environment.unwrap_or_default()) {
+                    Some(found) => {
+                        faults.extend(found.iter().map(|fault| format!("{host}: {unit}: {fault}")))
+                    }
+                    // A site with its own commands must still be able to upgrade. A refusal would be rolled back.
+                    None => announce(format_args!(
+                        "{host}: {unit} is not checked for plain HTTP, because the command `node_config` or \
+                         `service_config` of the machine list failed"
+                    )),
+                }
+            }
+        }
+        if faults.is_empty() { Ok(()) } else { Err(plain_http::rejection(&faults)) }
     }
 
     /// Runs a command on all machines concurrently and returns their output.

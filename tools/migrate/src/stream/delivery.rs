@@ -5,7 +5,8 @@ use crate::api::transport::{self, parse_url};
 use crate::error::{Error, Result};
 use crate::pacing::Retrier;
 use crate::reader::sequence_number;
-use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use evenkeel_http::plain_http::PlainUse;
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
 use reqwest::{Client, StatusCode, Url};
 use serde_json::{Value, json};
 use std::fs::File;
@@ -17,6 +18,11 @@ use std::time::Duration;
 const TIMED_OUT: &str = "Task timed out after";
 /// Lambda's limit.
 const RESPONSE_BYTES_MAX: usize = 6 << 20;
+const PLAIN: PlainUse = PlainUse {
+    what: "the handler's credentials would be sent to",
+    remedy: "use an https:// URL",
+    choice: None,
+};
 
 #[derive(clap::Args)]
 pub struct HandlerArguments {
@@ -66,6 +72,13 @@ pub struct Handler<'a> {
 
 impl<'a> Handler<'a> {
     pub fn new(arguments: &'a HandlerArguments) -> Result<Handler<'a>> {
+        let HandlerArguments { to, header, .. } = arguments;
+        if to.scheme() == "http"
+            && (to.authority().contains('@') || header.iter().any(|(name, _)| name == AUTHORIZATION))
+        {
+            let checked = PLAIN.check(to.host_str().unwrap_or_default(), false);
+            checked.map_err(|error| Error::Precondition(error.to_string()))?;
+        }
         if let Some(path) = &arguments.dead_letter {
             append(path, "").map_err(Error::file(path))?;
         }

@@ -49,7 +49,7 @@ pub const RULES: Rules = Rules {
         level(2, "node/runtime/driver", "evenkeel-driver"),
         level(2, "node/runtime/process", "evenkeel-process"),
         level(0, "node/security/cipher", "evenkeel-cipher"),
-        level(1, "node/security/keys", "evenkeel-keys"),
+        level(2, "node/security/keys", "evenkeel-keys"),
         level(1, "node/security/trust", "evenkeel-trust"),
         level(2, "node/security/policy", "evenkeel-policy"),
         level(1, "node/security/audit", "evenkeel-audit"),

@@ -50,7 +50,7 @@ impl Journal {
 
     fn write(&self, data: &Path) -> Result<(), CommandError> {
         let path = data.join(JOURNAL_FILE);
-        evenkeel_driver::write_file(&path, &serde_json::to_vec(self)?, 0o644).context(path.display())
+        evenkeel_driver::write_file(&path, &serde_json::to_vec(self)?).context(path.display())
     }
 }
 

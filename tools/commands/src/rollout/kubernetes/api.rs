@@ -3,7 +3,7 @@
 use super::objects::{items, name};
 use super::ownership::MANAGER;
 use crate::rollout::driver::until;
-use evenkeel_http::fetch_trusting;
+use evenkeel_http::{FetchOptions, fetch_trusting};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Method, Request, StatusCode};
 use serde_json::{Value, json};
@@ -84,14 +84,17 @@ impl Api {
         };
         let url = format!("{}/{group}/namespaces/{}/{resource}{suffix}", self.server, self.namespace);
         let [token_file, ca] = ["token", "ca.crt"].map(|file| Path::new(SERVICE_ACCOUNT).join(file));
-        let text = send(method, &url, body, &token_file, Some(&ca)).await?;
+        let text = send(method, &url, body, &token_file, Some(&ca), FetchOptions::default()).await?;
         serde_json::from_str(&text).map_err(|error| format!("{url}: {error}"))
     }
 }
 
-/// The metrics of a pod's admin endpoint.
-pub async fn metrics(address: SocketAddr, token_file: &Path) -> Result<String, String> {
-    send(Method::GET, &format!("http://{address}/metrics"), "", token_file, None).await
+/// The metrics of a router's admin endpoint. `ca` is the cluster's, if the port has TLS.
+pub async fn metrics(address: SocketAddr, token_file: &Path, ca: Option<&Path>) -> Result<String, String> {
+    // A pod's address is in no certificate. Plain HTTP is the choice of its specification, which no peer can alter.
+    let options = FetchOptions { allows_plain_http: true, server_name: Some("router.evenkeel") };
+    let url = format!("{}://{address}/metrics", if ca.is_some() { "https" } else { "http" });
+    send(Method::GET, &url, "", token_file, ca, options).await
 }
 
 /// Sends a request with a bearer token, and retries transient failures.
@@ -101,6 +104,7 @@ async fn send(
     body: &str,
     token_file: &Path,
     ca: Option<&Path>,
+    options: FetchOptions,
 ) -> Result<String, String> {
     // The kubelet rotates the token.
     let token = read(token_file)?;
@@ -109,6 +113,7 @@ async fn send(
         let request = Request::builder()
             .method(&method)
             .uri(url)
+            .extension(options)
             .header(AUTHORIZATION, format!("Bearer {token}"))
             .header(CONTENT_TYPE, format!("application/{format}"))
             .body(body.to_owned().into())
@@ -135,4 +140,33 @@ async fn send(
 fn read(path: &Path) -> Result<String, String> {
     let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
     Ok(text.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_local::certificates;
+    use evenkeel_process::https::{HTTP1, HttpTlsSection, Https};
+    use evenkeel_process::{Admin, AdminEndpoint, Status};
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn a_pod_with_tls_is_verified_by_its_role() {
+        let directory = tempfile::tempdir().unwrap();
+        certificates::create(directory.path(), 0).unwrap();
+        let certificates::IdentityFiles { ca, certificate, key } =
+            certificates::files(directory.path(), "router");
+        let admin = Admin {
+            metrics: Arc::new(|| "of_the_pod 1\n".to_owned()),
+            legacy_metrics: false,
+            readiness: Arc::default(),
+            status: Arc::new(Status::new("router")),
+            guard: None,
+            https: Some(Https::watch(&HttpTlsSection { certificate, key }, HTTP1).unwrap()),
+        };
+        let pod = AdminEndpoint::open(SocketAddr::from(([127, 0, 0, 1], 0)), admin).unwrap();
+        let token_file = directory.path().join("token");
+        std::fs::write(&token_file, "sesame").unwrap();
+        assert!(metrics(pod.address(), &token_file, Some(&ca)).await.unwrap().contains("of_the_pod 1"));
+    }
 }

@@ -79,6 +79,11 @@ impl Pod {
         Some(SocketAddr::new(text(&self.0["status"]["podIP"]).parse().ok()?, port))
     }
 
+    /// Whether the admin port has TLS, as the kubelet's probe shows.
+    pub fn has_admin_tls(&self) -> bool {
+        self.0["spec"]["containers"][0]["livenessProbe"]["httpGet"]["scheme"] == "HTTPS"
+    }
+
     /// Whether the pod is not ready, and waiting is unlikely to help.
     pub fn cannot_start(&self) -> bool {
         let has_failed = |container: &Value| {
