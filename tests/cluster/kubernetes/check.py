@@ -34,6 +34,7 @@ WORK = Path(os.environ["EVENKEEL_WORK"])
 # The operator's working directory.
 DESK = Path.home() / "desk"
 IMAGE = "localhost/evenkeel"
+PLAIN_ADMIN = "adminPorts.tls=false"
 SERVERS = "evenkeel/zone"
 NODES = "app.kubernetes.io/component=node"
 ROUTERS = "app.kubernetes.io/component=router"
@@ -155,8 +156,12 @@ def images():
 
 def metrics(pod):
     headers = {"Authorization": "Bearer " + secret("db-keys", "admin-token")}
-    request = urllib.request.Request(f"http://{pod['status']['podIP']}:9100/metrics", headers=headers)
-    with urllib.request.urlopen(request, timeout=10) as response:
+    scheme = pod["spec"]["containers"][0]["livenessProbe"]["httpGet"]["scheme"].lower()
+    request = urllib.request.Request(f"{scheme}://{pod['status']['podIP']}:9100/metrics", headers=headers)
+    context = ssl.create_default_context(cadata=secret("db-node-tls", "ca.crt"))
+    # The certificate names the pod's role, not its address.
+    context.check_hostname = False
+    with urllib.request.urlopen(request, timeout=10, context=context) as response:
         return response.read().decode()
 
 
@@ -532,18 +537,20 @@ def install_release() -> None:
     helm_install(f"--set {values},console.tableBrowser=true", released_chart(DESK))
     start_load()
     equal(shard_counts(), [2] * 3)
+    contains(helm_upgrade(f"image={IMAGE}:new", fails=True), PLAIN_ADMIN)
 
 
 def raise_shards_too_early() -> None:
     before = containers(), images()
-    contains(helm_upgrade(f"image={IMAGE}:new,node.shards=3", timeout="2m", fails=True), "pre-upgrade")
+    values = f"image={IMAGE}:new,{PLAIN_ADMIN},node.shards=3"
+    contains(helm_upgrade(values, timeout="2m", fails=True), "pre-upgrade")
     contains(run("kubectl logs job/db-drain"), "can roll back to 0.3.0")
     equal((containers(), images()), before)
 
 
 def automatic_rollback_to_release() -> None:
     """The console keeps its new certificate, which the nodes do not know."""
-    helm_upgrade(f"image={IMAGE}:broken", fails=True)
+    helm_upgrade(f"image={IMAGE}:broken,{PLAIN_ADMIN}", fails=True)
     contains(run("kubectl logs job/db-rollout"), "injected crash", f"were rolled back to {IMAGE}:released")
     equal((images(), shard_counts()), ({f"{IMAGE}:released"}, [2] * 3))
     check_console(is_restricted=False)
@@ -551,7 +558,7 @@ def automatic_rollback_to_release() -> None:
 
 def upgrade_release() -> None:
     account = objects("serviceaccounts")["db"]["metadata"]["uid"]
-    helm_upgrade(f"image={IMAGE}:new")
+    helm_upgrade(f"image={IMAGE}:new,{PLAIN_ADMIN}")
     equal((images(), shard_counts()), ({f"{IMAGE}:new"}, [2] * 3))
     equal(objects("serviceaccounts")["db"]["metadata"]["uid"], account)
     check_console()
@@ -569,7 +576,7 @@ def helm_rollback_to_release() -> None:
 def upgrade_chart_then_image() -> None:
     """--reuse-values also hides the defaults of values that the released chart lacked."""
     for flags, is_restricted in [("", False), (f"--set image={IMAGE}:new", True)]:
-        run(f"helm upgrade db --reuse-values --timeout 15m {flags}", CHART)
+        run(f"helm upgrade db --reuse-values --timeout 15m --set {PLAIN_ADMIN} {flags}", CHART)
         equal(shard_counts(), [2] * 3)
         check_console(is_restricted)
     eventually(check_separation)
@@ -586,7 +593,7 @@ def roll_back_raised_shards() -> None:
 def derive_shards() -> None:
     """Without a CPU limit, only the request keeps an empty node from using the whole machine."""
     # With reused values, Helm would replace the null with the chart's default.
-    values = f"image={IMAGE}:new,node.resources.limits.cpu=null"
+    values = f"image={IMAGE}:new,node.resources.limits.cpu=null,adminPorts.tls=true"
     run(f"helm upgrade db --timeout 15m --set {values} --values", HERE / "values.yaml", CHART)
     equal(objects("pods")["db-node-b-0"]["spec"]["containers"][0]["resources"]["limits"], {"memory": "2Gi"})
     lose_volume()
@@ -613,12 +620,11 @@ def argo_install():
     run("kubectl create -f -", stdin=certificate)
     argo_sync("restart=0")
     start_load()
-    check_console(is_restricted=False)
+    check_console()
 
 
 def argo_upgrade():
     values = f"image={IMAGE}:new,node.volumes.initialSize=1Gi,node.volumes.size=2Gi"
-    values += ",console.existingSecret=db-console-tls"
     argo_sync(values)
     check_console()
     equal(images(), {f"{IMAGE}:new"})

@@ -88,7 +88,7 @@ def the_console_has_only_its_own_certificate() -> None:
         ({}, {"tableBrowser": True}, ["db-console-tls", "db-api-tls"], ["Secret/db-console-tls"]),
         (manager, {}, ["db-console-tls"], ["Certificate/db-console"]),
         (manager, {"existingSecret": "mine"}, ["mine"], []),
-        ({"mode": "existing"}, {}, ["db-router-tls"], []),
+        ({"mode": "existing"}, {}, ["db-console-tls"], []),
         ({"mode": "existing"}, {"existingSecret": "mine"}, ["mine"], []),
     ]:
         release = render(tls=tls, console=console)
@@ -96,6 +96,24 @@ def the_console_has_only_its_own_certificate() -> None:
         equal([one["name"] for one in (first, *others)], secrets)
         equal({item["key"] for one in others for item in one["items"]} - {"ca.crt"}, set())
         equal([name for name in release if re.match("(Secret|Certificate)/db-console", name)], issued)
+
+
+def plain_http_needs_a_choice() -> None:
+    servers = ["canary", "node", "router"]
+    for values, chosen, scheme in [
+        ({}, [], "HTTPS"),
+        ({"api": {"tls": False}}, ["router"], "HTTPS"),
+        ({"adminPorts": {"tls": False}}, servers, None),
+    ]:
+        release = render(monitoring={"enabled": True}, **values)
+        found = pods(release)
+        equal(sorted(name for name, pod in found.items() if "EVENKEEL_ALLOW_PLAIN_HTTP" in variables(pod)), chosen)
+        for pod in (found[name] for name in servers):
+            probes = [probe for name, probe in pod["spec"]["containers"][0].items() if name.endswith("Probe")]
+            equal([probe["httpGet"].get("scheme") for probe in probes], [scheme] * 3)
+            equal('certificate = "tls.crt"' in pod["metadata"]["annotations"]["evenkeel/config"], bool(scheme))
+        names = [one.get("tlsConfig", {}).get("serverName") for one in release["ServiceMonitor/db"]["spec"]["endpoints"]]
+        equal(names, ["node.evenkeel", "router.evenkeel"] if scheme else [None])
 
 
 def certificates_have_a_normalized_duration() -> None:
@@ -154,7 +172,7 @@ def the_released_defaults_give_the_released_configuration() -> None:
         old, mixed = released_chart(Path(name)), Path(name, "mixed")
         run("cp --recursive", CHART, mixed)
         (mixed / "values.yaml").write_text(run("helm show values", old))
-        before, after = pods(render(old)), pods(render(mixed))
+        before, after = pods(render(old)), pods(render(mixed, adminPorts={"tls": False}))
     equal(setting(after["node"], "shards"), "2")
     for component in ("node", "router", "canary"):
         equal(after[component]["metadata"], before[component]["metadata"])
@@ -164,6 +182,7 @@ CHECKS = [
     sizes_follow_the_cpus,
     a_set_shard_count_is_checked_before_the_upgrade,
     the_console_has_only_its_own_certificate,
+    plain_http_needs_a_choice,
     certificates_have_a_normalized_duration,
     only_users_of_the_archive_have_its_account,
     credentials_are_only_in_secrets,

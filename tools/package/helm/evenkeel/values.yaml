@@ -61,7 +61,7 @@ canary:
 console:
   enabled: true
   tableBrowser: false
-  # Your Secret with a certificate for console.evenkeel and router.evenkeel. Set it if tls.mode is existing.
+  # Your Secret with a certificate for console.evenkeel, instead of RELEASE-console-tls.
   existingSecret: ""
   resources:
     requests: {cpu: 10m, memory: 64Mi}
@@ -76,6 +76,7 @@ jobs:
 
 # The Service of the DynamoDB API and STS, on port 8000.
 api:
+  # false serves plain HTTP, for a trusted network.
   tls: true
   # Further DNS names for its certificate.
   names: []
@@ -92,8 +93,13 @@ api:
   # Created if host is set. The controller must keep the Host header, and use HTTPS to the routers if tls is true.
   ingress: {host: "", className: "", tlsSecret: "", annotations: {}}
 
+# Port 9100 of nodes, routers and canaries, which takes the admin token and passwords. It has TLS with the pod's own
+# certificate, unless you set {tls: false}. A release whose pods serve plain HTTP must set tls to upgrade.
+adminPorts: {}
+
 tls:
-  # selfSigned, certManager, or existing: your Secrets RELEASE-{node,router,admin,api}-tls with ca.crt, tls.crt, tls.key.
+  # selfSigned, certManager, or existing: your Secrets RELEASE-{node,router,admin,console,api}-tls with ca.crt,
+  # tls.crt and tls.key.
   mode: selfSigned
   days: 730
   # selfSigned: change this to issue new keys and certificates from the same CA.

@@ -110,6 +110,9 @@ key_file = "/etc/evenkeel/users.key"
 [admin]
 listen = "0.0.0.0:9100"
 token_file = "admin-token"
+{{- if include "evenkeel.hasAdminTls" . }}
+tls = { certificate = "tls.crt", key = "tls.key" }
+{{- end }}
 [cluster]
 {{ include "evenkeel.connection.toml" . }}
 {{- end }}

@@ -61,9 +61,12 @@ that account. The drain hook runs before an upgrade creates accounts, so it need
 {{- end }}
 {{- end }}
 
-{{/* The console's certificate. A release with its own Secrets may have none for it, and then uses the routers'. */}}
 {{- define "evenkeel.consoleSecret" -}}
-{{ .Values.console.existingSecret | default (print .Release.Name (ternary "-router-tls" "-console-tls" (eq .Values.tls.mode "existing"))) }}
+{{ .Values.console.existingSecret | default (print .Release.Name "-console-tls") }}
+{{- end }}
+
+{{- define "evenkeel.hasAdminTls" -}}
+{{ if dig "tls" true (.Values.adminPorts | default dict) }}true{{ end }}
 {{- end }}
 
 {{/* A pod's own affinity, with the chart's rules added. Takes root, own and zone. */}}
@@ -105,6 +108,8 @@ One that may hold credentials is in a Secret; see _confidential.tpl.
 {{- $isAdmin := has .component (list "admin" "restore" "recover" "recover-plan") }}
 {{- $readsArchive := or $isAdmin (and (eq .component "bootstrap") (include "evenkeel.hasArchive" $root)) }}
 {{- $usesArchive := or $isNode $isRouter $readsArchive }}
+{{- $hasAdminTls := eq (include "evenkeel.hasAdminTls" $root) "true" }}
+{{- $scheme := ternary ", scheme: HTTPS" "" $hasAdminTls }}
 {{- $isConsole := eq .component "console" }}
 {{- /* Commands reach the archive and the root key as nodes do. */}}
 {{- $extras := ternary $own $values.node (not $readsArchive) }}
@@ -180,9 +185,9 @@ spec:
         {{- end }}
       # A node is not ready while it rebuilds, however long that takes, so only /livez may restart it.
       # Other servers may wait a day for their cluster. Routers then stay ready: tables outlive the catalogue's quorum.
-      startupProbe: {httpGet: {path: {{ ternary "/livez" "/readyz" $isNode }}, port: admin}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 43200}
-      readinessProbe: {httpGet: {path: {{ ternary "/readyz" "/livez" $isNode }}, port: admin}, periodSeconds: 3, timeoutSeconds: 3}
-      livenessProbe: {httpGet: {path: /livez, port: admin}, timeoutSeconds: 5, failureThreshold: 6}
+      startupProbe: {httpGet: {path: {{ ternary "/livez" "/readyz" $isNode }}, port: admin{{ $scheme }}}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 43200}
+      readinessProbe: {httpGet: {path: {{ ternary "/readyz" "/livez" $isNode }}, port: admin{{ $scheme }}}, periodSeconds: 3, timeoutSeconds: 3}
+      livenessProbe: {httpGet: {path: /livez, port: admin{{ $scheme }}}, timeoutSeconds: 5, failureThreshold: 6}
       {{- else }}
       args:
         - console
@@ -212,6 +217,10 @@ spec:
         {{- end }}
         {{- else if .zone }}
         - {name: EVENKEEL__CLUSTER__ZONE, value: {{ quote .zone }}}
+        {{- end }}
+        {{- /* Not the key allow_plain_http, which an image of 0.4.0 rejects. */}}
+        {{- if and .zone (or (not $hasAdminTls) (and $isRouter (not $values.api.tls))) }}
+        - {name: EVENKEEL_ALLOW_PLAIN_HTTP, value: "true"}
         {{- end }}
         {{- range include "evenkeel.settings" $own | fromJsonArray }}
         - name: {{ .name }}
