@@ -13,10 +13,11 @@ use crate::output::{Output, OutputArguments};
 use crate::results::report::printable;
 use crate::results::{Results, Setup};
 use crate::target::{
-    AccessArguments, Address, Slowest, TargetArguments, about, add_retained, measure, stop_on_signal,
+    AccessArguments, Address, Slowest, TargetArguments, about, add_retained, check_table, measure,
+    stop_on_signal,
 };
 use clap::Args;
-use evenkeel_load::{FaultKind, Faults, Interval, Plan};
+use evenkeel_load::{FaultKind, Faults, Interval, Plan, Workload};
 use evenkeel_model::Timestamp;
 use evenkeel_model::text::date;
 use plan::LoadArguments;
@@ -142,12 +143,14 @@ pub struct Subject {
     /// Set on interrupt.
     stop: Arc<AtomicBool>,
     slowest: Arc<Slowest>,
+    /// Whether the table was found to be a benchmark's. Checking before each round could change what is cached.
+    is_table_checked: AtomicBool,
 }
 
 impl Subject {
     /// A target, and how to get access to it.
     pub fn new(address: Address, access: AccessArguments, stop: Arc<AtomicBool>) -> Subject {
-        Subject { address, access, stop, slowest: Arc::default() }
+        Subject { address, access, stop, slowest: Arc::default(), is_table_checked: AtomicBool::new(false) }
     }
 
     pub fn is_stopped(&self) -> bool {
@@ -218,6 +221,11 @@ impl Subject {
         plan: &Plan,
         mut take: impl FnMut(Interval) -> Result<(), BenchError>,
     ) -> Result<(), BenchError> {
+        let is_first_write = plan.workload.writes() && !self.is_table_checked.swap(true, Ordering::Relaxed);
+        // A preload checks the table when it prepares the target.
+        if is_first_write && plan.workload != Workload::Fill {
+            check_table(&self.address, &self.access, &plan.dataset.table)?;
+        }
         let mut taken = Ok(());
         measure(&self.address, &self.access, plan, &self.stop, &self.slowest, |interval| {
             if taken.is_ok() {

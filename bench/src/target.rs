@@ -4,6 +4,7 @@ mod access;
 pub mod echo;
 pub mod http;
 pub mod native;
+mod ownership;
 mod peer;
 mod slowest;
 #[cfg(test)]
@@ -67,6 +68,24 @@ pub fn measure(
         }
         Protocol::Redis | Protocol::Etcd => peer::measure(address, access, plan, stop, watch),
     }
+}
+
+/// Checks that a load may write to a table, as preparing a target does, but creates none.
+///
+/// # Errors
+/// The table may be an application's.
+pub fn check_table(address: &Address, access: &AccessArguments, table: &str) -> Result<(), BenchError> {
+    const PHASE: &str = "table";
+    let runtime = load::runtime().phase(PHASE)?;
+    let checked = match address.protocol {
+        Protocol::Quic => {
+            runtime.block_on(Native::new(address, access, RESPONSE_TIMEOUT)?.check_table(table))
+        }
+        Protocol::Http | Protocol::Https => runtime.block_on(Http::new(address, access)?.check_table(table)),
+        // They have no tables, and a load writes only keys of the form PREFIX:DIGITS:DIGITS.
+        Protocol::Redis | Protocol::Etcd => Ok(()),
+    };
+    checked.map_err(BenchError::of_target(PHASE))
 }
 
 /// Adds the slow requests that a cluster has retained since a time. A native client's responses have no ids.

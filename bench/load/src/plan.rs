@@ -168,6 +168,17 @@ pub enum Workload {
 }
 
 impl Workload {
+    /// Whether any of its operations changes an item.
+    pub fn writes(&self) -> bool {
+        let reads = |kind: &Kind| {
+            matches!(kind, Kind::Get | Kind::GetAny | Kind::Query | Kind::Scan | Kind::BatchGet)
+        };
+        match self {
+            Workload::Fill => true,
+            Workload::Mix { kinds, .. } => !kinds.iter().all(|(kind, _)| reads(kind)),
+        }
+    }
+
     /// Equally frequent single-item operations on uniformly chosen items.
     pub fn uniform(kinds: &[Kind]) -> Workload {
         let kinds = kinds.iter().map(|kind| (*kind, 1)).collect();

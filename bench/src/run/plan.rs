@@ -51,7 +51,8 @@ pub struct LoadArguments {
     /// Seed of the keys, values and arrival times [default: random, so that two generators differ].
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
-    /// Table name, created if missing. For Redis and etcd, the key prefix.
+    /// Table name, created if missing. A load that writes needs a table that is empty or a benchmark's, or --overwrite.
+    /// For Redis and etcd, the key prefix.
     #[arg(long, value_name = "NAME", default_value = "evenkeel-bench")]
     table: String,
     /// Number of items.

@@ -88,6 +88,7 @@ pub fn run(arguments: &StallsArguments, program: &str) -> Result<(), BenchError>
         zone: None,
         connections: None,
         unsigned: false,
+        overwrite: false,
         ca: None,
         peers: PathBuf::new(),
     };

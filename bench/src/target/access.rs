@@ -27,6 +27,9 @@ pub struct AccessArguments {
     /// AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION), or with dummy keys, which `evenkeel dev` accepts.
     #[arg(long)]
     pub unsigned: bool,
+    /// Write to the table even if it holds items that no benchmark wrote. They may be lost.
+    #[arg(long)]
+    pub overwrite: bool,
     /// CA bundle (PEM) for https:// [default: AWS_CA_BUNDLE, SSL_CERT_FILE or the system's].
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,

@@ -2,6 +2,7 @@
 
 use super::access::{AccessArguments, CREATE_TIMEOUT, part_of};
 use super::items::{self, Template, Templates};
+use super::ownership::{self, Page, TAG};
 use super::{Address, Slowest};
 use crate::error::BenchError;
 use evenkeel_http::{Connections, Endpoint};
@@ -22,6 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Http {
     endpoint: Endpoint,
     connections: Option<u32>,
+    may_overwrite: bool,
     slowest: Arc<Slowest>,
 }
 
@@ -33,7 +35,12 @@ impl Http {
     pub fn new(address: &Address, access: &AccessArguments) -> Result<Http, BenchError> {
         let endpoint = Endpoint::with_key(address, None, access.ca.as_deref())?;
         let endpoint = if access.unsigned { endpoint } else { endpoint.signed_from_environment()? };
-        Ok(Http { endpoint, connections: access.connections, slowest: Arc::default() })
+        Ok(Http {
+            endpoint,
+            connections: access.connections,
+            may_overwrite: access.overwrite,
+            slowest: Arc::default(),
+        })
     }
 
     /// The same endpoint, whose sessions add their slowest requests to this list.
@@ -47,6 +54,22 @@ impl Http {
     /// If the endpoint cannot be reached.
     pub async fn connections(&self, most: u32) -> Result<Connections, Fault> {
         Connections::open(self.endpoint.clone(), most).await
+    }
+
+    /// Checks that a load may write to this table, if it exists.
+    ///
+    /// # Errors
+    /// It may be an application's.
+    pub async fn check_table(&self, table: &str) -> Result<(), Fault> {
+        if self.may_overwrite {
+            return Ok(());
+        }
+        let connections = self.connections(1).await?;
+        match connections.manage("DescribeTable", &json!({ "TableName": table })).await {
+            Err(fault) if fault.code == "ResourceNotFoundException" => Ok(()),
+            // A user who may not describe the table may still scan it.
+            described => check_owner(&connections, table, &described.unwrap_or_default()["Table"]).await,
+        }
     }
 
     /// The server's name, if it reports one.
@@ -73,13 +96,16 @@ impl Target for Http {
                     let table = &described["Table"];
                     check_keys(&dataset.table, table)?;
                     if table["TableStatus"] == "ACTIVE" {
-                        return Ok(());
+                        if self.may_overwrite {
+                            return Ok(());
+                        }
+                        return check_owner(&connections, &dataset.table, table).await;
                     }
                 }
                 // A new table may briefly be unknown.
                 Err(fault) if fault.code == "ResourceNotFoundException" => {
                     if !is_made {
-                        connections.manage("CreateTable", &create_table(&dataset.table)).await?;
+                        create_table(&connections, &dataset.table).await?;
                         is_made = true;
                     }
                 }
@@ -113,14 +139,53 @@ fn key_schema() -> Value {
     ])
 }
 
-fn create_table(table: &str) -> Value {
+async fn create_table(connections: &Connections, table: &str) -> Result<(), Fault> {
     let text = |name: &str| json!({ "AttributeName": name, "AttributeType": "S" });
-    json!({
+    let plain = json!({
         "TableName": table,
         "KeySchema": key_schema(),
         "AttributeDefinitions": [text(items::PARTITION), text(items::SORT)],
         "BillingMode": "PAY_PER_REQUEST",
-    })
+    });
+    let mut tagged = plain.clone();
+    tagged["Tags"] = json!([tag()]);
+    match connections.manage("CreateTable", &tagged).await {
+        // The endpoint may have no tags, or the user no permission to set them.
+        Err(fault) if fault.kind != FaultKind::Unanswered => {
+            connections.manage("CreateTable", &plain).await.map(drop)
+        }
+        created => created.map(drop),
+    }
+}
+
+fn tag() -> Value {
+    json!({ "Key": TAG.0, "Value": TAG.1 })
+}
+
+async fn check_owner(connections: &Connections, table: &str, description: &Value) -> Result<(), Fault> {
+    let tags =
+        connections.manage("ListTagsOfResource", &json!({ "ResourceArn": description["TableArn"] })).await;
+    if tags.is_ok_and(|tags| tags["Tags"].as_array().is_some_and(|tags| tags.contains(&tag()))) {
+        return Ok(());
+    }
+    let mut start = Value::Null;
+    let next_page = async |limit: Option<u32>| {
+        let mut request = json!({ "TableName": table, "ConsistentRead": true });
+        if let Some(limit) = limit {
+            request["Limit"] = limit.into();
+        }
+        if !start.is_null() {
+            request["ExclusiveStartKey"] = start.take();
+        }
+        let page = connections.manage("Scan", &request).await?;
+        start = page["LastEvaluatedKey"].clone();
+        let is_own = |item: &Value| ownership::is_own(|name| item[name]["S"].as_str());
+        Ok(Page::new(
+            page["Items"].as_array().is_some_and(|items| items.iter().all(is_own)),
+            !start.is_null(),
+        ))
+    };
+    ownership::check_items(table, next_page).await
 }
 
 fn check_keys(name: &str, table: &Value) -> Result<(), Fault> {

@@ -3,6 +3,7 @@
 use super::Address;
 use super::access::{AccessArguments, CREATE_TIMEOUT, part_of};
 use super::items::{self, Template, Templates};
+use super::ownership::{self, Page, TAG};
 use crate::error::BenchError;
 use evenkeel_client_core::{
     Blame, Change, Client, ClientConfig, Consistency, CreateTable, Error, Quota, RangeRequest, ReasonCode,
@@ -13,7 +14,7 @@ use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Target, Threa
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::key::{collection_prefix, encode_key, successor};
 use evenkeel_model::limits::PAGE_BYTES_MAX;
-use evenkeel_model::{AttributeValue, KeyType, KeyValue, NodeStatus, compact};
+use evenkeel_model::{AttributeValue, Attributes, KeyType, KeyValue, NodeStatus, compact};
 use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -28,6 +29,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Native {
     config: ClientConfig,
     clients: Option<u32>,
+    may_overwrite: bool,
 }
 
 impl Native {
@@ -44,7 +46,7 @@ impl Native {
         config.timeout = timeout;
         // The file may be an application's; do not report this load as its availability.
         config.tells_as = None;
-        Ok(Native { config, clients: access.connections })
+        Ok(Native { config, clients: access.connections, may_overwrite: access.overwrite })
     }
 
     /// Connects a client.
@@ -53,6 +55,41 @@ impl Native {
     /// If the cluster cannot be reached.
     pub async fn client(&self) -> Result<Client, Fault> {
         Client::connect(self.config.clone()).await.map_err(fault)
+    }
+
+    /// Checks that a load may write to this table, if it exists.
+    ///
+    /// # Errors
+    /// It may be an application's.
+    pub async fn check_table(&self, table: &str) -> Result<(), Fault> {
+        let client = self.client().await?;
+        let checked = self.check_owner(&client, table).await;
+        client.close().await;
+        checked
+    }
+
+    async fn check_owner(&self, client: &Client, table: &str) -> Result<(), Fault> {
+        let client = client.within(LOOKUP_TIMEOUT);
+        let row = match client.describe_table(table).await {
+            Err(Error::TableNotFound { .. }) => return Ok(()),
+            described => described.map_err(fault)?,
+        };
+        if self.may_overwrite || row.tags.get(TAG.0).is_some_and(|value| value == TAG.1) {
+            return Ok(());
+        }
+        let is_own = |item: &Attributes| {
+            ownership::is_own(|name| match item.get(name)? {
+                AttributeValue::S(text) => Some(text.as_str()),
+                _ => None,
+            })
+        };
+        let mut after = None;
+        let next_page = async |limit| {
+            let page = client.scan(table, limit, after.as_ref()).await.map_err(fault)?;
+            after = page.after;
+            Ok(Page::new(page.items.iter().all(is_own), after.is_some()))
+        };
+        ownership::check_items(table, next_page).await
     }
 
     /// Describes the cluster's nodes and the durability of a put.
@@ -90,7 +127,7 @@ impl Native {
 
 impl From<ClientConfig> for Native {
     fn from(config: ClientConfig) -> Native {
-        Native { config, clients: None }
+        Native { config, clients: None, may_overwrite: false }
     }
 }
 
@@ -101,9 +138,21 @@ impl Target for Native {
         let client = self.client().await?;
         let keys = ((items::PARTITION, KeyType::S), Some((items::SORT, KeyType::S)));
         let table = CreateTable::with_keys(&dataset.table, keys.0, keys.1);
-        let created = client.within(CREATE_TIMEOUT).create_table_if_missing(table).await.map_err(fault);
+        let tagged = CreateTable { tags: vec![(TAG.0.to_owned(), TAG.1.to_owned())], ..table.clone() };
+        let prepare = async {
+            let creator = client.within(CREATE_TIMEOUT);
+            match creator.create_table_if_missing(tagged).await {
+                // A policy may allow creating tables, but not tagging them.
+                Err(Error::Forbidden { .. }) => {
+                    creator.create_table_if_missing(table).await.map_err(fault)?
+                }
+                created => created.map_err(fault)?,
+            }
+            self.check_owner(&client, &dataset.table).await
+        };
+        let prepared = prepare.await;
         client.close().await;
-        created
+        prepared
     }
 
     async fn connect(&self, dataset: &Dataset, share: ThreadIndex) -> Result<NativeSession, Fault> {

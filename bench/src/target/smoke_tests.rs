@@ -31,6 +31,7 @@ pub(super) fn access(client_file: PathBuf) -> AccessArguments {
         zone: None,
         connections: Some(2),
         unsigned: false,
+        overwrite: false,
         ca: None,
         peers: PathBuf::from("not-built"),
     }

@@ -152,3 +152,35 @@ fn a_sustainable_rate_is_found() {
     assert!(output.status.success() && report.contains("operations per second keep the p99"), "{output:?}");
     dev.stop();
 }
+
+#[test]
+fn an_applications_table_is_written_only_on_request() {
+    let dev = Dev::temporary(&["--nodes", "1", "--cores-per-node", "1"]);
+    let http = format!("http://{}", dev.address());
+    for (table, target) in [("by-quic", "quic://"), ("by-http", http.as_str())] {
+        let run = |more: &str| {
+            let line = format!(
+                "bench run --target {target} --items 30 --rate 100 --arrivals even --warm-up 0 --duration 50ms \
+                 --timeout 1m {more}"
+            );
+            let output = dev.run(&Vec::from_iter(line.split_whitespace()));
+            let errors = String::from_utf8_lossy(&output.stderr);
+            assert!(output.status.success() || errors.contains("--overwrite"), "{line}: {errors}");
+            output.status.success()
+        };
+        let own = r#"{"pk": "0000000017", "sk": "0000000000", "total": 5}"#;
+        let has_own = |table| dev.text_of(&["get", table, "0000000017", "0000000000"]).contains("total");
+        let app = format!("--table {table}");
+        dev.text_of(&["table", "create", table, "--partition-key", "pk", "--sort-key", "sk"]);
+        assert!(run(&app) && run(&app), "it is empty, and then has only a benchmark's items");
+        dev.text_of(&["put", table, own]);
+        assert!(!run(&app) && !run(&format!("{app} --no-fill --workload put=1")));
+        assert!(run(&format!("{app} --no-fill --workload scan=1")) && has_own(table));
+        assert!(run(&format!("{app} --overwrite")) && !has_own(table));
+
+        let created = format!("{table}-created");
+        assert!(run(&format!("--table {created}")));
+        dev.text_of(&["put", &created, own]);
+        assert!(run(&format!("--table {created}")), "its tag spares the scan");
+    }
+}
