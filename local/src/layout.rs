@@ -361,6 +361,8 @@ fn node_config(
             id: saved.cluster.clone(),
             catalogue_nodes: entries[..copies].iter().map(|entry| entry.id).collect(),
             form: !saved.formed,
+            // All nodes are on one machine, so no number of zones would survive its loss.
+            single_replica: !saved.formed && copies < entries.len().min(CATALOGUE_REPLICAS),
             replace_after_seconds: config.replace_after_seconds.unwrap_or_else(replace_after_default),
             remove_after_seconds: None,
             metadata: Vec::new(),

@@ -133,6 +133,10 @@ pub struct ClusterSection {
     /// node with a wiped disk: it would recreate partition 0 without its promises.
     #[serde(default)]
     pub form: bool,
+    /// Whether a new cluster may have several nodes in too few zones. Written only if set, so that earlier releases can
+    /// read the file.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub single_replica: bool,
     /// How long a node may be down before its replicas are recreated elsewhere.
     #[serde(default = "replace_after_default")]
     pub replace_after_seconds: u32,

@@ -23,9 +23,11 @@ use evenkeel_driver::{Core, CoreConfig, IoBackend, Placement, run_core};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::{all, unless};
 use evenkeel_model::{ClusterId, NodeId, ShardId};
-use evenkeel_node_service::enrollment::{Applicant, Bootstrap, RETRY_INTERVAL, Seeds, membership};
+use evenkeel_node_service::enrollment::{
+    Applicant, Bootstrap, RETRY_INTERVAL, Seeds, check_zones, membership,
+};
 use evenkeel_process::TlsSection;
-use evenkeel_process::config::in_url;
+use evenkeel_process::config::{fault, in_url};
 use evenkeel_process::system::random;
 use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits};
 use evenkeel_trust::Trust;
@@ -61,10 +63,11 @@ pub fn enroll(
     Ok(())
 }
 
-/// Keeps a wiped node whose configuration still has `form = true` from creating a second catalogue.
+/// Keeps a wiped node whose configuration still has `form = true` from creating a second catalogue, and a new
+/// cluster from having a single replica by accident.
 ///
 /// # Errors
-/// Another node knows this one's id.
+/// Another node knows this one's id, or the nodes are in too few zones.
 pub fn check_forming(config: &NodeConfig, cancel: &AtomicBool) -> Result<(), NodeError> {
     if !config.cluster.form || store::stored_shards(&config.node).is_some() {
         return Ok(());
@@ -80,7 +83,10 @@ pub fn check_forming(config: &NodeConfig, cancel: &AtomicBool) -> Result<(), Nod
         responses.iter().flatten().flatten().any(|(_, found)| found.registered.contains(&NodeId(node)))
     })?;
     if !is_registered {
-        return Ok(());
+        let zones = check_zones(config.cluster.nodes.iter().map(|node| node.zone.as_str()));
+        let Some(risk) = zones.err().filter(|_| !config.cluster.single_replica) else { return Ok(()) };
+        let reason = format!("{risk}; add a zone, or accept that with cluster.single_replica = true");
+        return Err(fault("cluster.nodes", reason).into());
     }
     let rejection =
         RegistrationError { reason: ControlError::OtherDisk(NodeId(node)).to_string(), is_removed: false };
@@ -96,6 +102,7 @@ pub fn bootstrap(
     seeds: Vec<String>,
     tls: TlsSection,
     node_count: usize,
+    accepts_single_replica: bool,
     timeout: Duration,
     report: Box<dyn Fn(&str) + Send>,
 ) -> Result<bool, String> {
@@ -103,7 +110,8 @@ pub fn bootstrap(
     let any: IpAddr = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
     let port = Port { cluster, owner: Owner::Admin, tls, listen: SocketAddr::new(any, 0), seeds };
     let result = port.run(None, &AtomicBool::new(false), async move |core, seeds, _| {
-        let (mut bootstrap, started) = (Bootstrap::new(node_count), core.now());
+        let mut bootstrap = Bootstrap::new(node_count).with_single_replica(accepts_single_replica);
+        let started = core.now();
         while let Err(reason) = bootstrap.attempt(&seeds).await {
             if started.elapsed() >= timeout {
                 return Err(reason);

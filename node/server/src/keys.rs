@@ -144,6 +144,13 @@ const CLUSTER: &[Key] = &[
         "Bootstrap a new cluster. Set to true for the first start only, or a node that loses its disk will \
          create a second catalogue.",
     ),
+    Key::optional(
+        "single_replica",
+        ValueKind::Bool,
+        "true",
+        "Lets `form` bootstrap several nodes in fewer than three zones. Each item then has one replica, and is lost \
+         with its machine. The new cluster records the choice; later, use `evenkeel node replication`.",
+    ),
     Key::default(
         "replace_after_seconds",
         ValueKind::Number,

@@ -147,6 +147,7 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
     node.settings.size_region_buffers(config.buffers().regions);
     node.request_memory = config.buffers().requests;
     node.trust = trust;
+    node.accepts_single_replica = config.cluster.single_replica;
     node.build = evenkeel_process::build::metadata(config.commit);
     let record = Record::read(&config.node.data)?;
     (node.name, node.initial_members) = (config.node.name.clone(), record.initial_members());

@@ -55,6 +55,9 @@ impl<D: Disk, R: Runtime> ControlHost<D, R> {
         if self.context.node.directory.is_followed() {
             control.enforce_if_new().await?;
         }
+        if self.context.node.accepts_single_replica {
+            control.accept_single_replica_if_new().await?;
+        }
         control.register_node(request).await
     }
 

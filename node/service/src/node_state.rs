@@ -22,6 +22,8 @@ pub struct NodeState {
     pub name: Option<String>,
     /// The initial members that `evenkeel bootstrap` chose, if this node is one.
     pub initial_members: Vec<evenkeel_wire::message::NamedNode>,
+    /// `cluster.single_replica`, which a new cluster records.
+    pub accepts_single_replica: bool,
     /// Present if the node started empty, and has not been ready since.
     pub rebuild: Option<Arc<crate::Rebuild>>,
     /// Each shard's memory for requests.
@@ -50,6 +52,7 @@ impl NodeState {
             build: None,
             name: None,
             initial_members: Vec::new(),
+            accepts_single_replica: false,
             rebuild: None,
             request_memory: RequestMemory::MAX,
             settings: Arc::new(LiveSettings::new(settings)),

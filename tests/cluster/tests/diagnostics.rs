@@ -60,7 +60,7 @@ async fn plant_secrets(data: &str) -> Vec<String> {
         let archive = json!({ "url": "s3://backups/a", "options": options });
         router.insert("archive".to_owned(), toml::Value::try_from(archive).expect("a table"));
     });
-    let user = printed(&["user", "create", "ann", "-o", "json", "--cluster", data]).await;
+    let user = printed(&["user", "create", "ann", "--allow", "all", "-o", "json", "--cluster", data]).await;
     let secret = user.split("SecretAccessKey").nth(1).and_then(|rest| rest.split('"').nth(2)).expect("a key");
     let mut secrets = vec![secret.to_owned(), MARKER.to_owned(), Hex(MARKER.as_bytes()).to_string()];
     secrets.extend((0..3).map(|shift| BASE64.encode(&MARKER[shift..shift + 9])));
@@ -136,4 +136,18 @@ async fn a_bundle_of_dev_is_complete_without_flags() {
     until!(output = dev.run(&["status", "--check"]), output.status.success());
     let bundle: Value = serde_json::from_str(&dev.text_of(&["debug", "bundle", "--out", "-"])).unwrap();
     assert_eq!(bundle["missing"], json!({}));
+}
+
+#[tokio::test]
+async fn a_single_replica_on_two_nodes_is_healthy_only_while_that_choice_is_recorded() {
+    let dev = Dev::temporary(&["--nodes", "2", "--cores-per-node", "1"]);
+    until!(output = dev.run(&["status", "--check"]), output.status.success());
+    let state = dev.json_of(&["node", "replication", "--require-three"]);
+    assert_eq!(state, json!({ "replicas": 1, "single_replica": false }));
+    let output = dev.run(&["status", "--check"]);
+    let has_advice =
+        String::from_utf8_lossy(&output.stderr).contains("`evenkeel node replication --single-replica`");
+    assert!(output.status.code() == Some(4) && has_advice, "{output:?}");
+    dev.json_of(&["node", "replication", "--single-replica"]);
+    until!(output = dev.run(&["status", "--check"]), output.status.success());
 }

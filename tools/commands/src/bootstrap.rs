@@ -3,6 +3,7 @@
 use crate::cluster::ClusterArguments;
 use crate::error::CommandError;
 use crate::output::{Output, eprint, print, print_json};
+use crate::replication;
 use clap::Args;
 use evenkeel_client_core::{ClientFile, TlsFiles};
 use evenkeel_model::NodeStatus;
@@ -14,9 +15,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Args)]
 pub struct BootstrapArguments {
-    /// Number of nodes to wait for. Three or more need three zones; fewer keep one replica.
+    /// Number of nodes to wait for. Several need three zones, or --single-replica.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     nodes: u16,
+    /// Accept several nodes in fewer than three zones. Each item then has one replica, and is lost with its machine.
+    #[arg(long)]
+    single_replica: bool,
     /// How long to wait.
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = evenkeel_model::text::duration::parse)]
     wait: Duration,
@@ -28,16 +32,21 @@ pub struct BootstrapArguments {
 }
 
 pub fn run(arguments: &BootstrapArguments) -> Result<(), CommandError> {
-    let BootstrapArguments { nodes, wait, no_form, cluster } = arguments;
+    let BootstrapArguments { nodes, single_replica, wait, no_form, cluster } = arguments;
     let (began, file, wanted) = (Instant::now(), ClientFile::read(cluster.file())?, usize::from(*nodes));
     let id = cluster.id()?.ok_or_else(|| {
         format!("{} must have the nodes' cluster id: cluster = \"ID\"", cluster.file().display())
     })?;
     let TlsFiles { ca, certificate, key } = file.tls;
     let tls = TlsSection { ca, certificate, key };
-    let is_new = !no_form
-        && count_up(cluster).is_err()
-        && evenkeel_node::bootstrap(id, file.seeds, tls, wanted, *wait, progress())
+    let may_form = !no_form && count_up(cluster).is_err();
+    if may_form && wanted == 2 && !single_replica {
+        let reason = "replication needs three zones, so on two nodes each item has one replica and is lost with its \
+                      machine; add a node, or accept that with --single-replica";
+        return Err(reason.into());
+    }
+    let is_new = may_form
+        && evenkeel_node::bootstrap(id, file.seeds, tls, wanted, *single_replica, *wait, progress())
             .map_err(|reason| format!("cannot form the cluster: {reason}"))?;
     let report = progress();
     let up = loop {
@@ -54,6 +63,9 @@ pub fn run(arguments: &BootstrapArguments) -> Result<(), CommandError> {
         report(&reason);
         std::thread::sleep(POLL_INTERVAL);
     };
+    if *single_replica {
+        cluster.ask(async |client| Ok(replication::record(client, true).await?))?;
+    }
     Ok(match cluster.output {
         Output::Json => print_json(&json!({ "cluster": id.to_string(), "formed": is_new, "nodes_up": up })),
         Output::Table => {

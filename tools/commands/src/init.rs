@@ -12,6 +12,7 @@ mod canaries;
 mod cluster;
 mod encryption;
 mod settings;
+mod single_replica;
 mod steps;
 
 use crate::cluster::removed_nodes;
@@ -67,6 +68,9 @@ pub struct InitArguments {
     /// Add the machines to the existing cluster in the directory. They inherit the settings in its files.
     #[arg(long)]
     add: bool,
+    /// Accept several nodes in fewer than three zones. Each item then has one replica, and is lost with its machine.
+    #[arg(long, conflicts_with = "canaries")]
+    single_replica: bool,
     /// Id of the node that lost its disk; the new node takes over its replicas.
     #[arg(long, value_name = "ID", requires = "add")]
     replaces: Option<u32>,
@@ -153,6 +157,9 @@ fn generate(arguments: &InitArguments, removed: &[NodeId]) -> Result<(), Command
         return Ok(print(&steps::canaries(&hosts, directory))?);
     }
     let cluster = extended(&before, arguments, removed)?;
+    if !arguments.single_replica && !arguments.machines.is_empty() {
+        single_replica::check(directory, &before, &cluster)?;
+    }
     let added = cluster.since(&before);
     let root_key = arguments.root_key.requested(arguments.encrypt);
     root_key.iter().try_for_each(|requested| encryption::check(requested, directory))?;
@@ -165,6 +172,10 @@ fn generate(arguments: &InitArguments, removed: &[NodeId]) -> Result<(), Command
     if let Some(requested) = root_key {
         settings.encrypt(requested, directory, &before)?;
     }
+    let accepts_single_replica = arguments.single_replica && !cluster.is_replicated();
+    if accepts_single_replica && !arguments.add {
+        settings.accept_single_replica();
+    }
     let files = Files { directory, bundles, cluster: &cluster, settings: &settings };
     files.write_operator(!arguments.add)?;
     for machine in &added {
@@ -175,7 +186,11 @@ fn generate(arguments: &InitArguments, removed: &[NodeId]) -> Result<(), Command
     let text = toml::to_string(&cluster).map_err(malformed(&file))?;
     fs::write(&file, text).map_err(file_error(&file))?;
     let notes = settings.notes + &departure_notes(&before, &cluster);
-    Ok(print(&(notes + &steps::list(&cluster, &added, directory, !arguments.add)))?)
+    let mut script = notes + &steps::list(&cluster, &added, directory, !arguments.add);
+    if accepts_single_replica {
+        script.extend(single_replica::record(directory, !arguments.add)?);
+    }
+    Ok(print(&script)?)
 }
 
 /// Comment lines about the machines that have left with their nodes.
@@ -410,7 +425,7 @@ mod tests {
             let directory = directory.path().join("cluster");
             assert!(init(&directory, &["db1", "--root-key", "absent"]).is_err() && !directory.exists());
             init(&directory, if is_converted { &["db1"] } else { &["db1", "--encrypt"] }).unwrap();
-            init(&directory, &["db2", "--add", "--encrypt"]).unwrap();
+            init(&directory, &["db2", "--add", "--encrypt", "--single-replica"]).unwrap();
             let keys = |host: &str| {
                 let node = NodeConfig::load(&directory.join(host).join("node.toml")).unwrap();
                 let router = RouterConfig::load(&directory.join(host).join("router.toml")).unwrap();
@@ -436,7 +451,7 @@ mod tests {
                 .contains("/a is given twice")
         );
         init(&directory, &["db1", "--data", "/a", "--data", "/b"]).unwrap();
-        init(&directory, &["db2", "--add"]).unwrap();
+        init(&directory, &["db2", "--add", "--single-replica"]).unwrap();
         for host in ["db1", "db2"] {
             let config = NodeConfig::load(&directory.join(host).join("node.toml")).unwrap();
             assert_eq!(config.node.data.to_string(), "/a, /b");
@@ -468,7 +483,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("cluster");
         init(&directory, &["db1"]).unwrap();
-        init(&directory, &["db2", "--add"]).unwrap();
+        init(&directory, &["db2", "--add", "--single-replica"]).unwrap();
         for machine in ["db1", "db2"].map(|host| directory.join(host)) {
             let [node, router] =
                 ["node.toml", "router.toml"].map(|file| fs::read_to_string(machine.join(file)).unwrap());
@@ -495,7 +510,7 @@ mod tests {
             assert!(error.contains(reason) && !directory.exists(), "{error}");
         }
         init(&directory, &["db1", "--archive", "s3://b/p", "--archive-option", "region=x"]).unwrap();
-        init(&directory, &["db2", "--add"]).unwrap();
+        init(&directory, &["db2", "--add", "--single-replica"]).unwrap();
         for machine in ["db1", "db2"].map(|host| directory.join(host)) {
             let store = NodeConfig::load(&machine.join("node.toml")).unwrap().archive.unwrap().store();
             assert!(store.url == "s3://b/p" && store.options == ["region=x"]);
@@ -557,7 +572,7 @@ mod tests {
     fn adding_machines_preserves_user_edits() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("cluster");
-        init(&directory, &["db1=a", "db2=b"]).unwrap();
+        init(&directory, &["db1=a", "db2=b", "--single-replica"]).unwrap();
         let list = directory.join("machines.toml");
         let changed = fs::read_to_string(&list).unwrap().replace("zone = \"b\"", "zone = \"z\"");
         fs::write(&list, changed.replace("\nreach = ", "\nreach = [\"on\"] # ")).unwrap();
@@ -573,7 +588,7 @@ mod tests {
     fn a_cluster_of_an_earlier_version_gets_its_canaries_later() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("cluster");
-        init(&directory, &["db1", "db2", "--router", "app"]).unwrap();
+        init(&directory, &["db1", "db2", "--router", "app", "--single-replica"]).unwrap();
         let (list, canary) = (directory.join("machines.toml"), directory.join("app/canary.toml"));
         let whole = fs::read_to_string(&list).unwrap();
         for file in [&list, &canary] {
@@ -598,7 +613,7 @@ mod tests {
         assert!(!directory.join("m1/router.toml").exists());
         init(&directory, &["--add", "--metadata", "db1"]).unwrap();
         assert_eq!(load("db1").cluster.nodes.len(), 1);
-        init(&directory, &["db2", "--add"]).unwrap();
+        init(&directory, &["db2", "--add", "--single-replica"]).unwrap();
         assert_eq!(node("db2").cluster.metadata, ["db1:7100", "m1:7100"]);
         let error = init(&directory, &["--add", "--metadata", "m1"]).unwrap_err();
         assert_eq!(error, "m1 has a metadata server already");
@@ -634,9 +649,32 @@ mod tests {
             let section = format!("\n[cluster]\nreplace_after_seconds = {seconds}\n");
             fs::write(&file, fs::read_to_string(&file).unwrap().replace("\n[cluster]\n", &section)).unwrap();
         }
-        init_without(&[NodeId(1), NodeId(2)], &directory, &["db4=a", "--add"]).unwrap();
+        init_without(&[NodeId(1), NodeId(2)], &directory, &["db4=a", "db5=b", "--add"]).unwrap();
         let text = fs::read_to_string(directory.join("db4/node.toml")).unwrap();
         assert!(text.contains("\nreplace_after_seconds = 900\n"), "{text}");
+    }
+
+    #[test]
+    fn several_nodes_in_too_few_zones_need_consent() {
+        let parent = tempfile::tempdir().unwrap();
+        let [new, grown] = ["new", "grown"].map(|name| parent.path().join(name));
+        let is_refused = |directory: &Path, words: &str| {
+            let result = init(directory, &Vec::from_iter(words.split(' ')));
+            result.inspect_err(|error| assert!(error.contains("--single-replica"), "{error}")).is_err()
+        };
+        let has_key = |directory: &Path, host: &str| {
+            NodeConfig::load(&directory.join(host).join("node.toml")).unwrap().cluster.single_replica
+        };
+        assert!(is_refused(&new, "db1=a db2=a db3=b") && is_refused(&new, "db1 db2") && !new.exists());
+        assert!(!is_refused(&new, "db1=a db2=a db3=b --single-replica") && has_key(&new, "db1"));
+        assert!(!is_refused(&new, "db4=b --add"), "the consent is remembered");
+        assert!(!is_refused(&new, "db5=c --add") && !has_key(&new, "db5"));
+        assert!(is_refused(&new, "db6=a --add --replaces 5"), "the third zone would be lost");
+
+        assert!(!is_refused(&grown, "db1=a --router app=b"));
+        assert!(is_refused(&grown, "db2=b --add") && !grown.join("db2").exists());
+        assert!(!is_refused(&grown, "db2=b --add --single-replica"));
+        assert!(!has_key(&grown, "db2"), "an earlier release may have to read the file");
     }
 
     #[test]
@@ -654,7 +692,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("cluster");
         init(&directory, &["db1", "--router", "app", "--admin-tls"]).unwrap();
-        init(&directory, &["db2", "--add", "--metadata", "m1"]).unwrap();
+        init(&directory, &["db2", "--add", "--metadata", "m1", "--single-replica"]).unwrap();
         let nodes = ["db1/node.toml", "db2/node.toml"]
             .map(|file| NodeConfig::load(&directory.join(file)).unwrap().admin);
         let metadata = MetadataConfig::load(&directory.join("m1/metadata.toml")).unwrap().admin;

@@ -46,6 +46,7 @@ mod policy;
 mod recover;
 mod region;
 mod reload;
+mod replication;
 mod restore;
 mod role;
 mod rollout;

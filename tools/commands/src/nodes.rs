@@ -3,7 +3,7 @@
 use crate::cluster::ClusterArguments;
 use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, eprint, print, print_json, size, span};
-use crate::versions;
+use crate::{replication, versions};
 use clap::Subcommand;
 use evenkeel_client_core::health::{self, WaitCause};
 use evenkeel_client_core::{Client, ClusterState, NodeChange, NodeState};
@@ -32,6 +32,10 @@ pub enum NodesCommand {
         #[command(flatten)]
         cluster: ClusterArguments,
     },
+    /// Show the number of replicas, or accept a single one on several nodes.
+    ///
+    /// Replication needs three zones. With several nodes in fewer, `evenkeel status --check` fails until you accept that.
+    Replication(replication::ReplicationArguments),
     /// Move all replicas off a node so that it can be shut down.
     ///
     /// If the remaining nodes could not take the replicas, the command fails and drains none of the given nodes.
@@ -69,6 +73,7 @@ pub fn run(command: &NodesCommand) -> Result<(), CommandError> {
             print_list(&state, &blocked, &client.node_names().await?, cluster.output)
         }),
         NodesCommand::Versions { cluster } => versions::run(cluster),
+        NodesCommand::Replication(arguments) => replication::run(arguments),
         NodesCommand::Drain { nodes, force, wait, cancel, cluster } => cluster.ask(async |client| {
             let mut ids = Vec::new();
             for node in nodes {

@@ -10,7 +10,7 @@ use crate::error::CommandError;
 use crate::nodes::node_status;
 use crate::output::{Output, columns, print, print_json, span, warning_lines};
 use crate::secrets::{CA_REPLACEMENT, CA_WARNING};
-use crate::{policy, region, security, versions};
+use crate::{policy, region, replication, security, versions};
 use clap::Args;
 use evenkeel_client_core::global_tables::GlobalTableRow;
 use evenkeel_client_core::health::{self, ClusterHealth, Problems, WaitCause};
@@ -22,6 +22,7 @@ use evenkeel_console::json_view::{self, awaited, is_unreplicated, present};
 use evenkeel_console::names::NodeNames;
 use evenkeel_console::outage::RECOVER;
 use evenkeel_console::{problems, regions};
+use evenkeel_model::catalogue::SINGLE_REPLICA;
 use evenkeel_model::{NodeId, NodeStatus};
 use evenkeel_process::samples::missing_issuer_keys;
 use evenkeel_process::system::now_ms;
@@ -53,6 +54,7 @@ pub struct Report {
     state: ClusterState,
     names: NodeNames,
     waits: Vec<(Option<WaitCause>, String)>,
+    accepts_single_replica: bool,
     /// One line per router and issuer without signing keys.
     issuer_faults: Vec<String>,
     /// Out-of-sync replicas, failing jobs and stuck transactions.
@@ -88,6 +90,7 @@ impl Report {
             names: NodeNames::read(client).await,
             security_warnings: [policy::arns::excess_grants(&rows), retired].concat(),
             waits,
+            accepts_single_replica: rows.get(SINGLE_REPLICA).is_some(),
             issuer_faults,
             is_enforced,
             trusts_old_ca,
@@ -118,9 +121,15 @@ impl Report {
         shown
     }
 
+    /// The risk of a single replica, unless the operator has accepted it.
+    fn unaccepted_risk(&self) -> Option<String> {
+        replication::risk(&self.state).filter(|_| !self.accepts_single_replica)
+    }
+
     fn as_text(&self) -> String {
         let Report { state, problems, servers, archive, now_ms, .. } = self;
         text(state, problems)
+            + &warning_lines(self.unaccepted_risk().as_slice())
             + &faulty(state, servers)
             + &archive::text(archive, state, *now_ms)
             + &self.encryption.summary()

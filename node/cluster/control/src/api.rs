@@ -158,6 +158,9 @@ requests! {
     /// Switches enforcement on if no node has ever registered.
     security.enforce_if_new() -> ();
 
+    /// Records the choice of a single replica if no node has ever registered.
+    security.accept_single_replica_if_new() -> ();
+
     /// Replaces the encrypted secret of an access key, if it still exists; durable on return.
     users.reseal_secret(request: &'a ArchivedResealSecret) -> ();
 

@@ -4,7 +4,8 @@ use crate::catalogue::Tenure;
 use crate::control::controller;
 use crate::error::ControlError;
 use evenkeel_model::catalogue::{
-    ENFORCEMENT, SecurityRow, TableStatus, security_key, split_table_security_name, split_user_security_name,
+    ENFORCEMENT, SINGLE_REPLICA, SecurityRow, TableStatus, security_key, split_table_security_name,
+    split_user_security_name,
 };
 use evenkeel_model::encode_item;
 use evenkeel_wire::message::{ArchivedChangeSecurity, SecurityChanged};
@@ -63,12 +64,21 @@ impl SecurityController<'_> {
 
     /// See [`crate::Control::enforce_if_new`].
     pub(crate) async fn enforce_if_new(self) -> Result<(), ControlError> {
+        self.set_if_new(ENFORCEMENT).await
+    }
+
+    /// See [`crate::Control::accept_single_replica_if_new`].
+    pub(crate) async fn accept_single_replica_if_new(self) -> Result<(), ControlError> {
+        self.set_if_new(SINGLE_REPLICA).await
+    }
+
+    async fn set_if_new(self, name: &str) -> Result<(), ControlError> {
         let lock = self.catalogue.lock().await?;
-        if self.catalogue.security(ENFORCEMENT).await?.is_none()
+        if self.catalogue.security(name).await?.is_none()
             && self.catalogue.nodes().await?.is_empty()
             && self.catalogue.partition().has_version_5()
         {
-            self.put(lock.tenure, ENFORCEMENT, &[], 0).await?;
+            self.put(lock.tenure, name, &[], 0).await?;
         }
         Ok(())
     }

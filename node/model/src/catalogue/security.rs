@@ -21,6 +21,8 @@ use std::sync::Arc;
 const SECURITY: &str = "security";
 /// The row whose presence switches enforcement on.
 pub const ENFORCEMENT: &str = "enforcement";
+/// The row whose presence records that the operator accepts one replica on several nodes.
+pub const SINGLE_REPLICA: &str = "single-replica";
 
 /// A security setting.
 #[derive(Clone, Debug, PartialEq, Eq)]

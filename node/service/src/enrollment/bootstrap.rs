@@ -6,22 +6,50 @@ use evenkeel_host::join::at_most;
 use evenkeel_model::NodeId;
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::{FormCluster, NamedNode};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 const REQUESTS_IN_FLIGHT_MAX: usize = 32;
 const CATALOGUE_REPLICAS: usize = 3;
 
+/// Checks that nodes in these zones, one entry for each, need no consent to a single replica.
+///
+/// One node obviously has the only replica. Several suggest a redundancy that too few zones do not give.
+///
+/// # Errors
+/// What would happen to the data, for a message that goes on to say how to consent.
+pub fn check_zones<'a>(zones: impl IntoIterator<Item = &'a str>) -> Result<(), String> {
+    let zones = Vec::from_iter(zones);
+    let distinct = Vec::from_iter(BTreeSet::from_iter(zones.iter().copied()));
+    if zones.len() <= 1 || distinct.len() >= CATALOGUE_REPLICAS {
+        return Ok(());
+    }
+    Err(format!(
+        "replication needs three zones, but the {} nodes are only in {}, so each item has one replica and is lost \
+         with its machine",
+        zones.len(),
+        distinct.join(" and ")
+    ))
+}
+
 /// One run of the operator's command.
 pub struct Bootstrap {
     node_count: usize,
+    accepts_single_replica: bool,
     /// The node that was asked to form the cluster. It may have done so without responding.
     first: Option<String>,
 }
 
 impl Bootstrap {
-    /// For a cluster of at least this many nodes. With fewer than three, the catalogue starts with one replica.
+    /// For a cluster of at least this many nodes.
     pub fn new(node_count: usize) -> Bootstrap {
-        Bootstrap { node_count, first: None }
+        Bootstrap { node_count, accepts_single_replica: false, first: None }
+    }
+
+    /// Sets whether several nodes may form a cluster in fewer than three zones.
+    #[must_use]
+    pub fn with_single_replica(self, accepts_single_replica: bool) -> Bootstrap {
+        Bootstrap { accepts_single_replica, ..self }
     }
 
     /// Whether this run has requested a new cluster.
@@ -68,20 +96,21 @@ impl Bootstrap {
         let Some((address, first)) = nodes.first().filter(|_| nodes.len() >= self.node_count) else {
             return Err(format!("the seeds lead to only {} of {} nodes", nodes.len(), self.node_count));
         };
-        let wanted = if self.node_count < CATALOGUE_REPLICAS { 1 } else { CATALOGUE_REPLICAS };
+        if !self.accepts_single_replica {
+            check_zones(nodes.iter().map(|(_, node)| node.address.zone.as_str()))
+                .map_err(|risk| format!("{risk}; check node.zone, or accept that with --single-replica"))?;
+        }
         let mut members: Vec<NamedNode> = Vec::new();
         for (_, node) in &nodes {
-            if members.len() < wanted && members.iter().all(|member| member.address.zone != node.address.zone)
+            if members.len() < CATALOGUE_REPLICAS
+                && members.iter().all(|member| member.address.zone != node.address.zone)
             {
                 let id = NodeId(members.len() as u32 + 1);
                 members.push_mut(node.clone()).address.id = id;
             }
         }
-        if members.len() < wanted {
-            return Err(format!(
-                "replication needs three zones, but the nodes have {}; check node.zone",
-                members.len()
-            ));
+        if members.len() < CATALOGUE_REPLICAS {
+            members.truncate(1);
         }
         match self.first.get_or_insert_with(|| first.name.clone()) {
             chosen if *chosen == first.name => Ok((*address, members)),
@@ -89,5 +118,31 @@ impl Bootstrap {
                 Err(format!("{chosen} was asked to form the cluster, and is no longer among the seeds"))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_wire::message::NodeAddress;
+
+    #[test]
+    fn several_nodes_in_too_few_zones_need_consent() {
+        let members = |node_count, zones: &str, accepts_single_replica| {
+            let node = |(port_base, zone): (u16, char)| {
+                let (zone, host) = (zone.to_string(), String::new());
+                let address = NodeAddress { id: NodeId(0), zone, host, port_base, shards: 1 };
+                let node = NamedNode { name: format!("db{port_base}"), nonce: 1, address };
+                (SocketAddr::from(([127, 0, 0, 1], port_base)), node)
+            };
+            let mut bootstrap = Bootstrap::new(node_count).with_single_replica(accepts_single_replica);
+            bootstrap.plan((1..).zip(zones.chars()).map(node).collect()).map(|(_, members)| members.len())
+        };
+        for (node_count, zones) in [(2, "ab"), (3, "aab"), (1, "aa")] {
+            assert!(members(node_count, zones, false).unwrap_err().contains("--single-replica"), "{zones}");
+            assert_eq!(members(node_count, zones, true), Ok(1), "{zones}");
+        }
+        assert_eq!(members(1, "a", false), Ok(1));
+        assert_eq!([false, true].map(|accepts| members(4, "aabc", accepts)), [Ok(3), Ok(3)]);
     }
 }

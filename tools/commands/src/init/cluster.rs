@@ -184,6 +184,16 @@ impl Cluster {
         self.machines.iter().filter_map(|machine| Some((machine, machine.node?)))
     }
 
+    /// See [`evenkeel_node::check_zones`].
+    pub fn check_zones(&self) -> Result<(), String> {
+        evenkeel_node::check_zones(self.nodes().map(|(machine, _)| machine.zone.as_str()))
+    }
+
+    /// Whether the nodes are in enough zones for three replicas.
+    pub fn is_replicated(&self) -> bool {
+        self.initial_members().len() == INITIAL_MEMBERS
+    }
+
     /// The nodes that hold the catalogue when the cluster is formed: three in different zones, or one.
     fn initial_members(&self) -> Vec<u32> {
         let mut zones = HashSet::new();

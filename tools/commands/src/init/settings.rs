@@ -24,7 +24,7 @@ const ENVIRONMENT: &str = "environment";
 /// Keys that describe one machine, or the cluster's membership when that machine was added.
 const NOT_INHERITED: [(&str, &[&str]); 5] = [
     ("node", &["id", "data", "replaces"]),
-    ("cluster", &["id", "nodes", "seeds", "zone", "form", "catalogue_nodes"]),
+    ("cluster", &["id", "nodes", "seeds", "zone", "form", "single_replica", "catalogue_nodes"]),
     ("metadata", &["listen"]),
     ("canary", &["name", "endpoints"]),
     ("alarms", &["watch"]),
@@ -113,6 +113,12 @@ impl Settings {
             |file| Setting { file, name: "admin".to_owned(), value: value.clone(), source: PathBuf::new() };
         self.settings.extend(FILES.into_iter().filter(|_| is_on).map(setting));
         self
+    }
+
+    /// Lets the nodes form a cluster with a single replica.
+    pub fn accept_single_replica(&mut self) {
+        let (name, value) = ("cluster".to_owned(), json!({ "single_replica": true }));
+        self.settings.push(Setting { file: "node.toml", name, value, source: PathBuf::new() });
     }
 
     /// Whether any admin endpoint uses TLS.

@@ -4,7 +4,6 @@ use super::OPERATOR;
 use super::cluster::{Cluster, Machine};
 use evenkeel_machines::quoted;
 use evenkeel_process::config::in_url;
-use std::collections::HashSet;
 use std::path::Path;
 
 /// Where the units of the package look for their files.
@@ -38,8 +37,7 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
         cluster.id
     ));
     list.line("# ca.key can be used to impersonate any node.");
-    let zones: HashSet<&str> = cluster.nodes().map(|(machine, _)| machine.zone.as_str()).collect();
-    if zones.len() < 3 {
+    if !cluster.is_replicated() {
         list.line("# The nodes are in fewer than three zones, so there is only ONE REPLICA of all data.");
     }
     prepare(&mut list, cluster, added, &at);
@@ -166,7 +164,7 @@ fn start_nodes(list: &mut List, hosts: &[&str], data: &str) {
 /// Printed as comments, because users and names are the operator's choice.
 fn describe_applications(list: &mut List, cluster: &Cluster, at: &str) {
     list.line("\n# Applications need the access key of a user, and these settings:");
-    list.line(&format!("#   evenkeel user create app --cluster {at}/{OPERATOR}"));
+    list.line(&format!("#   evenkeel user create app --allow read,write,manage --cluster {at}/{OPERATOR}"));
     if let Some(endpoint) = cluster.endpoints().first() {
         list.line(&format!("#   export AWS_ENDPOINT_URL_DYNAMODB={endpoint}"));
     }

@@ -2,6 +2,7 @@
 
 use super::{Report, SILENT_MS, archive, copies, faulty, partitions};
 use crate::output::span;
+use crate::replication::requires_consent;
 use evenkeel_client_core::NodeState;
 use evenkeel_client_core::health::WaitCause;
 use evenkeel_console::json_view::{is_unreplicated, present};
@@ -34,6 +35,9 @@ pub fn reasons(report: &Report) -> Vec<Reason> {
     let [none, one, two, _] = state.partitions;
     if none > 0 || one + two > 0 && !is_unreplicated(state) {
         add("replication", &copies(state));
+    }
+    if let Some(risk) = report.unaccepted_risk().filter(|_| requires_consent(&report.versions)) {
+        add("replication", &risk);
     }
     if state.stand_ins > 0 {
         add("replication", &format!("log replicas replace full replicas of {}", partitions(state.stand_ins)));
@@ -87,6 +91,7 @@ mod tests {
             versions: Vec::new(),
             names: Default::default(),
             waits: Vec::new(),
+            accepts_single_replica: true,
             issuer_faults: Vec::new(),
             state,
             problems,
@@ -125,6 +130,31 @@ mod tests {
         let lost =
             EndangeredPartition { partition: PartitionId(9), copies: 1, voters: 1, lost: vec![NodeId(2)] };
         assert_eq!(kinds(|report| report.state.endangered.push(lost)), "quorum");
+    }
+
+    #[test]
+    fn several_nodes_in_too_few_zones_need_consent_once_the_upgrade_is_finished() {
+        use evenkeel_client_core::{NodeVersions, VersionSupport, Versions};
+        let with = |zones: &[&str], accepts_single_replica, wal_versions: [u16; 2]| {
+            kinds(|report| {
+                let others = (2..).zip(zones).map(|(id, zone)| node(id, zone, NodeStatus::Up, 7));
+                report.state.nodes.extend(others);
+                report.state.nodes.push(node(9, "z", NodeStatus::Gone, 0));
+                report.accepts_single_replica = accepts_single_replica;
+                let any = VersionSupport { lowest: 1, highest: 10, written: 10 };
+                let versions = |log| Ok(Versions { program: String::new(), requests: any, links: any, log });
+                report.versions =
+                    wal_versions.map(|log| NodeVersions { node: NodeId(1), versions: versions(log) }).into();
+            })
+        };
+        for zones in [&["a"][..], &["b"], &["a", "b"]] {
+            assert_eq!(with(zones, false, [10, 10]), "replication");
+            assert_eq!([with(zones, true, [10, 10]), with(zones, false, [9, 10])], [""; 2]);
+        }
+        assert_eq!([with(&[], false, [10, 10]), with(&["b", "c"], false, [10, 10])], [""; 2]);
+        let grown =
+            |report: &mut Report| (report.state.copies_wanted, report.state.partitions) = (3, [0, 1, 0, 6]);
+        assert_eq!(kinds(grown), "replication", "the consent does not cover a cluster with three zones");
     }
 
     #[test]
