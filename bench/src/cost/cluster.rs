@@ -11,6 +11,7 @@ use crate::servers::{HOST, Metrics, NodeSettings, Nodes, Process, tls};
 use evenkeel_authentication::SealingKey;
 use evenkeel_http::{Endpoint, users};
 use evenkeel_local::ca::{CertificateAuthority, Owner, Validity};
+use evenkeel_model::catalogue::Permissions;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -137,7 +138,7 @@ impl Launcher {
     fn start_secure_router(&mut self, table: &Preloaded) -> Result<(Server, Endpoint), BenchError> {
         let sealing = SealingKey::create(&self.nodes.path("users.key")).phase(PHASE)?;
         let key = with_client(&table.config, async |client| {
-            users::get_or_add_key(client, &sealing, "bench", None).await.phase(PHASE)
+            users::get_or_add_key(client, &sealing, "bench", Permissions::All).await.phase(PHASE)
         })?;
         let ca = CertificateAuthority::create(Validity::Always).phase(PHASE)?;
         let identity = ca.issue(&Owner::Front(vec![HOST.to_string()]), Validity::Always).phase(PHASE)?;

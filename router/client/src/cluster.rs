@@ -25,7 +25,7 @@ use std::sync::Arc;
 pub struct UserSettings {
     /// Creates the user with this access key. If `None`, the user must exist.
     pub create: Option<NewAccessKey>,
-    /// The user's permissions.
+    /// The user's permissions. A user that is created without them may do nothing.
     pub rights: Option<Permissions>,
     /// SHA-256 of the password for admin endpoints.
     pub pass: Option<PasswordHash>,

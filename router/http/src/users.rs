@@ -53,12 +53,12 @@ pub async fn create_with(
     Ok(key)
 }
 
-/// Returns a user's newest access key. A missing user is created with these permissions, or with all.
+/// Returns a user's newest access key. A missing user is created with these permissions.
 pub async fn get_or_add_key(
     client: &Client,
     sealing: &SealingKey,
     user: &str,
-    rights: Option<Permissions>,
+    rights: Permissions,
 ) -> Result<AccessKey, UserKeyError> {
     let known = client.users().await?.into_iter().find(|known| known.name == user);
     if let Some(row) = known.as_ref().and_then(|known| known.keys.first()) {
@@ -66,8 +66,5 @@ pub async fn get_or_add_key(
         let secret = opened.map_err(|source| UserKeyError::Secret { user: user.to_owned(), source })?;
         return Ok(AccessKey { id: row.id.clone(), secret });
     }
-    Ok(match rights {
-        Some(rights) => create_with(client, sealing, user, rights).await?,
-        None => add_user_key(client, sealing, user, UserAction::Create).await?,
-    })
+    Ok(create_with(client, sealing, user, rights).await?)
 }

@@ -166,6 +166,27 @@ def a_setting_can_still_refer_to_a_variable() -> None:
     equal(variables(pods(release)["node"])["EVENKEEL__ARCHIVE__OPTIONS"]["value"], "region=eu,token=$(TOKEN)")
 
 
+def users_and_roles_that_left_the_values_are_pruned() -> None:
+    def commands(usage: str, **values: object) -> list[str]:
+        """The user and role commands of the rollout Job, with an image whose help has this text."""
+        script = pods(render(**values))["rollout"]["spec"]["containers"][0]["command"][2]
+        stubs = f'cat() {{ :; }}; evenkeel() {{ case $* in *--help) echo {usage} ;; *) echo "$@" ;; esac; }}\n'
+        with tempfile.TemporaryDirectory() as name:
+            output = run("env --chdir", name, "CLUSTER_ID=1", "sh", "-eu", stdin=stubs + script)
+        return [re.split(" --allow| --issuer", line)[0] for line in re.findall("^(?:user|role) .*", output, re.MULTILINE)]
+
+    values = {
+        "users": {"ann": {"secret": "key", "allow": "read"}},
+        "roles": {"shop": {"subjects": ["api"], "issuer": "https://oidc.test"}},
+    }
+    owner = "--owner=helm/db"
+    pruned = [f"user prune {owner} --keep ann", f"role prune {owner} --keep shop"]
+    equal(commands("prune", **values), [*pruned, f"user apply ann {owner}", f"role put shop {owner}"])
+    equal(commands("prune"), [f"user prune {owner}", f"role prune {owner}"])
+    equal(commands("apply", **values), ["user apply ann", "role put shop"])
+    equal(commands("prune", restore={"from": "a" * 32}, archive={"url": "s3://b/p"}), [])
+
+
 def the_released_defaults_give_the_released_configuration() -> None:
     """`helm upgrade --reuse-values` replaces the chart's defaults with those of the release."""
     with tempfile.TemporaryDirectory() as name:
@@ -187,6 +208,7 @@ CHECKS = [
     only_users_of_the_archive_have_its_account,
     credentials_are_only_in_secrets,
     a_setting_can_still_refer_to_a_variable,
+    users_and_roles_that_left_the_values_are_pruned,
     the_released_defaults_give_the_released_configuration,
 ]
 

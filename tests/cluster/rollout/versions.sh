@@ -89,7 +89,7 @@ version deaf evenkeel-node "Environment=EVENKEEL__CLUSTER__ID=$(printf 'f%.0s' {
 version narrow evenkeel-router Environment=EVENKEEL__HTTP__CONNECTIONS_MAX=1
 
 PACKAGE=$PWD/now.deb make_cluster db1=a db2=b db3=c db4=a db5=b
-evenkeel user create captain --output json >captain.json
+evenkeel user create captain --allow all --output json >captain.json
 evenkeel table create voyages --partition-key ship --sort-key leg:N
 awk '/^cat > sail.py/ { inside = 1; next } /^END$/ { inside = 0 } inside' "$here/../../../docs/operations.md" >sail.py
 # Name servers give the addresses of a name in any order, so that applications come to all routers. A file of hosts has one

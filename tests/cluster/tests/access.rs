@@ -224,7 +224,7 @@ async fn a_transaction_belongs_to_its_user() {
     create_table(&admin, "orders").await;
     admin.transaction().delete("orders", "b").named(1).await.unwrap();
     let connect = async |user| {
-        dev.json_of(&["user", "create", user]);
+        dev.json_of(&["user", "create", user, "--allow", "all"]);
         Peer::connect(&issue(&dev, Some(user)).await).await
     };
     let (ann, bob) = (connect("ann").await, connect("bob").await);

@@ -27,7 +27,7 @@ async fn event(dev: &Dev, filter: &str) {
 #[tokio::test]
 async fn actions_denials_and_selected_data_access_are_recorded_through_both_apis() {
     let dev = &Dev::temporary(&["--authentication", "enforce"]);
-    let ann = access_key(&dev.json_of(&words("user create ann")));
+    let ann = access_key(&dev.json_of(&words("user create ann --allow all")));
     let bob = access_key(&dev.json_of(&words("user create bob --allow read:others")));
     let call = async |key, operation, body: Value| {
         signed(&mut dev.http().await, key, None, operation, &body, now_s()).await

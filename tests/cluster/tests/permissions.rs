@@ -60,7 +60,7 @@ async fn users_are_limited_to_their_permissions() {
     let data = directory.path();
     let dev = Dev::start_with(data, &["--authentication", "enforce"]);
     let http = &mut dev.http().await;
-    let owner = access_key(&dev.json_of(&["user", "create", "owner"]));
+    let owner = access_key(&dev.json_of(&["user", "create", "owner", "--allow", "all"]));
     let list = json!({});
     until(http, &owner, ("ListTables", &list), None).await;
     for table in ["orders", "others", "others2"] {
@@ -170,4 +170,63 @@ async fn imports_and_exports_need_a_bucket_permission_and_never_reach_the_archiv
         "{report}"
     );
     assert!(shown.contains("  read    all tables\n  write   orders\n"), "{shown}");
+}
+
+#[test]
+fn only_the_users_and_roles_that_their_owner_no_longer_declares_are_pruned() {
+    let (dev, files) = (Dev::temporary(&["--nodes", "1", "--cores-per-node", "1"]), data_directory());
+    let run = |line: &str| dev.json_of(&Vec::from_iter(line.split_whitespace()));
+    let names = |kind: &str, field: &str| {
+        let rows = run(&format!("{kind} list"));
+        let names = rows.as_array().expect("a list").iter().filter_map(|row| row[field].as_str());
+        Vec::from_iter(names.filter(|name| *name != "dev")).join(" ")
+    };
+    let declare = |name: &str, owner: &str| {
+        let key = files.path().join(name);
+        std::fs::write(&key, name.repeat(16)).expect("it is ours");
+        let key = key.display();
+        run(&format!(
+            "user apply {name} --access-key-id-file {key} --secret-access-key-file {key} --allow read {owner}"
+        ));
+        run(&format!("role put {name} --issuer https://oidc.test --audience a --subject s {owner}"));
+    };
+    // Bob is from a release that recorded no owner. Changing him by hand does not take him from his owner.
+    for (name, owner) in [
+        ("ann", "--owner x"),
+        ("bob", ""),
+        ("bob", "--owner x"),
+        ("bob", ""),
+        ("cid", "--owner y"),
+        ("dan", "--owner x"),
+    ] {
+        declare(name, owner);
+    }
+    run("user delete dan");
+    run("role delete dan");
+    declare("dan", "");
+    for (keep, left) in [("--keep ann", "ann cid dan"), ("", "cid dan")] {
+        run(&format!("user prune --owner x {keep}"));
+        run(&format!("role prune --owner x {keep}"));
+        assert_eq!([names("user", "UserName"), names("role", "RoleName")], [left; 2]);
+    }
+}
+
+#[tokio::test]
+async fn a_password_ends_when_its_declaration_does() {
+    use evenkeel_client_core::{Client, ClientConfig};
+    let (dev, files) = (Dev::temporary(&["--nodes", "1", "--cores-per-node", "1"]), data_directory());
+    let client = Client::connect(ClientConfig::from_file(&dev.client_file()).unwrap()).await.unwrap();
+    let file = files.path().join("secret");
+    std::fs::write(&file, "0123456789abcdef").unwrap();
+    let file = file.to_str().unwrap();
+    let apply = async |more: &[&str]| {
+        let key = ["--access-key-id-file", file, "--secret-access-key-file", file];
+        dev.json_of(&[&["user", "apply", "ann", "--allow", "read", "--owner", "x"], &key[..], more].concat());
+        client.users().await.unwrap().into_iter().find(|user| user.name == "ann").unwrap().pass
+    };
+    let declared = apply(&["--password-file", file]).await;
+    assert!(declared.is_some() && apply(&[]).await != declared);
+    let generated = dev.json_of(&["user", "password", "ann"]);
+    let generated = evenkeel_authentication::hash_password(generated[0]["Pass"].as_str().unwrap());
+    assert_eq!(apply(&[]).await, Some(generated), "the owner did not declare this one");
 }

@@ -71,7 +71,7 @@ struct LostCluster {
 async fn lose_cluster(data: &Path, url: &str, new: &Dev) -> LostCluster {
     let dev = Dev::start(data);
     let http = &mut dev.http().await;
-    dev.json_of(&["user", "create", "ann"]);
+    dev.json_of(&["user", "create", "ann", "--allow", "all"]);
     for table in ["idle", PAIR[0], PAIR[1]] {
         http.create_table(table, &[("id", "S")]).await;
         let on = json!({ "PointInTimeRecoveryEnabled": true });

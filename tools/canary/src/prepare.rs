@@ -38,7 +38,7 @@ impl Canary {
         if let Some(sealing) = &self.sealing {
             let words = ["read", "write"].map(|right| format!("{right}:{CANARY_TABLE}"));
             let rights = Permissions::parse(words.iter().map(String::as_str))?;
-            self.routers.sign(&get_or_add_key(&client, sealing, USER, Some(rights)).await?)?;
+            self.routers.sign(&get_or_add_key(&client, sealing, USER, rights).await?)?;
         }
         Ok(())
     }

@@ -73,6 +73,7 @@ fn a_wrong_call_exits_2_and_a_failure_exits_1_both_with_the_reason_on_standard_e
         (&["config", "check", "/nowhere/node.toml"], 1, "/nowhere/node.toml"),
         (&["config", "check"], 2, "FILE"),
         (&["init", "db1:7101"], 2, "without a port"),
+        (&["user", "create", "ann"], 2, "--allow"),
         (&["table", "create", "orders"], 2, "--partition-key"),
         (&["table", "create", "orders", "--partition-key", "id:X"], 2, "not one of S, N and B"),
         (&["table", "create", "orders", "--partition-key", "id", "--read-units", "5"], 2, "--write-units"),

@@ -27,6 +27,7 @@ use evenkeel_local::{
     EphemeralDirectory, LocalCluster, LocalConfig, LocalError, Protections, REGION_DEFAULT,
     memory_mib_default,
 };
+use evenkeel_model::catalogue::Permissions;
 use evenkeel_process::MetricsRenderer;
 use evenkeel_router::config::AuthenticationMode;
 use evenkeel_router::injection::{InjectionRule, Injector};
@@ -402,7 +403,7 @@ async fn first_user(cluster: &LocalCluster) -> Result<AccessKey, CommandError> {
     let client =
         Client::connect(ClientConfig::from_file(&cluster.client_file())?).await.context(USER_CONTEXT)?;
     let key = async || {
-        get_or_add_key(&client, &sealing, USER, None).await.map_err(|error| match error {
+        get_or_add_key(&client, &sealing, USER, Permissions::All).await.map_err(|error| match error {
             UserKeyError::Cluster(error) => error.into(),
             UserKeyError::Secret { source, .. } => failure!(
                 "cannot decrypt the secret of user dev: {source}; restore users.key, or choose another \

@@ -4,6 +4,7 @@ use crate::cluster::ClusterArguments;
 use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, eprint, print, print_json};
 use crate::policy::{FileArgument, Outcome, connected, warn};
+use crate::user::owner::PruneArguments;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use evenkeel_authentication::AccessKey;
@@ -36,6 +37,13 @@ enum RoleCommand {
     List(ClusterArguments),
     /// Delete a role, and end its sessions.
     Delete(Target),
+    /// Delete the roles that `role put --owner` has declared, except those to keep. Other roles are left alone.
+    Prune {
+        #[command(flatten)]
+        selection: PruneArguments,
+        #[command(flatten)]
+        cluster: ClusterArguments,
+    },
 }
 
 #[derive(Args)]
@@ -75,6 +83,9 @@ struct Definition {
     /// The longest session, in minutes.
     #[arg(long, value_name = "N", default_value_t = 60, value_parser = clap::value_parser!(u32).range(15..=720))]
     max_minutes: u32,
+    /// Who declares the role, for `role prune` [default: as before].
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    owner: Option<String>,
 }
 
 fn row_name(name: &str) -> Result<String, &'static str> {
@@ -104,6 +115,9 @@ pub fn run(arguments: &RoleArguments) -> Result<(), CommandError> {
             client.change_security(&target.row, None, None).await?;
             target.report(&role, "deleted ")
         }),
+        RoleCommand::Prune { selection, cluster } => {
+            connected(cluster, async |client, _| prune(client, selection, cluster.output).await)
+        }
     }
 }
 
@@ -112,6 +126,7 @@ async fn put(client: &Client, target: &Target, mut role: Role) -> Outcome {
     loop {
         let row = client.security_row(&target.row).await?;
         let present = row.as_ref().and_then(Role::from_row);
+        role.owner = role.owner.take().or_else(|| present.as_ref()?.owner.clone());
         role.id =
             present.map_or_else(|| format!("AROA{}", &AccessKey::generate().id[4..]), |present| present.id);
         let revision = Some(row.map_or(0, |row| row.revision));
@@ -119,6 +134,27 @@ async fn put(client: &Client, target: &Target, mut role: Role) -> Outcome {
             return target.report(&role, "");
         }
     }
+}
+
+async fn prune(client: &Client, selection: &PruneArguments, output: Output) -> Outcome {
+    let rows = client.security_rows_with_prefix(ROLE_PREFIX).await?;
+    let (mut deleted, mut unowned) = (Vec::new(), Vec::new());
+    for (row, role) in rows.iter().filter_map(|row| Some((&row.name, Role::from_row(row)?))) {
+        let name = &row[ROLE_PREFIX.len()..];
+        if selection.covers(name, role.owner.as_deref()) {
+            client.change_security(row, None, None).await?;
+            deleted.push((row, role));
+        } else if role.owner.is_none() {
+            unowned.push(name);
+        }
+    }
+    selection.report_unowned("roles", unowned.into_iter());
+    Ok(match output {
+        Output::Json => print_json(&deleted.iter().map(|(row, role)| describe(row, role)).collect()),
+        Output::Table => {
+            print(&String::from_iter(deleted.iter().map(|(row, _)| format!("deleted {ARN_PREFIX}{row}\n"))))
+        }
+    }?)
 }
 
 async fn list(client: &Client, output: Output) -> Outcome {
@@ -147,6 +183,7 @@ fn describe(row: &str, role: &Role) -> Value {
         "Policies": Value::from_iter(role.policies.iter().map(document)),
         "TagsFromClaims": role.tag_claims,
         "MaxSessionDuration": role.session_seconds_max,
+        "Owner": role.owner,
     })
 }
 
@@ -188,6 +225,7 @@ impl Definition {
             policies: self.policy.iter().map(policy).collect::<Outcome<_>>()?,
             tag_claims: self.tag_from_claim.iter().cloned().collect(),
             session_seconds_max: self.max_minutes * 60,
+            owner: self.owner.clone(),
         })
     }
 

@@ -4,6 +4,7 @@
 //! stored in plaintext.
 
 mod apply;
+pub mod owner;
 pub mod permissions;
 
 use crate::cluster::client_file;
@@ -50,14 +51,17 @@ enum UserCommand {
     Create {
         /// User name: 1 to 64 characters from a-z, A-Z, 0-9 and +=,.@_-
         name: String,
-        /// Permissions, as for `user allow`. Each names its own table: `read:orders,write:orders` [default: all].
-        #[arg(long, value_name = "PERMISSION[:TABLE]", value_delimiter = ',', value_parser = right)]
+        /// Permissions, as for `user allow`. Each names its own table: `read:orders,write:orders`. `all` grants
+        /// everything, and `nothing` leaves access to policies.
+        #[arg(long, required = true, value_name = "PERMISSION[:TABLE]", value_delimiter = ',', value_parser = right)]
         allow: Vec<String>,
     },
     /// Create or update a user with an access key from files, such as those of a Kubernetes Secret.
     ///
     /// It changes only what differs, and revokes the user's other access keys.
     Apply(apply::Declaration),
+    /// Delete the users that `user apply --owner` has declared, except those to keep. Other users are left alone.
+    Prune(owner::PruneArguments),
     /// Replace a user's permissions.
     ///
     /// `read` allows reading items; `write` putting, updating and deleting items; `manage` creating, updating and
@@ -166,9 +170,6 @@ async fn report_change(arguments: &UserArguments, client: &Client) {
 async fn execute(arguments: &UserArguments, client: &Client) -> Result<Vec<Value>, CommandError> {
     let key = || sealing_key(arguments, client);
     match &arguments.command {
-        UserCommand::Create { name, allow } if allow.is_empty() => {
-            change(client, &key().await?, name, UserAction::Create).await
-        }
         UserCommand::Create { name, allow } => {
             let created = create_with(client, &key().await?, name, parse(allow)?).await?;
             Ok(vec![key_json(name, &created)])
@@ -180,6 +181,7 @@ async fn execute(arguments: &UserArguments, client: &Client) -> Result<Vec<Value
             Ok(allowed)
         }
         UserCommand::Apply(declared) => Ok(vec![apply::run(client, &key().await?, declared).await?]),
+        UserCommand::Prune(arguments) => owner::prune(client, arguments).await,
         UserCommand::Pass { name } => {
             let pass = new_password();
             let settings = UserSettings { pass: Some(hash_password(&pass)), ..UserSettings::default() };

@@ -125,7 +125,7 @@ async fn access_key(client: &Client, file: &ClientFile) -> Result<Option<AccessK
     let own = ["read", "write"].map(|right| format!("{right}:{GAMEDAY_TABLE}"));
     let rights = Permissions::parse(own.iter().map(String::as_str)).map_err(to_text)?;
     let sealing = SealingKey::read(key_file).map_err(to_text)?;
-    let key = get_or_add_key(client, &sealing, USER, Some(rights)).await;
+    let key = get_or_add_key(client, &sealing, USER, rights).await;
     key.map(Some).map_err(to_text)
 }
 

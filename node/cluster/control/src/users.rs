@@ -29,7 +29,7 @@ impl UserController<'_> {
                 if present.is_some() {
                     return Err(ControlError::UserExists(name.to_owned()));
                 }
-                self.catalogue.put_user(lock.tenure, &UserRow::new(name, access_key(key, now_ms)?)).await
+                self.catalogue.put_user(lock.tenure, &new_user(name, key, now_ms)?).await
             }
             ArchivedUserAction::Rotate(key) => {
                 let mut user = present.ok_or_else(|| ControlError::UserNotFound(name.to_owned()))?;
@@ -70,7 +70,7 @@ impl UserController<'_> {
         let mut user = match (self.catalogue.user(name).await?, request.create.as_ref()) {
             (Some(_), Some(_)) => return Err(ControlError::UserExists(name.to_owned())),
             (None, None) => return Err(ControlError::UserNotFound(name.to_owned())),
-            (None, Some(key)) => UserRow::new(name, access_key(key, now_ms)?),
+            (None, Some(key)) => new_user(name, key, now_ms)?,
             (Some(user), None) => user,
         };
         if let Some(rights) = rights {
@@ -81,6 +81,11 @@ impl UserController<'_> {
         }
         self.catalogue.put_user(lock.tenure, &user).await
     }
+}
+
+/// A user may do nothing until a request says what it may do.
+fn new_user(name: &str, key: &ArchivedNewAccessKey, now_ms: u64) -> Result<UserRow, ControlError> {
+    Ok(UserRow { rights: Permissions::Only([].into()), ..UserRow::new(name, access_key(key, now_ms)?) })
 }
 
 fn user_name(wanted: &str) -> Result<&str, ControlError> {

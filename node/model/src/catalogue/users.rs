@@ -88,7 +88,7 @@ impl AccessKeyRow {
 }
 
 impl UserRow {
-    /// A user with all permissions, the default.
+    /// The row of a user with all permissions.
     pub fn new(name: &str, key: AccessKeyRow) -> UserRow {
         UserRow { name: name.to_owned(), keys: vec![key], rights: Permissions::All, pass: None }
     }

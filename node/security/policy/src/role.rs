@@ -39,6 +39,9 @@ pub struct Role {
     pub tag_claims: BTreeMap<String, String>,
     /// The longest session.
     pub session_seconds_max: u32,
+    /// Who declares it, such as a Helm release, and may therefore prune it. Earlier releases ignore this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
 }
 
 /// A role that is ready for use.

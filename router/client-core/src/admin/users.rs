@@ -39,7 +39,7 @@ pub struct KnownUser {
 pub struct UserSettings {
     /// Creates the user with this access key. If `None`, the user must exist.
     pub create: Option<NewAccessKey>,
-    /// The user's permissions.
+    /// The user's permissions. A user that is created without them may do nothing.
     pub rights: Option<Permissions>,
     /// SHA-256 of the password for admin endpoints.
     pub pass: Option<PasswordHash>,
@@ -82,6 +82,9 @@ impl Users {
 impl Client {
     /// Creates, updates or deletes a user. Routers see the change shortly afterwards.
     pub async fn change_user(&self, name: &str, action: UserAction) -> Result<(), Error> {
+        if let UserAction::Create(key) = action {
+            return self.set_user(name, UserSettings { create: Some(key), ..UserSettings::default() }).await;
+        }
         let request = message::ChangeUser { name: name.to_owned(), action };
         self.inner().call(&Control(&request), self.deadline()).await
     }
@@ -92,6 +95,8 @@ impl Client {
     /// Those of [`Client::change_user`]; [`Error::Unsupported`] if the cluster's version predates permissions.
     pub async fn set_user(&self, name: &str, settings: UserSettings) -> Result<(), Error> {
         let UserSettings { create, rights, pass } = settings;
+        // Nodes up to 0.4.0 would give a new user all permissions.
+        let rights = rights.or_else(|| create.is_some().then(|| Permissions::Only([].into())));
         let rights = rights.map(|rights| rights.words());
         let request = message::SetUser { name: name.to_owned(), create, rights, pass };
         self.inner().call(&Control(&request), self.deadline()).await

@@ -99,7 +99,7 @@ fn the_runbooks_keep_every_item() {
         "touch evenkeel.deb; mkdir archive
          evenkeel init db1=a db2=b db3=c > start.sh; sh -e start.sh
          ln -sT evenkeel-cluster/operator evenkeel-data
-         evenkeel user create captain
+         evenkeel user create captain --allow all
          evenkeel table create voyages --partition-key ship",
     );
     site.write_items();

@@ -68,7 +68,7 @@ async fn no_write_is_lost_with_any_region() {
     let (_turn, directory) = (super::take_turn(module_path!()).await, data_directory());
     let flags = ["--stretched", "--processes", "--region-delay", "30ms"];
     let (dev, regions) = regions::start(directory.path(), ["a", "b", "c"], &flags).await;
-    let key = access_key(&dev.json_of(&["user", "create", "ann"]));
+    let key = access_key(&dev.json_of(&["user", "create", "ann", "--allow", "all"]));
     regions[0].call("CreateTable", &create_table("counters", &[("pk", "S")])).await;
     regions[0].until_replicas("counters", &[]).await;
     let (history, written, is_stopped) = (History::new().into(), Default::default(), false.into());

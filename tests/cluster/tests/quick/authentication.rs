@@ -23,7 +23,7 @@ async fn enforce_mode_admits_only_known_users() {
     let data = directory.path();
     let dev = Dev::start_with(data, &["--authentication", "enforce"]);
     let http = &mut dev.http().await;
-    let first = access_key(&dev.json_of(&["user", "create", "ann"]));
+    let first = access_key(&dev.json_of(&["user", "create", "ann", "--allow", "all"]));
     assert_eq!(until(http, &first, None, StatusCode::OK).await.text(), r#"{"TableNames":[]}"#);
 
     let unsigned = http.try_call("ListTables", &serde_json::json!({})).await.unwrap();
@@ -56,7 +56,7 @@ async fn enforce_mode_admits_only_known_users() {
     refused_as(&until(http, &temporary, token, StatusCode::BAD_REQUEST).await, "UnrecognizedClientException");
 
     // A new user of the same name does not inherit the sessions.
-    dev.json_of(&["user", "create", "ann"]);
+    dev.json_of(&["user", "create", "ann", "--allow", "all"]);
     let later = dev.json_of(&["user", "session", "ann", "--minutes", "5"]);
     until(http, &access_key(&later), later[0]["SessionToken"].as_str(), StatusCode::OK).await;
     refused_as(&list_tables(http, &temporary, token, now_s()).await, "UnrecognizedClientException");
@@ -68,7 +68,7 @@ async fn enforce_mode_admits_only_known_users() {
         |logged: &str| logged.lines().find(|line| line.contains("AWS_ACCESS_KEY_ID")).map(str::to_owned);
     let bob = access_key(&{
         let dev = Dev::start(data);
-        let created = dev.json_of(&["user", "create", "bob"]);
+        let created = dev.json_of(&["user", "create", "bob", "--allow", "all"]);
         dev.kill();
         created
     });
@@ -101,19 +101,22 @@ fn user_and_key_file_errors_are_reported() {
     let directory = data_directory();
     let data = directory.path();
     let dev = Dev::start(data);
-    dev.json_of(&["user", "create", "ann"]);
+    dev.json_of(&["user", "create", "ann", "--allow", "all"]);
     let other_key = &data.join("other.key").display().to_string();
     dev.text_of(&["user", "key", other_key]);
     let cases: [(&[&str], &str); 9] = [
-        (&["create", "eve", "--key-file", other_key], "is not this cluster's"),
+        (&["create", "eve", "--allow", "all", "--key-file", other_key], "is not this cluster's"),
         (&["rotate", "ann", "--key-file", other_key], "is not this cluster's"),
         (&["session", "ann", "--key-file", other_key], "is not this cluster's"),
-        (&["create", "ann"], "user ann already exists"),
-        (&["create", "a b"], "a user name must have 1 to 64"),
+        (&["create", "ann", "--allow", "all"], "user ann already exists"),
+        (&["create", "a b", "--allow", "all"], "a user name must have 1 to 64"),
         (&["delete", "bob"], "user bob does not exist"),
         (&["rotate", "bob"], "user bob does not exist"),
         (&["session", "bob"], "user bob does not exist"),
-        (&["create", "eve", "--key-file", "/nowhere/key"], "key file /nowhere/key: No such file"),
+        (
+            &["create", "eve", "--allow", "all", "--key-file", "/nowhere/key"],
+            "key file /nowhere/key: No such file",
+        ),
     ];
     for (arguments, expected) in cases {
         let output = dev.run(&[&["user"][..], arguments].concat());

@@ -297,6 +297,14 @@ fn a_user_keeps_permissions_and_password_when_access_keys_change() {
         (vec!["A2", "A1"], vec!["read:orders".to_owned()], Some([7; 32]))
     );
 
+    set("cid", Some(key("C1")), None, None).unwrap();
+    let create = received(&ChangeUser { name: "dan".to_owned(), action: UserAction::Create(key("D1")) });
+    world.run(world.control.change_user(decode::<ChangeUser>(&create).unwrap())).unwrap();
+    for name in ["cid", "dan"] {
+        let user = UserRow::from_attributes(&world.row(&user_key(name)).unwrap()).unwrap();
+        assert_eq!(user.rights.words(), ["nothing"], "{name} was created without permissions");
+    }
+
     assert!(matches!(set("ann", Some(key("A3")), None, None), Err(ControlError::UserExists(_))));
     assert!(matches!(set("bob", None, Some("read"), None), Err(ControlError::UserNotFound(_))));
     let wrong = set("ann", None, Some("reed"), None).unwrap_err().to_string();

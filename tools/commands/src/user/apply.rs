@@ -1,10 +1,12 @@
 //! `evenkeel user apply`: makes a user match a declaration whose secrets are in files.
 
+use super::owner::Ownership;
 use super::{parse, right};
 use crate::error::{CommandError, failure};
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use evenkeel_authentication::access_key::open_secret;
-use evenkeel_authentication::{AccessKey, SealingKey, hash_password};
+use evenkeel_authentication::{AccessKey, SealingKey, hash_password, new_password};
 use evenkeel_client_core::{Client, NewAccessKey, UserAction, UserSettings};
 use evenkeel_model::catalogue::AccessKeyRow;
 use evenkeel_process::config::read_secret;
@@ -30,6 +32,9 @@ pub struct Declaration {
     /// Keep the previous access key valid, while applications switch to a new ID.
     #[arg(long)]
     keep_previous: bool,
+    /// Who declares the user, for `user prune`. A password that an owner no longer declares stops working.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    owner: Option<String>,
 }
 
 pub async fn run(
@@ -37,6 +42,23 @@ pub async fn run(
     sealing: &SealingKey,
     declared: &Declaration,
 ) -> Result<Value, CommandError> {
+    let applied = apply(client, sealing, declared).await?;
+    let Some(owner) = declared.owner.clone() else { return Ok(applied) };
+    let (name, wanted) =
+        (&declared.name, Ownership { owner, has_password: declared.password_file.is_some() });
+    let recorded = Ownership::read(client, name).await?;
+    if recorded.as_ref().is_some_and(|recorded| recorded.has_password) && !wanted.has_password {
+        // No request removes a password, so it is replaced by one that is never shown.
+        let pass = Some(hash_password(&new_password()));
+        client.set_user(name, UserSettings { pass, ..UserSettings::default() }).await?;
+    }
+    if recorded.as_ref() != Some(&wanted) {
+        wanted.write(client, name).await?;
+    }
+    Ok(applied)
+}
+
+async fn apply(client: &Client, sealing: &SealingKey, declared: &Declaration) -> Result<Value, CommandError> {
     let (name, rights) = (&declared.name, parse(&declared.allow)?);
     let key = AccessKey {
         id: read_secret(&declared.access_key_id_file)?,

@@ -132,7 +132,7 @@ restore: {from: "", args: []}
 # `evenkeel recover`, from these claims of stopped nodes. Without confirm, it only prints the plan.
 recover: {claims: [], confirm: false, args: []}
 
-# Users and roles are applied at each installation and upgrade. Removing one here does not delete it.
+# Users and roles are applied at each installation and upgrade. Removing one here deletes it, with its policies.
 #   shop: {secret: shop-key, allow: "read:orders,write:orders"}
 # The Secret has AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and optionally password.
 users: {}

@@ -94,7 +94,7 @@ pub struct ChangeUser {
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 #[warn(missing_docs)]
 pub enum UserAction {
-    /// Creates the user with this access key.
+    /// Creates the user with this access key, and no permissions.
     Create(NewAccessKey),
     /// It gets this access key; the previous one stays valid.
     Rotate(NewAccessKey),

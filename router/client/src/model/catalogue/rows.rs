@@ -151,7 +151,7 @@ pub struct UserRow {
 }
 
 impl UserRow {
-    /// A user with all permissions, the default.
+    /// The row of a user with all permissions.
     pub fn new(name: &str, key: AccessKeyRow) -> UserRow {
         internal::UserRow::new(name, key.into()).into()
     }

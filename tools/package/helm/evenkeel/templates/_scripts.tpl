@@ -118,9 +118,19 @@ evenkeel rollout --kubernetes app.kubernetes.io/name=evenkeel,app.kubernetes.io/
 echo "users and roles are not applied while restore.from or recover.claims is set"
 exit
 {{- end }}
+# Pruning comes first, which frees the access key of a renamed user.
+owner=
+case $(evenkeel user --help) in
+    *prune*)
+        owner=--owner=helm/{{ .Release.Name }}
+        evenkeel user prune $owner{{ range $name, $_ := .Values.users }} --keep {{ $name }}{{ end }}
+        evenkeel role prune $owner{{ range $name, $_ := .Values.roles }} --keep {{ $name }}{{ end }}
+        ;;
+    *) echo "an image before 0.5.0 deletes no users and roles" ;;
+esac
 {{- range $name, $user := .Values.users }}
 secret=/users/{{ $name }}
-evenkeel user apply {{ $name }} --allow {{ include "evenkeel.shellQuote" $user.allow }} \
+evenkeel user apply {{ $name }} $owner --allow {{ include "evenkeel.shellQuote" $user.allow }} \
     --access-key-id-file $secret/AWS_ACCESS_KEY_ID --secret-access-key-file $secret/AWS_SECRET_ACCESS_KEY \
     $([ ! -e $secret/password ] || echo --password-file $secret/password)
 {{- end }}
@@ -131,7 +141,7 @@ evenkeel user apply {{ $name }} --allow {{ include "evenkeel.shellQuote" $user.a
 {{- with $role.policy }}
 printf %s {{ include "evenkeel.shellQuote" (toJson .) }} >policy.json
 {{- end }}
-evenkeel role put {{ $name }} --issuer {{ include "evenkeel.shellQuote" ($role.issuer | default $.Values.oidc.kubernetes.url) }} \
+evenkeel role put {{ $name }} $owner --issuer {{ include "evenkeel.shellQuote" ($role.issuer | default $.Values.oidc.kubernetes.url) }} \
     --audience {{ include "evenkeel.shellQuote" ($role.audience | default "evenkeel") }}
     {{- range $role.subjects }} --subject {{ include "evenkeel.shellQuote" . }}{{ end }}
     {{- with $role.allow }} --allow {{ include "evenkeel.shellQuote" . }}{{ end }}
