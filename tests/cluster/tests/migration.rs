@@ -2,8 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
+use evenkeel_cluster_tests::http::{access_key, create_table};
 use evenkeel_cluster_tests::processes::{ChildGuard, signal};
-use evenkeel_cluster_tests::{Dev, HANG_TIMEOUT, Http, binary, data_directory};
+use evenkeel_cluster_tests::regions::Region;
+use evenkeel_cluster_tests::{Dev, HANG_TIMEOUT, Http, binary, data_directory, until};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -73,7 +75,7 @@ async fn a_table_moves_there_and_back_across_a_kill() {
     let there = |flags: &str| migrate(directory.path(), &old, &new, flags);
     let back = |flags: &str| migrate(directory.path(), &new, &old, flags);
     let (mut source, mut target) = (old.http().await, new.http().await);
-    let mut table = evenkeel_cluster_tests::http::create_table(TABLE, &[("id", "N")]);
+    let mut table = create_table(TABLE, &[("id", "N")]);
     table["VectorIndexes"] = json!([{
         "IndexName": "near", "VectorAttribute": {"AttributeName": "v"}, "Dimensions": 1, "DistanceFunction": "COSINE",
         "SearchSchema": [{"AttributeName": "id", "SearchSchemaElementType": "INLINE_FILTER"}],
@@ -164,6 +166,84 @@ async fn differences_and_stream_gaps_are_reported_and_repaired() {
     expect(there("--once --repair"), 1, &["unfinished cut-over"]);
     expect(there(&format!("{CUTOVER} --close-stream --repair")), 0, &["repaired 1 items"]);
     assert_eq!(items(&mut target, TABLE).await, [item(1, "a"), item(2, "a")]);
+}
+
+#[tokio::test]
+async fn the_target_gets_the_protections_of_the_source_or_the_migration_fails() {
+    let enforcing = || Dev::temporary(&["--nodes", "1", "--authentication", "enforce"]);
+    let (old, new, open, directory) = (enforcing(), enforcing(), start(), data_directory());
+    let user = |dev: &Dev, name| Region {
+        name: "us-east-1",
+        address: dev.address().to_string(),
+        data: dev.client_file(),
+        key: access_key(&dev.json_of(&["user", "create", name, "--allow", "all"])),
+    };
+    let (source, target, bob) = (user(&old, "admin"), user(&new, "admin"), user(&new, "bob"));
+    let profile = |name, side: &Region| {
+        format!(
+            "[{name}]\naws_access_key_id = {}\naws_secret_access_key = {}\n",
+            side.key.id,
+            side.key.secret.as_str()
+        )
+    };
+    let credentials = directory.path().join("credentials");
+    std::fs::write(&credentials, profile("old", &source) + &profile("new", &target)).unwrap();
+    let run = |to: &Dev, flags: &str| {
+        let mut command =
+            migrate(directory.path(), &old, to, &format!("--from-profile old --to-profile new {flags}"));
+        command.env("AWS_SHARED_CREDENTIALS_FILE", &credentials);
+        command
+    };
+    let set_account = |dev: &Dev| dev.json_of(&["policy", "enforce-arns", "--account", "111122223333"]);
+    let statement = |effect: &str, name: &str, action: &str| {
+        let principal = json!({"AWS": format!("arn:aws:iam::111122223333:user/{name}")});
+        json!({"Effect": effect, "Principal": principal, "Action": action, "Resource": "*"})
+    };
+    let put_policy = async |arn: &Value, statements: Value| {
+        let policy = json!({"Statement": statements}).to_string();
+        source.call("PutResourcePolicy", &json!({"ResourceArn": arn, "Policy": policy})).await;
+    };
+    set_account(&old);
+    // A target that the migration has not created gets them too.
+    for side in [&source, &target] {
+        side.call("CreateTable", &create_table(TABLE, &[("id", "N")])).await;
+        side.until_replicas(TABLE, &[]).await;
+    }
+    let table = json!({"TableName": TABLE});
+    source.call("PutItem", &json!({"TableName": TABLE, "Item": item(1, "secret")})).await;
+    source.call("UpdateTable", &json!({"TableName": TABLE, "DeletionProtectionEnabled": true})).await;
+    let recovery = json!({"PointInTimeRecoveryEnabled": true, "RecoveryPeriodInDays": 7});
+    source
+        .call(
+            "UpdateContinuousBackups",
+            &json!({"TableName": TABLE, "PointInTimeRecoverySpecification": recovery}),
+        )
+        .await;
+    old.text_of(&["table", "stream", TABLE, "new-image"]);
+    let described = source.describe(TABLE).await;
+    let (deny, allow) =
+        (statement("Deny", "bob", "dynamodb:Scan"), statement("Allow", "ann", "dynamodb:Scan"));
+    put_policy(&described["TableArn"], json!([deny, allow])).await;
+    put_policy(&described["LatestStreamArn"], statement("Deny", "bob", "dynamodb:DescribeStream")).await;
+
+    expect(run(&open, CUTOVER), 1, &["does not enforce authentication", "--without policy"]);
+    expect(run(&new, CUTOVER), 1, &["enforce-arns --account", "--without policy"]);
+    assert_eq!(bob.call("Scan", &table).await["Count"], 0, "no item comes before the policy");
+    set_account(&new);
+    expect(run(&new, "--once"), 0, &["copy the resource policy"]);
+    bob.rejects("Scan", &table, "explicit deny").await;
+
+    put_policy(&described["TableArn"], json!([deny, statement("Deny", "bob", "dynamodb:PutItem")])).await;
+    expect(run(&new, CUTOVER), 1, &["never replaced"]);
+    expect(run(&new, "--dry-run --without policy"), 0, &["resume"]);
+    put_policy(&described["TableArn"], json!([deny, allow])).await;
+    expect(run(&new, CUTOVER), 0, &["cut over: point"]);
+    let described = target.describe(TABLE).await;
+    assert_eq!(described["DeletionProtectionEnabled"], true);
+    let stream = json!({"StreamArn": described["LatestStreamArn"]});
+    until!(bob.send("DescribeStream", &stream).await.text().contains("explicit deny"));
+    let backups = &target.call("DescribeContinuousBackups", &table).await["ContinuousBackupsDescription"];
+    assert_eq!(backups["PointInTimeRecoveryDescription"]["RecoveryPeriodInDays"], 7);
 }
 
 /// Responds to one event with `status`, and returns the new image of its first record.

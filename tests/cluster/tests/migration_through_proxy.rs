@@ -137,7 +137,11 @@ async fn all_tables_are_cut_over_together_whatever_settings_are_rejected() {
     expect(sides.back(CUTOVER), 1, &["ResourceInUseException"]);
     sides.proxy.behaviour().busy_table = None;
     sides.write(1, 5).await;
-    expect(sides.back(CUTOVER), 0, &["orders: resume", "TTL is NOT enabled on the target"]);
+    expect(
+        sides.back(CUTOVER),
+        1,
+        &["orders: resume", "orders: ttl is not copied", "The tables are cut over"],
+    );
     sides.assert_equal().await;
 
     sides.proxy.behaviour().ttl_changed.clear();

@@ -19,6 +19,7 @@ use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+const JSON_TYPE: &str = "application/x-amz-json-1.0";
 const TIMEOUT: Duration = Duration::from_secs(30);
 const STREAM_OPERATIONS: [&str; 4] = ["ListStreams", "DescribeStream", "GetShardIterator", "GetRecords"];
 /// Retries of optional requests, and of those to an endpoint that has never responded.
@@ -95,8 +96,32 @@ impl Api {
     }
 
     /// Like [`Api::call`], but gives up after a few seconds.
+    pub async fn call_setting(&self, operation: &'static str, request: Value) -> Result<Value> {
+        self.retry(operation, &request, RETRIES_OF_SETTINGS).await.map(|Json(response)| response)
+    }
+
+    /// Like [`Api::call_setting`], without the response.
     pub async fn change_setting(&self, operation: &'static str, request: Value) -> Result {
-        self.retry::<Json>(operation, &request, RETRIES_OF_SETTINGS).await.map(drop)
+        self.call_setting(operation, request).await.map(drop)
+    }
+
+    /// Whether it lists its tables without a signature, and so applies no policies.
+    pub async fn serves_unsigned(&self) -> Result<bool> {
+        const OPERATION: &str = "ListTables";
+        let (url, client) = &self.dynamodb;
+        if transport::is_aws(url) {
+            return Ok(false);
+        }
+        let request = client
+            .post(url.clone())
+            .header(CONTENT_TYPE, JSON_TYPE)
+            .header("x-amz-target", format!("DynamoDB_20120810.{OPERATION}"));
+        let lost = |error| self.error(OPERATION, "no response", &transport::reason(error), true);
+        let status = request.body(r#"{"Limit":1}"#).send().await.map_err(lost)?.status();
+        if status.is_server_error() {
+            return Err(self.error(OPERATION, status.as_str(), "repeat the command", true));
+        }
+        Ok(status.is_success())
     }
 
     async fn retry<T: DeserializeOwned>(
@@ -167,7 +192,7 @@ impl Api {
         let ((url, client), service) = self.service(operation);
         let request = http::Request::post(url.path())
             .header(HOST, url.authority())
-            .header(CONTENT_TYPE, "application/x-amz-json-1.0")
+            .header(CONTENT_TYPE, JSON_TYPE)
             .header("x-amz-target", format!("{service}_20120810.{operation}"))
             .body(());
         let invalid = |error| Error::Precondition(format!("invalid endpoint {url}: {error}"));

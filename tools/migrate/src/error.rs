@@ -24,6 +24,22 @@ pub enum Error {
     /// The arguments or tables do not permit the command. The text says what to do.
     #[error("{0}")]
     Precondition(String),
+    /// A protection of the source did not reach the target.
+    #[error(
+        "{table}: {setting} is not copied: {reason}. To go on without copying it, add --without {setting}"
+    )]
+    NotCopied {
+        table: String,
+        /// As `--without` names it.
+        setting: String,
+        reason: String,
+    },
+    /// The cut-over is committed, but these settings did not reach the target.
+    #[error(
+        "{0}\nThe tables are cut over, so do not resume writes on the source. Repeat this command to copy the rest; \
+         DynamoDB allows one TTL change per hour"
+    )]
+    Incomplete(String),
     /// The stream no longer has all unread changes.
     #[error("changes may be missing: {0}")]
     Gap(String),

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | check | `plan` | nothing changes until all tables pass |
 //! | spool | `setup`, `replay` | stream positions are durable before the scan starts |
+//! | protect | `protections` | the source's policy and encryption apply before the first item arrives |
 //! | copy | `job` | scans are consistent, and advance after the target's acknowledgement |
 //! | replay | `replay` | starts after the copy, with one write in flight per key |
 //! | verify | `verify` | both sides are scanned |
@@ -19,7 +20,9 @@ mod drain;
 mod item;
 mod job;
 mod plan;
+mod policy;
 mod progress;
+mod protections;
 mod replay;
 mod settings;
 mod setup;

@@ -2,6 +2,7 @@
 
 use crate::api::transport::parse_endpoint;
 use crate::checkpoints::TABLE_DEFAULT;
+use clap::ValueEnum;
 use reqwest::Url;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -27,6 +28,9 @@ pub struct MigrateArguments {
     pub(super) goal: Goal,
     #[command(flatten)]
     pub(super) cutover: Cutover,
+    /// Do not copy this setting; may be repeated. Otherwise the migration fails if the target cannot have it.
+    #[arg(long, value_name = "SETTING", value_delimiter = ',')]
+    without: Vec<Setting>,
     /// Correct the differences that verification finds, by writing to the target.
     #[arg(long)]
     pub(super) repair: bool,
@@ -70,6 +74,39 @@ pub struct MigrateArguments {
     /// CA certificates of the target, with the same default.
     #[arg(long, value_name = "FILE", help_heading = CREDENTIALS)]
     pub(super) to_ca: Option<PathBuf>,
+}
+
+impl MigrateArguments {
+    pub(super) fn copies(&self, setting: Setting) -> bool {
+        !self.without.contains(&setting)
+    }
+
+    pub(super) fn left_out(&self) -> impl Iterator<Item = String> {
+        self.without.iter().map(|setting| format!("{} (--without)", setting.name()))
+    }
+}
+
+/// A setting of the source that the target must get.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Setting {
+    /// The resource policies of the table and its stream.
+    Policy,
+    /// Time to live.
+    Ttl,
+    /// Point-in-time recovery.
+    Recovery,
+    /// Deletion protection.
+    DeletionProtection,
+    /// Encryption with a KMS key.
+    Encryption,
+    /// The billing mode and throughput limits.
+    Throughput,
+}
+
+impl Setting {
+    pub fn name(self) -> String {
+        self.to_possible_value().expect("none is skipped").get_name().to_owned()
+    }
 }
 
 #[derive(clap::Args)]

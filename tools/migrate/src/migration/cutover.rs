@@ -1,10 +1,13 @@
 //! Hands drained tables over. One write commits all of them, since transactions may span them.
 //!
-//! What the way back needs comes before that write. TTL and throughput follow it, and cannot fail the cut-over.
+//! Protections, and what the way back needs, come before that write. TTL and throughput follow it: their failure fails the
+//! command, but cannot undo the cut-over.
 
+use super::arguments::Setting;
 use super::context::Context;
 use super::job::Job;
 use super::plan::Plan;
+use super::protections::{Protections, copy_stream_policy, not_copied};
 use super::settings::{enable_stream, set_ttl};
 use super::state::{Prepared, RECORD, Record, State};
 use super::verify;
@@ -31,8 +34,14 @@ pub(super) fn instructions(context: &Context<'_>) -> String {
 pub(super) async fn commit(context: &Context<'_>, jobs: &[Job<'_>]) -> Result {
     let (api, commit) = (&context.target.api, token());
     for job in jobs {
-        let view = job.state.borrow().view.clone();
+        // They may have changed during the copy.
+        let protections =
+            Protections::read(context, &context.source.api.table(&job.source.name).await?).await?;
+        protections.restrict(api).await?;
+        protections.preserve(api).await?;
+        let State { view, stream: source_stream, .. } = job.state.borrow().clone();
         let stream = enable_stream(api, &job.target.name, &view).await?;
+        copy_stream_policy(context, &job.source.name, [&source_stream, &stream]).await?;
         let prepared =
             Prepared { commit, stream: stream_label(&stream).to_owned(), source: job.checksum.take() };
         let record = Record { prepared: Some(prepared), ..job.record.clone() };
@@ -41,7 +50,7 @@ pub(super) async fn commit(context: &Context<'_>, jobs: &[Job<'_>]) -> Result {
     }
     join_all(jobs.iter().map(|job| job.claim.lease.valid())).await;
     Record::commit(context.checkpoints(&context.target, ""), commit).await?;
-    move_settings(context, jobs.iter().map(|job| &job.claim.plan)).await;
+    move_settings(context, jobs.iter().map(|job| &job.claim.plan)).await?;
     context.progress.print(&format!("cut over: point the applications and stream consumers at {}", api.name));
     context
         .progress
@@ -73,33 +82,33 @@ pub(super) async fn repeat(context: &Context<'_>, plans: &[Plan]) -> Result {
             changed.join(", ")
         )));
     }
-    move_settings(context, plans.iter()).await;
-    Ok(())
+    move_settings(context, plans.iter()).await
 }
 
 /// A table's local state stays until all its settings have moved, so that the next run retries them.
-async fn move_settings(context: &Context<'_>, plans: impl Iterator<Item = &Plan>) {
-    let mut outcomes = Vec::new();
+async fn move_settings(context: &Context<'_>, plans: impl Iterator<Item = &Plan>) -> Result {
+    let (mut outcomes, mut failures) = (Vec::new(), Vec::new());
     for plan in plans {
-        let (name, directory) = (&plan.name, plan.record.directory(&context.arguments.state));
-        let Ok(Some(state)) = State::load(&directory) else { continue };
-        let (source, target, mut is_complete) = (&context.source.api, &context.target.api, true);
-        if let Some(attribute) = &state.ttl {
-            is_complete &=
-                apply(name, "TTL is NOT enabled on the target", set_ttl(target, name, attribute, true)).await;
-            is_complete &=
-                apply(name, "TTL is still enabled on the source", set_ttl(source, name, attribute, false))
-                    .await;
-            if is_complete {
-                context.progress.print(&format!("{name}: moved TTL from the source to the target"));
+        let directory = plan.record.directory(&context.arguments.state);
+        let (state, before) = (State::load(&directory)?, failures.len());
+        // Without the state, as on another machine, the source shows whether its TTL has moved.
+        let unmoved = plan.settings.ttl.as_ref().filter(|_| context.arguments.cutover.cutover);
+        let ttl = state.as_ref().map_or(unmoved, |state| state.ttl.as_ref());
+        let mut is_complete = true;
+        if let Some(attribute) = ttl.filter(|_| context.arguments.copies(Setting::Ttl)) {
+            match move_ttl(context, &plan.name, attribute).await {
+                Ok(is_moved) => is_complete = is_moved,
+                Err(error) => failures.push(error.to_string()),
             }
         }
-        if plan.record.created {
-            is_complete &=
-                apply(name, "the target has no throughput limit", plan.settings.apply_throughput(target))
-                    .await;
+        let Some(state) = state else { continue };
+        if plan.record.created && context.arguments.copies(Setting::Throughput) {
+            let applied = in_time(plan.settings.apply_throughput(&context.target.api)).await;
+            failures.extend(
+                applied.err().map(|error| not_copied(&plan.name, Setting::Throughput)(error).to_string()),
+            );
         }
-        outcomes.push((directory, (!is_complete).then_some(state)));
+        outcomes.push((directory, (!is_complete || failures.len() > before).then_some(state)));
     }
     for (directory, remaining) in outcomes {
         let result = match remaining {
@@ -110,15 +119,23 @@ async fn move_settings(context: &Context<'_>, plans: impl Iterator<Item = &Plan>
             tracing::warn!("{}: {error}", directory.display());
         }
     }
+    if failures.is_empty() { Ok(()) } else { Err(Error::Incomplete(failures.join("\n"))) }
 }
 
-/// Returns whether a change succeeded, and otherwise warns of the `consequence`.
-async fn apply(table: &str, consequence: &str, change: impl Future<Output = Result>) -> bool {
-    let reason = match tokio::time::timeout(SETTING_TIMEOUT, change).await {
-        Ok(Ok(())) => return true,
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "the request timed out".to_owned(),
-    };
-    tracing::warn!("{table}: {consequence}: {reason}; repeat this command in an hour, or change it yourself");
-    false
+/// Enables the target's TTL, and returns whether the source's is disabled, which only the way back needs.
+async fn move_ttl(context: &Context<'_>, name: &str, attribute: &str) -> Result<bool> {
+    in_time(set_ttl(&context.target.api, name, attribute, true))
+        .await
+        .map_err(not_copied(name, Setting::Ttl))?;
+    if let Err(error) = in_time(set_ttl(&context.source.api, name, attribute, false)).await {
+        tracing::warn!("{name}: TTL is still enabled on the source: {error}; repeat this command in an hour");
+        return Ok(false);
+    }
+    context.progress.print(&format!("{name}: moved TTL from the source to the target"));
+    Ok(true)
+}
+
+async fn in_time(change: impl Future<Output = Result>) -> Result {
+    let late = |_| Error::Precondition("the request timed out".to_owned());
+    tokio::time::timeout(SETTING_TIMEOUT, change).await.map_err(late)?
 }

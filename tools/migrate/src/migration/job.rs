@@ -124,8 +124,12 @@ impl<'a> Job<'a> {
         }
         self.phase.set(Phase::Indexing);
         let (settings, api) = (&self.claim.plan.settings, &self.context.target.api);
-        if self.record.created {
-            settings.apply_recovery(api).await;
+        match self.claim.plan.protections().preserve(api).await {
+            // Until the cut-over, the source has every item. Stopping here could let its stream expire.
+            Err(error) if !self.context.arguments.cutover.cutover => {
+                tracing::warn!("the cut-over will fail: {error}");
+            }
+            result => result?,
         }
         settings.create_indexes(api).await?;
         self.phase.set(Phase::Following);

@@ -1,6 +1,8 @@
 //! Read-only checks that decide how each table is migrated.
 
+use super::arguments::{MigrateArguments, Setting};
 use super::context::Context;
+use super::protections::Protections;
 use super::settings::{self, GLOBAL, LOCAL, Settings, VECTOR};
 use super::state::{Record, State};
 use super::table::Table;
@@ -32,6 +34,8 @@ pub struct Plan {
     pub name: String,
     pub mode: Mode,
     pub settings: Settings,
+    /// `None` once the table is cut over, since the target then has settings of its own.
+    pub protections: Option<Protections>,
     /// The target's record when the plan was made.
     pub previous: Option<Record>,
     pub record: Record,
@@ -46,11 +50,12 @@ pub(super) async fn check_all(context: &Context<'_>, names: &BTreeSet<String>) -
     for name in names {
         match Plan::new(context, name).await {
             Err(Error::Precondition(problem)) => problems.push(format!("{name}: {problem}")),
+            Err(error @ Error::NotCopied { .. }) => problems.push(error.to_string()),
             plan => plans.push(plan?),
         }
     }
     for plan in &plans {
-        context.progress.print(&plan.describe().join("\n  "));
+        context.progress.print(&plan.describe(context.arguments).join("\n  "));
     }
     if problems.is_empty() { Ok(plans) } else { Err(Error::Precondition(problems.join("\n"))) }
 }
@@ -99,6 +104,7 @@ impl Plan {
             name: name.to_owned(),
             mode: Mode::Create,
             settings,
+            protections: None,
             previous,
             record: Record {
                 id: token(),
@@ -120,6 +126,9 @@ impl Plan {
         }
         if plan.mode != Mode::Done {
             plan.check(context).await?;
+            let protections = Protections::read(context, &plan.settings.table).await?;
+            protections.check(context, target.as_ref()).await?;
+            plan.protections = Some(protections);
         }
         Ok(plan)
     }
@@ -205,12 +214,17 @@ impl Plan {
         enabled_stream(table).map_or("NEW_IMAGE", |_| text(&table["StreamSpecification"]["StreamViewType"]))
     }
 
+    /// Those of a table that is not cut over yet.
+    pub fn protections(&self) -> &Protections {
+        self.protections.as_ref().expect("a table that is cut over gets no job")
+    }
+
     /// The source's estimate.
     pub fn item_count(&self) -> u64 {
         self.settings.table["ItemCount"].as_u64().unwrap_or(0)
     }
 
-    fn describe(&self) -> Vec<String> {
+    fn describe(&self, arguments: &MigrateArguments) -> Vec<String> {
         let (name, table) = (&self.name, &self.settings.table);
         let size = evenkeel_model::text::size::size(table["TableSizeBytes"].as_u64().unwrap_or(0));
         let copy = format!("copy about {} items ({size})", self.item_count());
@@ -232,10 +246,11 @@ impl Plan {
                     .map(|index| format!("{kind} index {}", text(&index["IndexName"]))),
             );
         }
-        lines.extend(
-            self.settings.ttl.iter().map(|attribute| format!("move TTL on {attribute} at the cut-over")),
-        );
-        lines.extend(self.settings.omissions.iter().map(|what| format!("not copied: {what}")));
+        lines.extend(self.protections.iter().flat_map(Protections::describe));
+        let ttl = self.settings.ttl.iter().filter(|_| arguments.copies(Setting::Ttl));
+        lines.extend(ttl.map(|attribute| format!("move TTL on {attribute} at the cut-over")));
+        let omissions = arguments.left_out().chain(self.settings.omissions.iter().cloned());
+        lines.extend(omissions.map(|what| format!("not copied: {what}")));
         if !elements(&table["Replicas"]).is_empty() {
             lines.push(
                 "warning: before the cut-over, stop the writers in all regions and let replication finish"

@@ -1,7 +1,7 @@
 //! Reads a table's indexes and settings, and reproduces them on the target.
 
 use crate::api::{Api, elements, enabled_stream, text};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -19,7 +19,6 @@ pub struct Settings {
     pub table: Value,
     pub ttl: Option<String>,
     tags: Vec<Value>,
-    recovery: Value,
     /// What is not copied.
     pub omissions: Vec<String>,
 }
@@ -30,15 +29,13 @@ impl Settings {
         let (by_name, by_arn) = (json!({"TableName": name}), json!({"ResourceArn": table["TableArn"]}));
         let mut optional = async |operation: &'static str, request: &Value| {
             api.call_optional(operation, request.clone()).await.unwrap_or_else(|error| {
-                if !matches!(error.code(), "PolicyNotFoundException" | "UnknownOperationException") {
+                if error.code() != "UnknownOperationException" {
                     omissions
                         .push(format!("any setting behind {operation}, which failed with {}", error.code()));
                 }
                 Value::Null
             })
         };
-        let backups = optional("DescribeContinuousBackups", &by_name).await;
-        let policy = optional("GetResourcePolicy", &by_arn).await;
         let kinesis = optional("DescribeKinesisStreamingDestination", &by_name).await;
         let mut tags = Vec::new();
         if !optional("ListTagsOfResource", &by_arn).await.is_null() {
@@ -47,24 +44,19 @@ impl Settings {
         }
         let any = |list: &Value| !elements(list).is_empty();
         let features = [
-            (policy["Policy"].is_string(), "the resource policy"),
             (any(&kinesis["KinesisDataStreamDestinations"]), "Kinesis destinations"),
             (any(&table["Replicas"]), "replicas in other regions"),
-            (
-                table["SSEDescription"]["Status"] == "ENABLED",
-                "the encryption key; the target's default applies",
-            ),
             (enabled_stream(&table).is_some(), "Lambda triggers, if any; see `evenkeel stream forward`"),
         ];
         omissions.extend(features.iter().filter(|(used, _)| *used).map(|(_, what)| (*what).to_owned()));
-        let recovery = backups["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"].clone();
-        Ok(Settings { ttl: ttl(api, name).await?, table, tags, recovery, omissions })
+        Ok(Settings { ttl: ttl(api, name).await?, table, tags, omissions })
     }
 
     /// CreateTable without what would slow or reject the copy: global indexes and throughput limits.
-    pub fn create_request(&self) -> Value {
+    pub fn create_request(&self, blocks_deletion: bool) -> Value {
         let (table, local) = (&self.table, elements(&self.table[LOCAL]));
-        let mut request = pick(table, &["TableName", "KeySchema", "DeletionProtectionEnabled"]);
+        let mut request = pick(table, &["TableName", "KeySchema"]);
+        request["DeletionProtectionEnabled"] = blocks_deletion.into();
         request["AttributeDefinitions"] = definitions(table, local.iter().chain([table]));
         request["BillingMode"] = "PAY_PER_REQUEST".into();
         if !local.is_empty() {
@@ -103,19 +95,6 @@ impl Settings {
             (None, None) => return Ok(()),
         }
         api.change_setting("UpdateTable", request).await
-    }
-
-    /// Enables point-in-time recovery if the source has it. Idempotent.
-    pub async fn apply_recovery(&self, api: &Api) {
-        let name = text(&self.table["TableName"]);
-        if self.recovery["PointInTimeRecoveryStatus"] == "ENABLED" {
-            let mut recovery = pick(&self.recovery, &["RecoveryPeriodInDays"]);
-            recovery["PointInTimeRecoveryEnabled"] = true.into();
-            let request = json!({"TableName": name, "PointInTimeRecoverySpecification": recovery});
-            if let Err(error) = api.call_optional("UpdateContinuousBackups", request).await {
-                tracing::warn!("{name}: point-in-time recovery is NOT enabled on the target: {error}");
-            }
-        }
     }
 
     /// Creates the missing global and vector indexes one at a time, and waits until all are ACTIVE.
@@ -186,7 +165,11 @@ pub async fn ttl(api: &Api, name: &str) -> Result<Option<String>> {
 
 /// Turns TTL on or off. Idempotent.
 pub async fn set_ttl(api: &Api, name: &str, attribute: &str, enabled: bool) -> Result {
-    if ttl(api, name).await?.is_some() != enabled {
+    let present = ttl(api, name).await?;
+    if let Some(other) = present.as_ref().filter(|present| enabled && *present != attribute) {
+        return Err(Error::Precondition(format!("the target expires items by {other}, not by {attribute}")));
+    }
+    if present.is_some() != enabled {
         let ttl = json!({"AttributeName": attribute, "Enabled": enabled});
         api.change_setting("UpdateTimeToLive", json!({"TableName": name, "TimeToLiveSpecification": ttl}))
             .await?;

@@ -51,14 +51,19 @@ impl<'a> Claim<'a> {
             if !state.closing {
                 state.ttl.clone_from(&plan.settings.ttl);
             }
+            // The cut-over applies them after the last write, which the policy may deny.
+            if !context.arguments.cutover.cutover {
+                plan.protections().restrict(&context.target.api).await?;
+            }
             return Ok((record, state));
         }
         let checkpoints = context.checkpoints(&context.target, &plan.name);
         if plan.mode == Mode::Create {
             checkpoints.put(RECORD, &record).await?;
-            record.target =
-                Some(identity(&context.target.api.create_table(&plan.settings.create_request()).await?));
+            let request = plan.settings.create_request(plan.protections().blocks_deletion);
+            record.target = Some(identity(&context.target.api.create_table(&request).await?));
         }
+        plan.protections().restrict(&context.target.api).await?;
         let stream = enable_stream(&context.source.api, &plan.name, plan.view()).await?;
         let (start, segments) = match plan.mode {
             Mode::Reverse => (Start::Oldest, 0),
