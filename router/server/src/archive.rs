@@ -12,7 +12,7 @@ use evenkeel_host::join::{at_most, unless};
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_keys::RootKey;
 use evenkeel_model::{ClusterId, JobId, Part};
-use evenkeel_objects::{Marker, Store, StoreError, StoreSection, apart};
+use evenkeel_objects::{Marker, Protection, Store, StoreError, StoreSection, apart};
 use evenkeel_process::system::{now_ms, random};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -241,12 +241,18 @@ impl Archive {
     /// Opens a bucket.
     ///
     /// # Errors
-    /// If no buckets are configured, or the name is invalid.
-    pub fn bucket(&self, name: &str) -> Result<Store, ApiError> {
+    /// If no buckets are configured, the name is invalid, or the store cannot give the protection.
+    pub fn bucket(&self, name: &str, protection: &Protection) -> Result<Store, ApiError> {
         let Some(section) = self.shared.section.bucket(name) else {
             return Err(unavailable("archive.buckets is not set in this router's configuration"));
         };
-        open(&section).map_err(|error| ApiError::validation(format!("Bucket {name}: {error}")))
+        Store::open_protected(&section, |name| std::env::var(name).ok(), protection).map_err(|error| {
+            let remedy = match error {
+                StoreError::Unprotected => "; leave out S3SseAlgorithm, S3SseKmsKeyId and S3BucketOwner",
+                _ => "",
+            };
+            ApiError::validation(format!("Bucket {name}: {error}{remedy}"))
+        })
     }
 }
 
@@ -328,7 +334,7 @@ mod tests {
         assert_eq!(other.job_permit().unwrap_err().kind, ErrorKind::LimitExceeded);
         drop(in_flight);
         assert!(other.job_permit().is_ok());
-        let refused = archive.bucket("files").unwrap_err();
+        let refused = archive.bucket("files", &Protection::default()).unwrap_err();
         assert_eq!(refused.kind, ErrorKind::ContinuousBackupsUnavailable);
         assert!(
             refused.message.ends_with("archive.buckets is not set in this router's configuration"),

@@ -67,7 +67,7 @@ const HTTP: &[Key] = &[
         "region",
         ValueKind::Text,
         "\"us-east-1\"",
-        "Region used in ARNs when a request specifies none.",
+        "Region used in ARNs when neither the cluster nor the request has one.",
     ),
     Key::optional(
         "workers",
@@ -116,7 +116,7 @@ const HTTP: &[Key] = &[
         "accept_without_effect",
         ValueKind::Bool,
         "false",
-        "Accept and show an SSESpecification or resource policy that cannot take effect.",
+        "Accept and show an SSESpecification, resource policy or S3 protection that cannot take effect.",
     )
     .live(),
     Key::default(

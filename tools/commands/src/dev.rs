@@ -105,8 +105,8 @@ pub struct DevArguments {
     /// mode [default: the stored one, or off].
     #[arg(long, value_name = "MODE")]
     authentication: Option<AuthenticationMode>,
-    /// Accept and show an SSESpecification or resource policy that cannot take effect, so that templates written for
-    /// DynamoDB work.
+    /// Accept and show an SSESpecification, resource policy or S3 protection that cannot take effect, so that templates
+    /// written for DynamoDB work.
     #[arg(long)]
     accept_without_effect: bool,
     /// Encrypt the data and the archive at rest; fixed when the directory is created. The root key is generated as

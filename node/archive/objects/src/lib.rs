@@ -9,6 +9,7 @@ mod directory;
 mod failure;
 mod marker;
 mod paced;
+mod protection;
 mod remote;
 mod runtime;
 mod section;
@@ -17,6 +18,7 @@ mod store;
 
 pub use marker::Marker;
 pub use paced::{DrivePace, PacedStore};
+pub use protection::{Encryption, Protection};
 pub use runtime::{TokioRuntime, apart};
 pub use section::StoreSection;
 pub use settings::is_store_option;

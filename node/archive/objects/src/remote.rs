@@ -5,6 +5,7 @@ mod tests;
 
 use crate::StoreSection;
 use crate::failure::Failure;
+use crate::protection::{Protection, expect_owner};
 use crate::settings::{AZURE, GOOGLE, S3, SettingsError, is_on, settings, value};
 use bytes::{Bytes, BytesMut};
 use evenkeel_host::objects::NAMES_MAX;
@@ -46,11 +47,12 @@ fn take_timeout<Key: AsRef<str>>(settings: &mut [(Key, String)]) -> Result<Durat
     timeout.map_err(|error| SettingsError::Option(format!("option timeout: {error}")))
 }
 
+fn invalid(error: Error) -> SettingsError {
+    SettingsError::Option(Failure::from(error).text)
+}
+
 fn boxed(built: Result<impl Client, Error>) -> Result<Box<dyn Client>, SettingsError> {
-    match built {
-        Ok(client) => Ok(Box::new(client)),
-        Err(error) => Err(SettingsError::Option(Failure::from(error).text)),
-    }
+    Ok(Box::new(built.map_err(invalid)?))
 }
 
 async fn within<T>(timeout: Duration, request: impl Future<Output = Result<T, Error>>) -> Result<T, Failure> {
@@ -64,6 +66,7 @@ impl Remote {
         section: &StoreSection,
         environment: impl Fn(&str) -> Option<String>,
         retry: RetryConfig,
+        protection: &Protection,
     ) -> Result<Remote, SettingsError> {
         // The client panics without a provider. One may be installed already.
         let _ = rustls::crypto::ring::default_provider().install_default();
@@ -79,11 +82,17 @@ impl Remote {
                     ));
                 }
                 let timeout = take_timeout(&mut settings)?;
+                if let Some(encryption) = &protection.encryption {
+                    encryption.apply(&mut settings);
+                }
                 let builder = AmazonS3Builder::new().with_retry(retry);
                 let builder = settings
                     .into_iter()
                     .fold(builder, |builder, (key, value)| builder.with_config(key, value));
-                let bulk = builder.with_bucket_name(bucket);
+                let mut bulk = builder.with_bucket_name(bucket);
+                if let Some(owner) = &protection.owner {
+                    bulk = expect_owner(bulk, owner).map_err(invalid)?;
+                }
                 let single = bulk.clone().with_config(AmazonS3ConfigKey::DisableBulkDelete, "true");
                 Ok(Remote { client: boxed(single.build())?, bulk: Some(boxed(bulk.build())?), timeout })
             }

@@ -3,7 +3,7 @@
 use crate::directory::Directory;
 use crate::remote::Remote;
 use crate::settings::SettingsError;
-use crate::{Marker, StoreSection};
+use crate::{Marker, Protection, StoreSection};
 use bytes::Bytes;
 use evenkeel_host::{ObjectError, ObjectListing, Objects};
 use object_store::path::Path as StorePath;
@@ -37,6 +37,9 @@ pub enum StoreError {
     NoCredentials { url: String },
     #[error("the object store {url} cannot be used: {reason}")]
     Invalid { url: String, reason: String },
+    /// A [`Protection`] was demanded of another kind of store.
+    #[error("only S3 can encrypt objects on request, or check a bucket's owner")]
+    Unprotected,
 }
 
 /// Boxed, to keep the futures of callers small.
@@ -71,7 +74,12 @@ impl Store {
         section: &StoreSection,
         environment: impl Fn(&str) -> Option<String>,
     ) -> Result<Store, StoreError> {
-        Store::open_with(section, environment, RetryConfig { max_retries: 0, ..RETRY })
+        Store::open_with(
+            section,
+            environment,
+            RetryConfig { max_retries: 0, ..RETRY },
+            &Protection::default(),
+        )
     }
 
     /// As [`Store::open`], but throttling (SlowDown), server errors and failed connections are retried for 10 s.
@@ -79,13 +87,23 @@ impl Store {
         section: &StoreSection,
         environment: impl Fn(&str) -> Option<String>,
     ) -> Result<Store, StoreError> {
-        Store::open_with(section, environment, RETRY)
+        Store::open_protected(section, environment, &Protection::default())
+    }
+
+    /// As [`Store::open_retrying`], with demands on the bucket.
+    pub fn open_protected(
+        section: &StoreSection,
+        environment: impl Fn(&str) -> Option<String>,
+        protection: &Protection,
+    ) -> Result<Store, StoreError> {
+        Store::open_with(section, environment, RETRY, protection)
     }
 
     fn open_with(
         section: &StoreSection,
         environment: impl Fn(&str) -> Option<String>,
         retry: RetryConfig,
+        protection: &Protection,
     ) -> Result<Store, StoreError> {
         let url = || match (section.url.split_once("://"), section.url.rsplit_once('@')) {
             (Some((scheme, _)), Some((_, rest))) => format!("{scheme}://REDACTED@{rest}"),
@@ -93,13 +111,16 @@ impl Store {
         };
         let invalid = |reason: String| StoreError::Invalid { url: url(), reason };
         let (scheme, rest) = section.url.split_once("://").unwrap_or_default();
+        if scheme != "s3" && *protection != Protection::default() {
+            return Err(StoreError::Unprotected);
+        }
         if scheme == "file" && rest.starts_with('/') {
             let client = Client::Directory(Directory::new(Path::new(rest), true));
             return Ok(Store { client, prefix: "".into(), marker: None });
         }
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let prefix = StorePath::parse(prefix).map_err(|error| invalid(error.to_string()))?;
-        let remote = Remote::open((scheme, bucket), section, environment, retry);
+        let remote = Remote::open((scheme, bucket), section, environment, retry, protection);
         let remote = remote.map_err(|unsettled| match unsettled {
             SettingsError::NoCredentials => StoreError::NoCredentials { url: url() },
             SettingsError::Option(reason) => invalid(reason),

@@ -20,6 +20,7 @@ use evenkeel_dynamodb::request::{
 use evenkeel_dynamodb::{ApiError, ArnKind, ErrorKind};
 use evenkeel_model::catalogue::Transfer;
 use evenkeel_model::{JobId, Timestamp};
+use evenkeel_objects::{Encryption, Protection};
 use evenkeel_process::system::now_ms;
 use evenkeel_transfer::export::{ExportInfo, ExportLocation};
 use serde_json::Value;
@@ -39,7 +40,7 @@ pub async fn export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     {
         return Ok(described(JobKind::Export, known));
     }
-    archive.bucket(&request.bucket)?;
+    let protection = check_bucket(call, archive, &request.bucket, &request.params)?;
     let row = call.client.describe_table(name).await;
     let row = row.map_err(|error| backup_error(request.table.as_given(), error))?;
     let backups = pitr_status(call, archive, name, None).await?;
@@ -67,6 +68,7 @@ pub async fn export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         time: times.last,
         since: times.since.map(|(from_ms, has_old)| (before(from_ms), has_old)),
         bucket: request.bucket,
+        protection,
         location,
         format: request.format,
     };
@@ -75,6 +77,30 @@ pub async fn export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let begun =
         begin((archive, location), id, request.params, state, async move |running| order.run(running).await);
     Ok(described(JobKind::Export, begun.await?))
+}
+
+/// Checks that a bucket can be opened with the protection that the request demands, and returns that.
+fn check_bucket(
+    call: &Call<'_>,
+    archive: &Archive,
+    bucket: &str,
+    params: &RequestFields,
+) -> Result<Protection, ApiError> {
+    let text = |value: Option<&Value>| value.and_then(Value::as_str).map(str::to_owned);
+    let owner = params.get("S3BucketOwner").or_else(|| params.get("S3BucketSource")?.get("S3BucketOwner"));
+    let encryption = match (text(params.get("S3SseAlgorithm")).as_deref(), text(params.get("S3SseKmsKeyId")))
+    {
+        (None, None) => None,
+        (Some("AES256"), None) => Some(Encryption::Aes256),
+        (Some("AES256"), Some(_)) => {
+            return Err(ApiError::validation("Invalid Request: S3SseKmsKeyId requires S3SseAlgorithm KMS"));
+        }
+        (_, key) => Some(Encryption::Kms(key)),
+    };
+    let protection = Protection { encryption, owner: text(owner) };
+    let is_s3 = archive.shared.section.bucket(bucket).is_some_and(|store| store.url.starts_with("s3://"));
+    let protection = if call.accept_without_effect && !is_s3 { Protection::default() } else { protection };
+    archive.bucket(bucket, &protection).map(|_| protection)
 }
 
 /// The job that another attempt of this request has started, or a request with the same ClientToken.
@@ -231,7 +257,7 @@ pub async fn import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     {
         return Ok(described(JobKind::Import, known));
     }
-    archive.bucket(&bucket)?;
+    let protection = check_bucket(call, archive, &bucket, &params)?;
     let permit = archive.job_permit()?;
     let row = tables::create_row(call, table).await?;
     let id = new_id();
@@ -249,7 +275,8 @@ pub async fn import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         error_count: 0,
         failure: None,
     };
-    let order = ImportJob { client: call.client.untraced(), table: row.clone(), bucket, prefix, format };
+    let order =
+        ImportJob { client: call.client.untraced(), table: row.clone(), bucket, protection, prefix, format };
     let begun = begin((archive, permit), id, params, state, async move |running| order.run(running).await);
     match begun.await {
         Ok(begun) => Ok(described(JobKind::Import, begun)),

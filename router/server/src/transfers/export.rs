@@ -12,7 +12,7 @@ use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_model::system_rows::is_item;
 use evenkeel_model::{KeySchema, Part, Source, TableId, Timestamp, compact};
-use evenkeel_objects::Store;
+use evenkeel_objects::{Protection, Store};
 use evenkeel_process::system::{now_ms, random};
 use evenkeel_transfer::export::{Export, ExportInfo, ExportLocation, File, ItemChange};
 use std::cell::{Cell, RefCell};
@@ -35,6 +35,7 @@ pub struct ExportJob {
     /// For an incremental export: the last timestamp before its period, and whether to include old images.
     pub since: Option<(Timestamp, bool)>,
     pub bucket: String,
+    pub protection: Protection,
     pub location: ExportLocation,
     pub format: ExportFormat,
     /// The summary manifest, except for the end time.
@@ -99,8 +100,10 @@ impl ExportJob {
             self.about.time_ms = time.0 / 1_000_000;
             running.state.borrow_mut().export_time = EpochMillis(self.about.time_ms);
         }
-        let bucket =
-            running.archive.bucket(&self.bucket).map_err(|error| failure("BucketFailed", error.message))?;
+        let bucket = running
+            .archive
+            .bucket(&self.bucket, &self.protection)
+            .map_err(|error| failure("BucketFailed", error.message))?;
         let archive = retrying(running.archive.store.clone(), running.runtime);
         let bucket = retrying(bucket, running.runtime);
         let scratch = tempfile::tempdir().map_err(|error| failure("ScratchFailed", error))?;

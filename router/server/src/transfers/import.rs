@@ -12,7 +12,7 @@ use evenkeel_dynamodb::reply::{Failure, ImportState};
 use evenkeel_dynamodb::request::ImportFormat;
 use evenkeel_host::ObjectError;
 use evenkeel_model::compact;
-use evenkeel_objects::Store;
+use evenkeel_objects::{Protection, Store};
 use evenkeel_transfer::convert::{Change, Format};
 use evenkeel_transfer::input::selection::File;
 use evenkeel_transfer::records::{CsvDialect, Notation};
@@ -36,6 +36,7 @@ pub struct ImportJob {
     pub client: Client,
     pub table: TableRow,
     pub bucket: String,
+    pub protection: Protection,
     pub prefix: String,
     pub format: ImportFormat,
 }
@@ -58,7 +59,7 @@ impl ImportJob {
     /// Why not every record was imported. What was written stays.
     pub async fn run(self, running: &RunningJob<ImportState>) -> Result<(), Failure> {
         let table = self.until_active().await?;
-        let bucket = running.archive.bucket(&self.bucket);
+        let bucket = running.archive.bucket(&self.bucket, &self.protection);
         let bucket = bucket.map_err(|error| failure("BucketFailed", error.message))?;
         let (data, faults) = files::find(&retrying(bucket.clone(), running.runtime), &self.prefix).await?;
         let names: Vec<String> = data.iter().map(|file| file.name.clone()).collect();

@@ -1,6 +1,6 @@
 //! The S3 client against a scripted server on loopback.
 
-use crate::{Marker, Store, StoreSection};
+use crate::{Encryption, Marker, Protection, Store, StoreError, StoreSection};
 use bytes::Bytes;
 use evenkeel_host::{ObjectError, Objects};
 use std::sync::{Arc, Mutex};
@@ -10,8 +10,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 struct Server {
     section: StoreSection,
-    /// The method of each request.
-    methods: Arc<Mutex<Vec<String>>>,
+    /// The head of each request.
+    heads: Arc<Mutex<Vec<String>>>,
 }
 
 /// Status and body for a method, after so many earlier requests.
@@ -22,7 +22,11 @@ async fn read_request(stream: &mut BufReader<TcpStream>) -> String {
     while stream.read_line(&mut head).await.unwrap() > 2 {}
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
     stream.read_exact(&mut vec![0; length.map_or(0, |length| length.parse().unwrap())]).await.unwrap();
-    head.split(' ').next().unwrap().to_owned()
+    head
+}
+
+fn method(head: &str) -> &str {
+    head.split(' ').next().unwrap()
 }
 
 impl Server {
@@ -32,14 +36,14 @@ impl Server {
         let endpoint = format!("endpoint=http://{}", listener.local_addr().unwrap());
         let options = vec![endpoint, "access_key_id=dummy".into(), "secret_access_key=dummy".into()];
         let url = format!("s3://bucket/{}", "long-prefix".repeat(30));
-        let methods = Arc::<Mutex<Vec<String>>>::default();
-        let seen = Arc::clone(&methods);
+        let heads = Arc::<Mutex<Vec<String>>>::default();
+        let seen = Arc::clone(&heads);
         tokio::spawn(async move {
             loop {
                 let mut stream = BufReader::new(listener.accept().await.unwrap().0);
-                let method = read_request(&mut stream).await;
-                let (status, body) = script(&method, seen.lock().unwrap().len());
-                seen.lock().unwrap().push(method);
+                let head = read_request(&mut stream).await;
+                let (status, body) = script(method(&head), seen.lock().unwrap().len());
+                seen.lock().unwrap().push(head);
                 let response = format!(
                     "HTTP/1.1 {status} X\r\nconnection: close\r\netag: \"1\"\r\ncontent-length: {}\r\n\r\n{body}",
                     body.len()
@@ -53,7 +57,7 @@ impl Server {
                 });
             }
         });
-        Server { section: StoreSection { url, options, instance_credentials: false }, methods }
+        Server { section: StoreSection { url, options, instance_credentials: false }, heads }
     }
 
     fn store(&self) -> Store {
@@ -61,7 +65,7 @@ impl Server {
     }
 
     fn methods(&self) -> String {
-        self.methods.lock().unwrap().join(" ")
+        Vec::from_iter(self.heads.lock().unwrap().iter().map(|head| method(head))).join(" ")
     }
 }
 
@@ -148,4 +152,59 @@ async fn nothing_is_written_to_a_bucket_without_the_marker() {
     assert!(put().await.unwrap_err().to_string().contains("marker is missing"));
     assert_eq!(tokio::join!(put(), put()), (Ok(()), Ok(())));
     assert_eq!(server.methods(), "GET GET PUT PUT", "requests share a check");
+}
+
+#[tokio::test]
+async fn every_request_names_the_owner_and_every_write_its_encryption_under_the_signature() {
+    let script: Script = |method, _| match method {
+        "POST" => (200, "<DeleteResult></DeleteResult>".into()),
+        _ => (200, "<ListBucketResult></ListBucketResult>".into()),
+    };
+    let kms = |key: Option<&str>| Encryption::Kms(key.map(str::to_owned));
+    for (encryption, is_unsigned, algorithm, key) in [
+        (Encryption::Aes256, true, "AES256", None),
+        (kms(None), true, "aws:kms", Some("configured")),
+        (kms(Some("requested")), false, "aws:kms", Some("requested")),
+    ] {
+        let mut server = Server::start(Duration::ZERO, script).await;
+        let options = ["aws_server_side_encryption=aws:kms", "aws_sse_kms_key_id=configured"];
+        server.section.options.extend(options.map(str::to_owned));
+        server.section.options.push(format!("unsigned_payload={is_unsigned}"));
+        let protection = Protection { encryption: Some(encryption), owner: Some("111122223333".to_owned()) };
+        let store = Store::open_protected(&server.section, |_| None, &protection).unwrap();
+        store.put("a", Bytes::from_static(b"abc")).await.unwrap();
+        store.get("a").await.unwrap();
+        store.list("", "").await.unwrap();
+        store.delete("a").await.unwrap();
+        store.delete_batch(&["a", "b"]).await.unwrap();
+        assert_eq!(server.methods(), "PUT GET GET DELETE POST");
+        let heads = server.heads.lock().unwrap();
+        let signed = |index: usize, name: &str| {
+            let value = |name: &str| {
+                heads[index].lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+            };
+            value(name)
+                .inspect(|_| assert!(value("authorization").unwrap().contains(name), "{}", heads[index]))
+        };
+        assert!((0..5).all(|index| signed(index, "x-amz-expected-bucket-owner") == Some("111122223333")));
+        assert_eq!(signed(0, "x-amz-server-side-encryption"), Some(algorithm));
+        assert_eq!(signed(0, "x-amz-server-side-encryption-aws-kms-key-id"), key);
+        let payload = if is_unsigned { "UNSIGNED-PAYLOAD" } else { "ba7816bf8f01cfea" };
+        assert!(signed(0, "x-amz-content-sha256").unwrap().starts_with(payload));
+    }
+}
+
+#[test]
+fn other_stores_reject_what_only_s3_can_do() {
+    let encrypted = Protection { encryption: Some(Encryption::Aes256), owner: None };
+    for protection in [encrypted, Protection { encryption: None, owner: Some("111122223333".to_owned()) }] {
+        for url in ["file:///exports", "az://exports", "gs://exports"] {
+            let section =
+                StoreSection { url: url.to_owned(), options: Vec::new(), instance_credentials: false };
+            assert_eq!(
+                Store::open_protected(&section, |_| None, &protection).err(),
+                Some(StoreError::Unprotected)
+            );
+        }
+    }
 }

@@ -9,6 +9,7 @@ use crate::table_name::TableName;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
+const KEY_CHARACTERS_MAX: usize = 2048;
 const PREFIX_CHARACTERS_MIN: usize = 3;
 /// Maximum prefix bytes, leaving space for the rest of each object name.
 const PREFIX_BYTES_MAX: usize = 948;
@@ -65,9 +66,8 @@ struct ExportJson {
     s3_bucket_owner: Option<String>,
     s3_prefix: Option<String>,
     s3_sse_algorithm: Option<String>,
-    // Decoded to check their types; the job's record keeps the values.
-    #[serde(rename = "S3SseKmsKeyId")]
-    _key: Option<String>,
+    s3_sse_kms_key_id: Option<String>,
+    // Decoded to check its type; the job's record keeps the value.
     #[serde(rename = "ClientToken")]
     _token: Option<String>,
     export_format: Option<String>,
@@ -113,6 +113,11 @@ impl ExportTable {
             None => TableName::default(),
         };
         constraints.one_of("s3SseAlgorithm", json.s3_sse_algorithm.as_deref(), &["AES256", "KMS"]);
+        constraints.length_unquoted(
+            "s3SseKmsKeyId",
+            json.s3_sse_kms_key_id.as_deref(),
+            1..=KEY_CHARACTERS_MAX,
+        );
         let (bucket, owner) = (json.s3_bucket.as_deref(), json.s3_bucket_owner.as_deref());
         check_bucket(&mut constraints, "", [bucket, owner], ("s3Prefix", json.s3_prefix.as_deref()));
         let kinds = ["FULL_EXPORT", "INCREMENTAL_EXPORT"];
@@ -124,6 +129,11 @@ impl ExportTable {
         constraints.one_of("exportFormat", json.export_format.as_deref(), &["ION", "DYNAMODB_JSON"]);
         constraints.check()?;
         ApiError::reject(&[("FilterSpecification", json.filter_specification.is_some())])?;
+        // It becomes a header.
+        if json.s3_sse_kms_key_id.as_ref().is_some_and(|key| !key.bytes().all(|byte| byte.is_ascii_graphic()))
+        {
+            return Err(invalid("S3SseKmsKeyId must be the ID, alias or ARN of a KMS key"));
+        }
         let period = json.period()?;
         if let Some(prefix) = &json.s3_prefix {
             check_prefix(prefix)?;

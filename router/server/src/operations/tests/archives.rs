@@ -228,6 +228,30 @@ async fn deleted_table_leaves_an_undeletable_backup() {
 }
 
 #[tokio::test]
+async fn a_transfer_is_rejected_if_its_store_cannot_give_the_requested_protection() {
+    let world = Fixture::start().await;
+    let owner = "111122223333";
+    for (name, value) in [("S3SseAlgorithm", "KMS"), ("S3SseKmsKeyId", "alias/a"), ("S3BucketOwner", owner)] {
+        let order = json!({ "TableArn": "ships", "S3Bucket": "files", name: value });
+        let refused = world.send(Operation::ExportTableToPointInTime, order).await;
+        assert!(refused["message"].as_str().is_some_and(|text| text.contains("only S3 can")), "{refused}");
+    }
+    let order = json!({
+        "S3BucketSource": { "S3Bucket": "files", "S3BucketOwner": owner },
+        "InputFormat": "DYNAMODB_JSON",
+        "TableCreationParameters": {
+            "TableName": "fleet",
+            "AttributeDefinitions": [{ "AttributeName": "name", "AttributeType": "S" }],
+            "KeySchema": [{ "AttributeName": "name", "KeyType": "HASH" }],
+            "BillingMode": "PAY_PER_REQUEST",
+        },
+    });
+    let refused = world.send(Operation::ImportTable, order).await;
+    assert!(refused["message"].as_str().is_some_and(|text| text.contains("only S3 can")), "{refused}");
+    assert!(world.client.describe_table("fleet").await.is_err());
+}
+
+#[tokio::test]
 async fn exports_can_be_imported() {
     let world = Fixture::start().await;
     let arn = "arn:aws:dynamodb:eu-west-1:000000000000:table/ships";
