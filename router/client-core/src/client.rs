@@ -17,6 +17,7 @@ use crate::routing::isolation::run_isolation_detector;
 use crate::routing::lookups::Lookups;
 use crate::routing::metadata_servers::run_discovery;
 use crate::routing::router_seed::without_credentials;
+use crate::scope::ScopeCache;
 use crate::telemetry::availability::{AvailabilityRecorder, run_reporter};
 use crate::telemetry::latency::{Operation, OperationLatencies, Timing};
 use crate::telemetry::slow::{SlowRequests, run_sender};
@@ -57,6 +58,8 @@ pub struct Client {
     pub(crate) prefetched: Option<Arc<PrefetchedRoute>>,
     /// Whether table look-ups must be consistent.
     pub(crate) is_strong: bool,
+    /// Whether it acts for a [`crate::FailoverClient`], to which the ARN of any replica names the global table.
+    pub(crate) fails_over: bool,
     /// How rows of the catalogue are read.
     pub(crate) catalogue_consistency: Consistency,
     /// The user for whom a router makes changes.
@@ -106,6 +109,7 @@ pub(crate) struct Inner {
     /// For [`Client::catalogue_version`].
     pub(crate) tables_as_of: AtomicU64,
     pub(crate) user_cache: UserCache,
+    pub(crate) scope: ScopeCache,
     pub(crate) state: CallerState,
     pub(crate) timing: Timing,
     pub(crate) slow: SlowRequests,
@@ -179,6 +183,7 @@ impl Client {
             max_wait: None,
             prefetched: None,
             is_strong: false,
+            fails_over: false,
             catalogue_consistency: Consistency::Strong,
             delegation: None,
             control_attempt: None,
@@ -315,6 +320,7 @@ impl Inner {
             index_samples: FanOutCache::default(),
             tables_as_of: AtomicU64::new(0),
             user_cache: UserCache::new(),
+            scope: ScopeCache::default(),
             state: CallerState {
                 retry: config.retry,
                 budget: Mutex::new(RetryBudget::new(config.retry_budget, 0)),

@@ -238,7 +238,9 @@ impl FailoverClient {
         let (mut tried, mut worst) = (Vec::new(), None::<E>);
         let (mut region, mut client) = self.next_region(&[]).expect("a region was reached at the start");
         loop {
-            let attempt = request(client.clone()).into_future();
+            let mut regional = client.clone();
+            regional.fails_over = true;
+            let attempt = request(regional).into_future();
             let error = match attempt.await {
                 Err(error) if error.is_regional() || error.is_table_missing() => error,
                 result => return result.map_err(|error| worst.filter(E::may_have_applied).unwrap_or(error)),

@@ -4,7 +4,6 @@ pub use evenkeel_model::catalogue::global::*;
 pub use evenkeel_wire::message::ReplicaChange;
 
 use crate::admin::control::control_requests;
-use crate::api::table_lookup::name_of;
 use crate::client::Client;
 use crate::routing::catalogue::catalogue_table;
 use evenkeel_caller::Error;
@@ -20,7 +19,7 @@ impl Client {
 
     /// The local row of a table that is or was global.
     pub async fn replica_row(&self, table: &str) -> Result<Option<GlobalTableRow>, Error> {
-        let key = global_table_key(name_of(table));
+        let key = global_table_key(self.local_name(table).await?);
         let stored = self.get_encoded(catalogue_table(), &key, self.catalogue_consistency).await?;
         stored.map(|stored| decode_row(&stored)).transpose().map_err(Error::internal)
     }
@@ -38,14 +37,15 @@ impl Client {
     /// [`Error::TableInUse`] while another change is in progress or a required region is unreachable, and those of
     /// [`Client::update_table`].
     pub async fn change_replicas(&self, table: &str, change: ReplicaChange) -> Result<GlobalTableRow, Error> {
-        let request = ChangeReplicas { table: name_of(table).to_owned(), change };
+        let request = ChangeReplicas { table: self.local_name(table).await?.to_owned(), change };
         self.submit(&request).await.map_err(|error| with_name(error, table))
     }
 
     /// Removes a replica without its region's consent. Its writes after [`Link::received`] may be lost. The returned
     /// row lists it as [`GlobalTableRow::expelled`] if a remaining region has yet to agree.
     pub async fn expel_replica(&self, table: &str, region: &str) -> Result<GlobalTableRow, Error> {
-        let request = ExpelReplica { table: name_of(table).to_owned(), region: region.to_owned() };
+        let request =
+            ExpelReplica { table: self.local_name(table).await?.to_owned(), region: region.to_owned() };
         self.submit(&request).await.map_err(|error| with_name(error, table))
     }
 }

@@ -22,6 +22,7 @@ pub mod health;
 pub mod index_tables;
 pub mod limits;
 mod routing;
+pub mod scope;
 pub mod sessions;
 mod telemetry;
 #[cfg(feature = "testing")]

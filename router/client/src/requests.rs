@@ -11,7 +11,8 @@ use std::time::Duration;
 
 /// For applications: items, batches and transactions.
 impl Client {
-    /// The items of the table of this name. As in all operations, it may also be the table's ARN.
+    /// The items of the table of this name. As in all operations, it may also be the table's ARN, but not
+    /// one of another region or account.
     pub fn items(&self, table: impl Into<Arc<str>>) -> Items {
         Items(self.core.items(table))
     }

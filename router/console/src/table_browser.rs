@@ -24,7 +24,7 @@ use tokio::time::timeout;
 const OPERATIONS: [&str; 5] = ["ListTables", "DescribeTable", "Scan", "Query", "ExecuteStatement"];
 const REQUEST: &str = "x-evenkeel-request";
 const CREDENTIALS: &str = "x-evenkeel-credentials";
-/// Routers accept any signing region, but forward DescribeTable if it is the name of a paired one.
+/// Routers accept any signing region, except that of a paired cluster.
 const REGION: &str = "local";
 /// Fits a statement of 8,192 characters and its page token.
 const REQUEST_BYTES_MAX: usize = 64 << 10;

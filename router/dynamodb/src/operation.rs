@@ -147,7 +147,7 @@ pub enum Class {
 /// The region in which an operation runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Region {
-    /// That of the router.
+    /// That of the router. It is rejected if it is signed for a paired region.
     Own,
     /// The one for which it is signed, if a pairing lets the router forward it.
     Signed,

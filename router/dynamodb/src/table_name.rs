@@ -1,7 +1,6 @@
 //! Tables as requests name them: by their names, or by their ARNs.
 //!
-//! A cluster has one set of tables. Whatever region and account an ARN names, it stands for the table of that name.
-//! So programs find their tables by the ARNs that they used elsewhere.
+//! Only an ARN's syntax is checked here. The router compares its region and account with the cluster's.
 
 use crate::error::{ApiError, ErrorKind};
 use evenkeel_model::limits::{TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN};

@@ -11,6 +11,7 @@ use crate::scratch::Scratch;
 use crate::throughput::Throughput;
 use bytes::Bytes;
 use evenkeel_client_core::{Client, FailoverError};
+use evenkeel_dynamodb::operation::Class;
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
 use evenkeel_policy::Origin;
 use std::cell::Cell;
@@ -18,7 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The region in ARNs, which a router takes from the request's signature.
+/// The region in ARNs, if the cluster has none.
 const REGION: &str = "us-east-1";
 
 thread_local! {
@@ -58,6 +59,11 @@ impl Request {
     /// Those of the operation.
     pub async fn run(&self, client: Client) -> Result<Bytes, Failure> {
         let (throughput, forbidden) = (THROUGHPUT.with(Rc::clone), Cell::new(0));
+        // Item requests return no ARNs, and must not wait for the catalogue. The others report its outage themselves.
+        let scope = match self.operation.class() {
+            Class::Manages | Class::ReadsSettings => client.scope().await.ok(),
+            Class::ReadsItems | Class::WritesItems | Class::Statements | Class::SeeksStream => None,
+        };
         let call = Call {
             operation: self.operation,
             began: Instant::now(),
@@ -69,7 +75,7 @@ impl Request {
                 is_enforced: true,
                 forbidden: &forbidden,
             },
-            region: REGION,
+            region: scope.as_ref().map_or(REGION, |scope| scope.addressed(None, REGION)),
             host: "",
             body: &self.body,
             invocation: None,

@@ -19,6 +19,7 @@ use crate::operations::{self, Call};
 use crate::readiness::Health;
 use crate::request_id::{RequestId, RequestIds};
 use crate::response::{AMZ_JSON, ApiResponse, JSON, Response, error_response, item_bytes_of, of_retry};
+use crate::scope::{self, KnownScope};
 use crate::scratch::Scratch;
 use crate::settings::LiveSettings;
 use crate::slow_requests::{Answered, SlowRequests};
@@ -36,7 +37,6 @@ use evenkeel_policy::Origin;
 use evenkeel_process::origin::{BrowserRule, ForeignPage, WebOrigin};
 use hyper::body::Incoming;
 use hyper::{Method, StatusCode, Version};
-use std::borrow::Cow;
 use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
@@ -46,8 +46,9 @@ use std::time::{Duration, Instant};
 /// What all requests of a worker share.
 pub struct Frontend {
     pub client: Client,
-    /// Region in ARNs, where a request names none.
+    /// Region in ARNs, where neither the cluster nor the request names one.
     pub region: String,
+    pub scope: KnownScope,
     /// Settings that may change while the router runs.
     pub live: Arc<LiveSettings>,
     pub health: Arc<Health>,
@@ -256,15 +257,17 @@ impl Frontend {
         let running = pin!(async {
             traced.into_iter().for_each(|traced| traced.trace.note("admitted"));
             ticket::begin_operation(operation.is_read_only());
-            let region = claimed_region(head).unwrap_or(Cow::Borrowed(&self.region));
+            let (known, signed) = (self.scope.get(&self.client), claimed_region(head));
+            let region = known.addressed(signed.as_deref(), &self.region);
             let client = audited.begin(&caller, body, client.as_ref().unwrap_or(&self.client)).or(client);
+            scope::check_signature(&known, operation, region, &caller)?;
             let call = Call {
                 operation,
                 began: request.began,
                 client: client.as_ref().unwrap_or(&self.client),
                 throughput: &self.throughput,
                 caller: &caller,
-                region: &region,
+                region,
                 host: host(head),
                 body,
                 invocation: Invocation::of(head, request.attempts),

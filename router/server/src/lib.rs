@@ -43,6 +43,7 @@ mod readiness;
 mod request_id;
 mod response;
 mod sampler;
+mod scope;
 mod scratch;
 mod settings;
 mod slow_requests;

@@ -57,7 +57,7 @@ pub struct Call<'a> {
     pub client: &'a Client,
     pub throughput: &'a Throughput,
     pub caller: &'a Caller<'a>,
-    /// The region that the request was signed for.
+    /// The region that the request is for: a paired one only if it is signed for that.
     pub region: &'a str,
     pub host: &'a str,
     pub body: &'a Bytes,

@@ -180,6 +180,7 @@ impl Worker {
         let front = Rc::new(Frontend {
             client,
             region: self.region,
+            scope: Default::default(),
             health: self.health,
             live: self.live.clone(),
             throughput: Throughput::new(self.live.clone(), self.labelled),

@@ -163,7 +163,7 @@ async fn only_regional_settings_are_forwarded_and_both_regions_authorize_them() 
     let for_eu = |region: &Region| Region { name: EU, ..region.clone() };
     let (forwarded, manager) = (for_eu(us), user(us, "bob", "manage"));
     create(us).await;
-    assert_eq!(forwarded.describe(TABLE).await["TableName"], TABLE, "an ordinary table is local");
+    forwarded.rejects("DescribeTable", &on_table(json!({})), "has no replica in region eu-west-1").await;
     manager.rejects("UpdateTable", &replica_update(TABLE, "Create", EU), "lacks read permission").await;
     us.replicate(TABLE, eu).await;
 
@@ -179,7 +179,8 @@ async fn only_regional_settings_are_forwarded_and_both_regions_authorize_them() 
     forwarded.call("TagResource", &tags).await;
     for (region, is_changed) in [(us, false), (eu, true), (&forwarded, true)] {
         assert_eq!(region.describe(TABLE).await["DeletionProtectionEnabled"], is_changed);
-        assert_eq!(region.call("ListTagsOfResource", &tags).await["Tags"] == tags["Tags"], is_changed);
+        let own = json!({ "ResourceArn": region.describe(TABLE).await["TableArn"] });
+        assert_eq!(region.call("ListTagsOfResource", &own).await["Tags"] == tags["Tags"], is_changed);
     }
     forwarded.rejects("GetResourcePolicy", &tags, "PolicyNotFoundException").await;
     us.rejects("UpdateTable", &replica_update(TABLE, "Delete", EU), "ValidationException").await;
@@ -194,16 +195,66 @@ async fn only_regional_settings_are_forwarded_and_both_regions_authorize_them() 
         let expected = match (region.name, is_on) {
             (EU, false) => "AccessDeniedException",
             (US, true) => "site",
-            _ => r#""Tags":[]"#,
+            _ => "--forward-control-plane",
         };
         until!(text = forwarded.send("ListTagsOfResource", &tags).await.text(), text.contains(expected));
     }
 
-    put(&forwarded, "a", "us").await;
-    forwarded.call("DeleteTable", &on_table(json!({}))).await;
+    requests_for_another_region_are_rejected(us).await;
+    us.call("DeleteTable", &on_table(json!({}))).await;
     until!(us.describe(TABLE).await.is_null());
     eu.until_replicas(TABLE, &[]).await;
     assert_eq!(items(eu, None).await, "a=us");
+}
+
+async fn requests_for_another_region_are_rejected(us: &Region) {
+    let (for_eu, elsewhere) =
+        (Region { name: EU, ..us.clone() }, Region { name: "ap-south-1", ..us.clone() });
+    put(&elsewhere, "a", "us").await;
+    assert_eq!(elsewhere.describe(TABLE).await["TableArn"], us.describe(TABLE).await["TableArn"]);
+    let key = json!({ "pk": { "S": "a" } });
+    for (operation, body) in [
+        ("DeleteTable", on_table(json!({}))),
+        ("DeleteItem", on_table(json!({ "Key": key }))),
+        ("PutItem", on_table(json!({ "Item": key }))),
+        ("UpdateTable", on_table(json!({ "TableClass": "STANDARD" }))),
+        ("ExecuteStatement", json!({ "Statement": "DELETE FROM orders WHERE pk = 'a'" })),
+        ("ListTables", json!({})),
+    ] {
+        for_eu.rejects(operation, &body, "signed for region eu-west-1").await;
+    }
+    for (sender, region) in [(us, EU), (&elsewhere, elsewhere.name)] {
+        let arn = format!("arn:aws:dynamodb:{region}:000000000000:table/{TABLE}");
+        let (keyed, part) = (json!({ "TableName": arn, "Key": key }), |part: &str| format!("{arn}/{part}"));
+        let job = |kind: &str| part(&format!("{kind}/01489602797149-73d8d5bc"));
+        let recovery = json!({ "PointInTimeRecoveryEnabled": false });
+        let restore =
+            json!({ "SourceTableArn": arn, "TargetTableName": "copy", "UseLatestRestorableTime": true });
+        for (operation, body) in [
+            ("DeleteTable", json!({ "TableName": arn })),
+            (
+                "UpdateContinuousBackups",
+                json!({ "TableName": arn, "PointInTimeRecoverySpecification": recovery }),
+            ),
+            ("PutItem", json!({ "TableName": arn, "Item": key })),
+            ("GetItem", keyed.clone()),
+            ("BatchGetItem", json!({ "RequestItems": { &arn: { "Keys": [key] } } })),
+            ("BatchWriteItem", json!({ "RequestItems": { &arn: [{ "DeleteRequest": { "Key": key } }] } })),
+            ("TransactGetItems", json!({ "TransactItems": [{ "Get": keyed }] })),
+            ("TransactWriteItems", json!({ "TransactItems": [{ "Delete": keyed }] })),
+            ("UntagResource", json!({ "ResourceArn": arn, "TagKeys": ["site"] })),
+            ("DeleteResourcePolicy", json!({ "ResourceArn": arn })),
+            ("DescribeStream", json!({ "StreamArn": part("stream/2026-01-02T03:04:05.678") })),
+            ("DeleteBackup", json!({ "BackupArn": job("backup") })),
+            ("RestoreTableFromBackup", json!({ "BackupArn": job("backup"), "TargetTableName": "copy" })),
+            ("RestoreTableToPointInTime", restore),
+            ("ExportTableToPointInTime", json!({ "TableArn": arn, "S3Bucket": "files" })),
+            ("DescribeImport", json!({ "ImportArn": job("import") })),
+            ("ListExports", json!({ "TableArn": arn })),
+        ] {
+            sender.rejects(operation, &body, "but the request is for region us-east-1").await;
+        }
+    }
 }
 
 /// Makes the first region merge a write that its peer never made. `None` is a delete.

@@ -56,24 +56,49 @@ async fn each_region_applies_its_own_policies_and_reports_retired_authorities() 
 async fn check_arns(eu: &Region) {
     let allow = |action: &str, place: &str| json!({ "Effect": "Allow", "Action": format!("dynamodb:{action}"), "Resource": format!("arn:aws:dynamodb:{place}:table/{TABLE}") });
     let app = user(eu, "app", "nothing");
-    let warned = put_policy(
-        eu,
-        ["--user", "app"],
-        &json!([allow("PutItem", "us:*"), allow("Scan", "eu:999999999999")]),
-    );
-    assert!(warned.contains("the account of") && !warned.contains("the region of"), "{warned}");
+    let statements = json!([allow("PutItem", "us:*"), allow("Scan", "eu:999999999999")]);
+    let file = eu.data.join("foreign.json");
+    std::fs::write(&file, json!({ "Statement": statements }).to_string()).unwrap();
+    eu.fails(&["policy", "put", "--user", "app", file.to_str().unwrap()], "names another account");
+    let mut grant = allow("Scan", "*:*");
+    grant["Principal"] = json!({ "AWS": "arn:aws:iam::999999999999:user/app" });
+    let policy = json!({ "Statement": grant }).to_string();
+    let request = json!({ "ResourceArn": eu.describe(TABLE).await["TableArn"], "Policy": policy });
+    eu.rejects("PutResourcePolicy", &request, "names another account").await;
+    eu.json_of(&["policy", "enforce-arns", "--account", "999999999999"]);
+    assert_eq!(put_policy(eu, ["--user", "app"], &statements), "[]");
     let (scan, put) =
         (json!({ "TableName": TABLE }), json!({ "TableName": TABLE, "Item": { "pk": { "S": "a" } } }));
     until!(app.send("Scan", &scan).await.status.is_success());
-    for name in ["eu", "us"] {
+    for name in ["eu", "ap"] {
         Region { name, ..app.clone() }.rejects("PutItem", &put, "AccessDeniedException").await;
     }
     eu.json_of(&["policy", "ignore-arns"]);
     until!(app.send("PutItem", &put).await.status.is_success());
-    assert!(warnings(eu).contains("policy default of user app: statement 1: the region of"));
+    app.rejects("Scan", &scan, "AccessDeniedException").await;
+    assert!(
+        warnings(eu).contains("policy default of user app: statement 2: arn:aws:dynamodb:eu:999999999999")
+    );
+    let in_account =
+        |account: &str| json!({ "TableName": format!("arn:aws:dynamodb:eu:{account}:table/{TABLE}") });
+    eu.rejects("Scan", &in_account("111122223333"), "enforce-arns --account 111122223333").await;
     eu.json_of(&["policy", "enforce-arns", "--account", "111122223333"]);
     until!(app.send("Scan", &scan).await.status == 400 && app.send("PutItem", &put).await.status == 400);
     assert_eq!(warnings(eu), "[]");
+    eu.call("Scan", &in_account("111122223333")).await;
+    eu.rejects("Scan", &in_account("999999999999"), "belongs to account 999999999999").await;
+
+    // An application's certificate may read the names with which its client compares ARNs.
+    let data = eu.data.to_str().unwrap();
+    let issued = eu.run(&["certs", "client", "--user", "owner", "--machine", "app", "--dir", data]);
+    assert!(issued.status.success(), "{issued:?}");
+    let client = Client::from_file(eu.data.join("app")).await.unwrap();
+    let arn = |place: &str| format!("arn:aws:dynamodb:{place}:table/{TABLE}");
+    client.table(&arn("eu:111122223333")).await.unwrap();
+    for (place, text) in [("us:000000000000", "is in region us"), ("eu:999999999999", "belongs to account")] {
+        let errors = [client.table(&arn(place)).await.err(), client.delete_table(&arn(place)).await.err()];
+        assert!(errors.iter().all(|error| format!("{error:?}").contains(text)), "{errors:?}");
+    }
 }
 
 async fn check_replica_deletion(us: &Region, eu: &Region) {

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use tokio::net::lookup_host;
 
-/// Routers do not look at the region of a signature.
-const REGION: &str = "us-east-1";
+/// The signing region. Routers accept any but that of a paired cluster.
+const REGION: &str = "local";
 const ROUTERS_MAX: usize = 256;
 /// An address is dropped after it is missing from this many DNS lookups.
 const MISSES_MAX: u32 = 2;

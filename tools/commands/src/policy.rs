@@ -43,12 +43,12 @@ enum PolicyCommand {
     Delete(Target),
     /// List all policies, with their warnings.
     List(ClusterArguments),
-    /// Compare the regions and accounts in all policies with the cluster's, as AWS does.
+    /// Set the cluster's account and region, and compare ARNs with them as AWS does.
     ///
-    /// Until then, an ARN of any region and account matches. Afterwards an Allow or Deny for another one has no effect
+    /// Afterwards policies and requests may name that account, and a Deny for another account or region has no effect
     /// here; --dry-run lists those.
     EnforceArns(arns::EnforceArguments),
-    /// Undo `enforce-arns`, and forget the account.
+    /// Forget the account, and let ARNs of any region match in policies, also in an Allow.
     IgnoreArns(ClusterArguments),
     /// Check a file and print its warnings. Needs no cluster.
     Validate {
@@ -133,7 +133,7 @@ async fn put(
 ) -> Outcome {
     let (holder, row_name) = target.resolve(client).await?;
     let stored = StoredPolicy { holder, is_enforced: true, document };
-    let policy = stored.compile(home).map_err(|error| file.invalid(error))?;
+    let policy = stored.validate(home).map_err(|error| file.invalid(error))?;
     if let Some(name) = &target.user {
         let user = client.users().await?.into_iter().find(|user| user.name == *name);
         let rights = user.ok_or_else(|| failure!("user {name} does not exist"))?.rights;
@@ -208,7 +208,7 @@ fn parts(holder: &Holder) -> (&str, &str, Option<&str>) {
 fn warnings(stored: &StoredPolicy, home: &Home) -> Vec<String> {
     stored.compile(home).map_or_else(
         |error| vec![error.to_string()],
-        |policy| [policy.warnings(stored.holder.scope()), policy.excess_grants()].concat(),
+        |policy| [policy.warnings(stored.holder.scope()), arns::doubts(&policy)].concat(),
     )
 }
 

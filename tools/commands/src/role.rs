@@ -214,13 +214,13 @@ impl Definition {
             let file = FileArgument { file: path.clone() };
             let holder = Holder::User(self.target.row.clone(), path.display().to_string());
             let stored = StoredPolicy { holder, is_enforced: true, document: file.read()? };
-            stored.compile(home).map_err(|error| file.invalid(error))?;
+            stored.validate(home).map_err(|error| file.invalid(error))?;
             warn(&stored, home);
             Ok(stored.document)
         };
         Ok(Role {
             id: String::new(),
-            trust_policy: self.trust()?,
+            trust_policy: self.trust(home)?,
             permissions: permissions.words(),
             policies: self.policy.iter().map(policy).collect::<Outcome<_>>()?,
             tag_claims: self.tag_from_claim.iter().cloned().collect(),
@@ -229,7 +229,7 @@ impl Definition {
         })
     }
 
-    fn trust(&self) -> Outcome<String> {
+    fn trust(&self, home: &Home) -> Outcome<String> {
         let file = FileArgument { file: self.trust_policy.clone().unwrap_or_else(|| "the arguments".into()) };
         let document = match self.issuer.as_deref().map(provider) {
             None => file.read()?,
@@ -247,7 +247,9 @@ impl Definition {
             })
             .to_string(),
         };
-        TrustPolicy::parse(&document).map_err(|error| file.invalid(error))?;
+        TrustPolicy::parse(&document, home)
+            .and_then(|policy| policy.check_accounts())
+            .map_err(|error| file.invalid(error))?;
         Ok(document)
     }
 }

@@ -88,7 +88,7 @@ impl Report {
         let retired = region::status::retired_authorities(client, rows.pairings()).await;
         Ok(Report {
             names: NodeNames::read(client).await,
-            security_warnings: [policy::arns::excess_grants(&rows), retired].concat(),
+            security_warnings: [policy::arns::warnings(&rows), retired].concat(),
             waits,
             accepts_single_replica: rows.get(SINGLE_REPLICA).is_some(),
             issuer_faults,

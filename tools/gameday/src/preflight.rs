@@ -25,8 +25,8 @@ use tokio::time::sleep;
 
 /// The user of the API whose access key the clients have.
 const USER: &str = "gameday";
-/// The signing region. Routers accept any.
-const REGION: &str = "us-east-1";
+/// The signing region. Routers accept any but that of a paired cluster.
+const REGION: &str = "local";
 const CANARY_PER_SECOND: u32 = 5;
 /// How long the canary must be healthy, and the timeout for that.
 const HEALTHY_FOR: Duration = Duration::from_secs(10);

@@ -1,10 +1,13 @@
 //! The cluster's own region and account, with which the ARNs in policies are compared.
+//!
+//! An ARN of another account or region never grants anything. Until the operator has confirmed the cluster's own, such an
+//! ARN may be meant for this cluster, so it still restricts.
 
 use crate::pattern::Pattern;
 use evenkeel_model::catalogue::SecurityRows;
 use serde::{Deserialize, Serialize};
 
-/// The security setting that holds a [`Home`] in JSON. Without it, regions and accounts in ARNs are ignored.
+/// The security setting that holds a [`Home`] in JSON.
 pub const HOME_SETTING: &str = "policy-home";
 /// The account in the ARNs that the API returns. It always means this cluster.
 pub(crate) const API_ACCOUNT: &str = "000000000000";
@@ -15,8 +18,11 @@ pub(crate) const API_ACCOUNT: &str = "000000000000";
 pub struct Home {
     /// The region, if it has a name. It never comes from a request, whose signer could choose any.
     pub region: Option<String>,
-    /// Whether ARNs are compared with that region.
+    /// Whether the operator has confirmed that region, so that ARNs of others restrict nothing.
     pub checks_region: bool,
+    /// Whether ARNs of other regions even grant. The setting says so by a region without `checks_region`.
+    #[serde(skip)]
+    pub ignores_region: bool,
     /// The account, once the operator has named it.
     pub account: Option<String>,
 }
@@ -25,8 +31,8 @@ pub struct Home {
 #[derive(Debug)]
 pub(crate) struct Foreign {
     pub arn: String,
-    /// The field that is not compared, if the ARN matches only for that reason.
-    pub ignored: Option<&'static str>,
+    /// Whether it matches nevertheless.
+    pub matches: bool,
     /// Whether its match allows more, rather than less.
     pub grants: bool,
 }
@@ -41,7 +47,8 @@ impl Home {
     pub fn from_rows(rows: &SecurityRows) -> Home {
         let stored = rows.get(HOME_SETTING).and_then(|row| serde_json::from_slice::<Home>(&row.value).ok());
         let stored = stored.unwrap_or_default();
-        Home { region: rows.pairings().name().map(str::to_owned).or(stored.region), ..stored }
+        let ignores_region = stored.region.is_some() && !stored.checks_region;
+        Home { region: rows.pairings().name().map(str::to_owned).or(stored.region), ignores_region, ..stored }
     }
 
     /// The value of its setting.
@@ -51,21 +58,28 @@ impl Home {
 
     /// Compares an ARN or an account ID with the cluster; `None` if it refers to it.
     pub(crate) fn compare(&self, arn: &str, grants: bool) -> Option<Foreign> {
-        let field = |index| arn.split(':').nth(index).filter(|field: &&str| !field.is_empty()).unwrap_or("*");
-        let matches = |pattern: &str, own: &str| Pattern::wildcards(pattern).matches(own.chars(), "");
-        let account = if is_account(arn) { arn } else { field(4) };
-        let is_own_region = self.region.as_ref().is_none_or(|own| matches(field(3), own));
-        let is_own_account =
-            self.account.as_deref().into_iter().chain([API_ACCOUNT]).any(|own| matches(account, own));
-        let ignored = match (is_own_region, is_own_account) {
-            (true, true) => return None,
-            (false, _) if self.checks_region => None,
-            (_, false) if self.account.is_some() => None,
-            (false, _) => Some("region"),
-            (_, false) => Some("account"),
-        };
-        Some(Foreign { arn: arn.to_owned(), ignored, grants })
+        let is_own_region = self.region.as_ref().is_none_or(|own| covers(field(arn, 3), own));
+        let is_own_account = self.has_account_of(arn);
+        if is_own_region && is_own_account {
+            return None;
+        }
+        let passes_region = is_own_region || if grants { self.ignores_region } else { !self.checks_region };
+        let passes_account = is_own_account || (!grants && self.account.is_none());
+        Some(Foreign { arn: arn.to_owned(), matches: passes_region && passes_account, grants })
     }
+
+    fn has_account_of(&self, arn: &str) -> bool {
+        let account = if is_account(arn) { arn } else { field(arn, 4) };
+        self.account.as_deref().into_iter().chain([API_ACCOUNT]).any(|own| covers(account, own))
+    }
+}
+
+fn field(arn: &str, index: usize) -> &str {
+    arn.split(':').nth(index).filter(|field| !field.is_empty()).unwrap_or("*")
+}
+
+fn covers(pattern: &str, own: &str) -> bool {
+    Pattern::wildcards(pattern).matches(own.chars(), "")
 }
 
 /// Decides which ARNs of one statement can match, and collects the foreign ones.
@@ -74,14 +88,23 @@ pub(crate) struct ArnFilter<'a> {
     pub home: Option<&'a Home>,
     pub is_deny: bool,
     pub foreign: Vec<Foreign>,
+    /// In an Allow, the first ARN of another account while the cluster has none of its own.
+    pub unknown_account: Option<String>,
 }
 
-impl ArnFilter<'_> {
+impl<'a> ArnFilter<'a> {
+    pub fn new(home: Option<&'a Home>, is_deny: bool) -> ArnFilter<'a> {
+        ArnFilter { home, is_deny, foreign: Vec::new(), unknown_account: None }
+    }
+
     /// `list` has all ARNs of its element, which `is_negated` in NotResource, NotPrincipal and `Not` operators.
     pub fn admits(&mut self, arn: &str, list: &[String], is_negated: bool) -> bool {
         let Some(home) = self.home else { return true };
         let Some(foreign) = home.compare(arn, self.is_deny == is_negated) else { return true };
-        let is_admitted = foreign.ignored.is_some();
+        if !self.is_deny && home.account.is_none() && !home.has_account_of(arn) {
+            self.unknown_account.get_or_insert_with(|| arn.to_owned());
+        }
+        let is_admitted = foreign.matches;
         let is_local_twin = |other: &String| {
             other.splitn(6, ':').nth(5) == arn.splitn(6, ':').nth(5) && home.compare(other, false).is_none()
         };

@@ -84,7 +84,7 @@ impl Policies {
             Entry::new(StoredPolicy { holder, is_enforced: true, document }, row.revision, None, &self.home)
         };
         let entries = role.policies.iter().cloned().map(entry).collect();
-        Some((Arc::new(role.compile()?), entries))
+        Some((Arc::new(role.compile(&self.home)?), entries))
     }
 
     /// The role `role/NAME`.
@@ -94,7 +94,7 @@ impl Policies {
 
     /// Whether ARNs with this account refer to the cluster.
     pub fn is_own_account(&self, account: &str) -> bool {
-        self.home.account.as_deref().is_none_or(|own| [own, crate::home::API_ACCOUNT].contains(&account))
+        account == crate::home::API_ACCOUNT || self.home.account.as_deref() == Some(account)
     }
 
     /// Whether the cluster has neither policies nor roles.

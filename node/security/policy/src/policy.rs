@@ -21,6 +21,12 @@ pub enum PolicyError {
     /// The statement with this number, counted from 1, is invalid or unsupported.
     #[error("statement {0}: {1}")]
     Statement(usize, String),
+    /// The Allow with this number names this ARN, whose account may or may not be meant to be the cluster's.
+    #[error(
+        "statement {0}: {1} names another account, which gets no access here; use account 000000000000, or make that \
+         account this cluster's with `evenkeel policy enforce-arns --account ID`"
+    )]
+    UnknownAccount(usize, String),
 }
 
 /// A compiled policy.
@@ -90,21 +96,27 @@ impl Policy {
         self.statements.iter().zip(1..).flat_map(numbered).collect()
     }
 
-    /// Where it may grant more than in AWS, because the cluster ignores regions or accounts.
+    /// Checks that no Allow names another account while the cluster has none of its own.
+    ///
+    /// # Errors
+    /// [`PolicyError::UnknownAccount`].
+    pub fn check_accounts(&self) -> Result<(), PolicyError> {
+        first_unknown_account(self.statements.iter().map(|statement| &statement.unknown_account))
+    }
+
+    /// Where it may grant more than in AWS, because the operator has chosen to ignore regions.
     pub fn excess_grants(&self) -> Vec<String> {
-        self.describe_foreign(|Foreign { arn, ignored, grants }| {
-        let field = ignored.filter(|_| *grants)?;
-        let unless = if field == "account" { " unless that is this cluster's account" } else { "" };
-        Some(format!("the {field} of {arn} is ignored, so it grants more than in AWS{unless}; see `evenkeel policy enforce-arns`"))
-    })
+        self.describe_foreign(|Foreign { arn, matches, grants }| {
+            (*matches && *grants).then(|| {
+                format!("the region of {arn} is ignored, so it grants more than in AWS; see `evenkeel policy enforce-arns`")
+            })
+        })
     }
 
     /// The ARNs that match nothing, because they name another region or account.
     pub fn unmatched_arns(&self) -> Vec<String> {
-        self.describe_foreign(|Foreign { arn, ignored, grants }| {
-            ignored
-                .is_none()
-                .then(|| format!("{arn} {} nothing here", if *grants { "grants" } else { "restricts" }))
+        self.describe_foreign(|Foreign { arn, matches, grants }| {
+            (!matches).then(|| format!("{arn} {} nothing here", if *grants { "grants" } else { "restricts" }))
         })
     }
 
@@ -126,6 +138,13 @@ impl Policy {
     pub(crate) fn needs_keys(&self) -> bool {
         self.statements.iter().any(|one| one.tests(Key::LeadingKeys) || one.tests(Key::FullTableScan))
     }
+}
+
+pub(crate) fn first_unknown_account<'a>(
+    by_statement: impl Iterator<Item = &'a Option<String>>,
+) -> Result<(), PolicyError> {
+    let found = by_statement.zip(1..).find_map(|(arn, number)| Some((number, arn.clone()?)));
+    found.map_or(Ok(()), |(number, arn)| Err(PolicyError::UnknownAccount(number, arn)))
 }
 
 pub(crate) fn statements(document: &str) -> Result<Vec<&str>, String> {

@@ -4,10 +4,10 @@
 
 use crate::condition::{Condition, Context, Key};
 use crate::date::with_portable_dates;
-use crate::home::ArnFilter;
+use crate::home::{ArnFilter, Home};
 use crate::json::{Object, texts};
 use crate::pattern::Pattern;
-use crate::policy::{DOCUMENT_BYTES_MAX, PolicyError, statements};
+use crate::policy::{DOCUMENT_BYTES_MAX, PolicyError, first_unknown_account, statements};
 use crate::principal::{Principal, Variable};
 use crate::row::{self, Documents};
 use evenkeel_model::catalogue::{Permissions, SecurityRow};
@@ -92,9 +92,13 @@ impl Role {
     }
 
     /// `None` if only a later release understands it.
-    pub(crate) fn compile(self) -> Option<CompiledRole> {
+    pub(crate) fn compile(self, home: &Home) -> Option<CompiledRole> {
         let permissions = Arc::new(Permissions::parse(self.permissions.iter().map(String::as_str)).ok()?);
-        Some(CompiledRole { trust: TrustPolicy::parse(&self.trust_policy).ok()?, permissions, role: self })
+        Some(CompiledRole {
+            trust: TrustPolicy::parse(&self.trust_policy, home).ok()?,
+            permissions,
+            role: self,
+        })
     }
 }
 
@@ -105,25 +109,36 @@ pub struct TrustPolicy(Vec<TrustStatement>);
 #[derive(Debug)]
 struct TrustStatement {
     is_deny: bool,
-    provider: String,
+    /// `None` in an Allow for the provider of another account.
+    provider: Option<String>,
+    /// See [`ArnFilter::unknown_account`].
+    unknown_account: Option<String>,
     actions: Vec<&'static str>,
     conditions: Vec<Condition>,
 }
 
 impl TrustPolicy {
-    /// Compiles a document.
+    /// Compiles a document for a cluster.
     ///
     /// # Errors
     /// The first element that is invalid or cannot be enforced.
-    pub fn parse(document: &str) -> Result<TrustPolicy, PolicyError> {
+    pub fn parse(document: &str, home: &Home) -> Result<TrustPolicy, PolicyError> {
         if document.len() > DOCUMENT_BYTES_MAX {
             return Err(PolicyError::TooLarge(document.len()));
         }
         let parse = |(json, number)| {
-            TrustStatement::parse(json).map_err(|reason| PolicyError::Statement(number, reason))
+            TrustStatement::parse(json, home).map_err(|reason| PolicyError::Statement(number, reason))
         };
         let statements = statements(document).map_err(PolicyError::Document)?;
         statements.into_iter().zip(1..).map(parse).collect::<Result<_, _>>().map(TrustPolicy)
+    }
+
+    /// Like [`crate::Policy::check_accounts`].
+    ///
+    /// # Errors
+    /// [`PolicyError::UnknownAccount`].
+    pub fn check_accounts(&self) -> Result<(), PolicyError> {
+        first_unknown_account(self.0.iter().map(|statement| &statement.unknown_account))
     }
 
     /// The first of a token's audiences for which all these actions are allowed. A Deny for any of them wins.
@@ -147,12 +162,12 @@ impl TrustPolicy {
 }
 
 impl TrustStatement {
-    fn parse(json: &str) -> Result<TrustStatement, String> {
+    fn parse(json: &str, home: &Home) -> Result<TrustStatement, String> {
         let mut object = Object::parse(json)?;
         object.text("Sid")?;
         let (is_deny, condition) = (object.is_deny()?, object.take("Condition"));
         let provider = object.take("Principal").and_then(federated_provider);
-        let provider = provider
+        let (principal, provider) = provider
             .ok_or(r#"Principal must be {"Federated": "arn:aws:iam::ACCOUNT:oidc-provider/ISSUER"}"#)?;
         let mut actions = Vec::new();
         for name in texts("Action", object.take("Action").ok_or("Action is required")?)? {
@@ -167,7 +182,7 @@ impl TrustStatement {
             }
         }
         object.finish()?;
-        let mut arns = ArnFilter { home: None, is_deny, foreign: Vec::new() };
+        let mut arns = ArnFilter::new(None, is_deny);
         let conditions = condition.map_or(Ok(Vec::new()), |json| Condition::parse_all(json, &mut arns))?;
         let claims = [Variable::Audience, Variable::Subject]
             .map(|claim| Key::Variable(claim(provider.to_lowercase().into())));
@@ -186,23 +201,27 @@ impl TrustStatement {
                  were issued for others"
             ));
         }
-        Ok(TrustStatement { is_deny, provider, actions, conditions })
+        let mut arns = ArnFilter::new(Some(home), is_deny);
+        let is_own = is_deny || !principal.starts_with("arn:") || arns.admits(&principal, &[], false);
+        let (provider, unknown_account) = (is_own.then_some(provider), arns.unknown_account);
+        Ok(TrustStatement { is_deny, provider, unknown_account, actions, conditions })
     }
 
     fn applies(&self, identity: &WebIdentity, action: &str, context: &Context) -> bool {
         let principal = Principal { name: ROLE_PREFIX, identity: Some(identity) };
-        self.provider == provider(&identity.issuer)
+        self.provider.as_deref() == Some(provider(&identity.issuer))
             && self.actions.contains(&action)
             && self.conditions.iter().all(|condition| condition.holds(principal, context))
     }
 }
 
-fn federated_provider(principal: &str) -> Option<String> {
+/// The principal as it is written, and its provider.
+fn federated_provider(principal: &str) -> Option<(String, String)> {
     let mut types = Object::parse(principal).ok()?;
     let [name] = <[String; 1]>::try_from(texts("Federated", types.take("Federated")?).ok()?).ok()?;
     types.finish().ok()?;
     let issuer = if name.starts_with("arn:") { name.split_once(":oidc-provider/")?.1 } else { &name };
-    (!issuer.is_empty() && !issuer.contains('*')).then(|| provider(issuer).to_owned())
+    (!issuer.is_empty() && !issuer.contains('*')).then(|| (name.clone(), provider(issuer).to_owned()))
 }
 
 #[cfg(test)]
@@ -230,7 +249,9 @@ mod tests {
     fn trust_needs_issuer_audience_and_subject() {
         let allow = trusting("Allow", json!({ "id.example/A:aud": "db", "id.example/A:sub": "shop:*" }));
         let deny = trusting("Deny", json!({ "id.example/A:aud": "public" }));
-        let policy = TrustPolicy::parse(&json!({ "Statement": [allow, deny] }).to_string()).unwrap();
+        let policy =
+            TrustPolicy::parse(&json!({ "Statement": [allow, deny] }).to_string(), &home("111122223333"))
+                .unwrap();
         for (issuer, subject, audiences, action, expected) in [
             ("https://id.example/A", "shop:1", "other db", ASSUME_ROLE, Some("db")),
             ("https://id.example/A", "shop:1", "db", TAG_SESSION, None),
@@ -252,8 +273,30 @@ mod tests {
             json!({ "id.example/A:sub": "a" }),
             json!({ "id.example/A:aud": "db", "other.example:sub": "a" }),
         ] {
-            assert!(
-                TrustPolicy::parse(&json!({ "Statement": trusting("Allow", keys) }).to_string()).is_err()
+            let document = json!({ "Statement": trusting("Allow", keys) }).to_string();
+            assert!(TrustPolicy::parse(&document, &Home::default()).is_err());
+        }
+    }
+
+    fn home(account: &str) -> Home {
+        Home { account: Some(account.to_owned()), ..Home::default() }
+    }
+
+    #[test]
+    fn the_provider_of_another_account_is_not_trusted() {
+        let allow = trusting("Allow", json!({ "id.example/A:aud": "db", "id.example/A:sub": "*" }));
+        for (home, is_valid, is_trusted) in [
+            (Home::default(), false, false),
+            (home("999988887777"), true, false),
+            (home("111122223333"), true, true),
+        ] {
+            let policy = TrustPolicy::parse(&json!({ "Statement": allow }).to_string(), &home).unwrap();
+            let identity = identity("https://id.example/A", "shop");
+            let admitted = policy.admit(&identity, &["db".to_owned()], &[ASSUME_ROLE], &Context::default());
+            assert_eq!(
+                (policy.check_accounts().is_ok(), admitted.is_some()),
+                (is_valid, is_trusted),
+                "{home:?}"
             );
         }
     }

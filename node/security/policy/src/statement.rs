@@ -18,6 +18,8 @@ pub(crate) struct Statement {
     is_not_resource: bool,
     conditions: Vec<Condition>,
     pub foreign: Vec<Foreign>,
+    /// See [`ArnFilter::unknown_account`].
+    pub unknown_account: Option<String>,
 }
 
 /// The value of `Principal` or `NotPrincipal`.
@@ -53,9 +55,8 @@ impl Principals {
                     principals.users.extend(arns.admits(name, &names, is_negated).then(|| user.to_owned()))
                 }
                 _ if name == "*" => principals.has_everyone = true,
-                // An account has an effect only as the Principal of a Deny.
                 _ if is_account(name) || path == "root" => {
-                    principals.has_account |= !arns.is_deny || is_negated || arns.admits(name, &names, false)
+                    principals.has_account |= arns.admits(name, &names, is_negated)
                 }
                 _ => return Err(unsupported(name)),
             }
@@ -73,7 +74,7 @@ impl Statement {
         let resource = object.either("Resource")?;
         object.finish()?;
         let is_deny = is_deny?;
-        let mut arns = ArnFilter { home, is_deny, foreign: Vec::new() };
+        let mut arns = ArnFilter::new(home, is_deny);
         let principals = match (scope, principal) {
             (Scope::User, None) => Principals { has_everyone: true, ..Principals::default() },
             (Scope::User, Some(_)) => return Err("a user's policy cannot have a Principal".to_owned()),
@@ -103,7 +104,7 @@ impl Statement {
         if let Some(json) = condition {
             statement.conditions = Condition::parse_all(json, &mut arns)?;
         }
-        Ok(Statement { foreign: arns.foreign, ..statement })
+        Ok(Statement { foreign: arns.foreign, unknown_account: arns.unknown_account, ..statement })
     }
 
     fn add_resources(
@@ -196,7 +197,7 @@ impl Statement {
 
     /// Where it probably does not do what its author intends.
     pub fn warnings(&self, scope: Scope<'_>) -> Vec<String> {
-        let unmatched = self.foreign.iter().any(|foreign| foreign.ignored.is_none());
+        let unmatched = self.foreign.iter().any(|foreign| !foreign.matches);
         if unmatched && self.resources.is_empty() && !self.is_not_resource {
             // A user's Allow for another region is the normal way to write one policy for several.
             let text = "it has no effect here: Resource names another region or account";
@@ -241,6 +242,10 @@ impl Statement {
                 "{name} is not an IAM action and grants nothing; allow the actions of its parts"
             ));
         }
+        let exemptions = self.foreign.iter().filter(|one| self.is_deny && one.grants && !one.matches);
+        warnings.extend(
+            exemptions.map(|one| format!("{} is of another region or account, and exempts nothing", one.arn)),
+        );
         if self.principals.has_account && !self.is_deny {
             warnings
                 .push("an Allow for an account grants nothing by itself; name users, or \"*\"".to_owned());

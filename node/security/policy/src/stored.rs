@@ -131,4 +131,13 @@ impl StoredPolicy {
     pub fn compile(&self, home: &Home) -> Result<Policy, PolicyError> {
         Policy::parse_at(&self.document, self.holder.scope(), Some(home))
     }
+
+    /// Compiles a document that is about to be stored.
+    ///
+    /// # Errors
+    /// Those of [`Policy::parse`] and [`Policy::check_accounts`].
+    pub fn validate(&self, home: &Home) -> Result<Policy, PolicyError> {
+        let policy = self.compile(home)?;
+        policy.check_accounts().map(|()| policy)
+    }
 }

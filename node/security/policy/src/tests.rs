@@ -4,6 +4,7 @@ use crate::pattern::Pattern;
 use crate::*;
 use Decision::{Allow, Deny, Unspecified};
 use evenkeel_model::TableId;
+use evenkeel_model::catalogue::pairing::{LOCAL_REGION_SETTING, LocalRegion};
 use evenkeel_model::catalogue::{SecurityRow, SecurityRows};
 use serde_json::{Value, json};
 
@@ -322,68 +323,70 @@ fn documents_are_found_in_files_and_in_aws_output() {
 }
 
 #[test]
-fn regions_and_accounts_count_after_the_switch_and_are_reported_before() {
-    let before = Home { region: Some("eu".into()), ..Home::default() };
-    let after = Home { checks_region: true, account: Some("111122223333".into()), ..before.clone() };
+fn other_regions_and_accounts_grant_nothing_and_restrict_until_the_switch() {
+    let ignoring = Home { region: Some("eu".into()), ..Home::default() };
+    let enforcing = Home { checks_region: true, account: Some("111122223333".into()), ..ignoring.clone() };
     let table = |place: &str| format!("arn:aws:dynamodb:{place}:table/orders");
-    let partner = "arn:aws:iam::999999999999:user/ann";
+    let (partner, own) = ("arn:aws:iam::999999999999:user/ann", "arn:aws:iam::111122223333:user/ann");
     let condition = |operator: &str, key: &str, value: &str| json!({ operator: { key: value } });
-    // The decisions before and after the switch, and whether the policy is reported before.
+    let arn_is = |operator: &str, value: &str| condition(operator, "aws:PrincipalArn", value);
+    let region_is = |value: &str| condition("StringEquals", "aws:RequestedRegion", value);
+    let (no, deny) = (Unspecified, |key: &str, value: Value| json!({ "Effect": "Deny", key: value }));
+    let deny_except = |arn| json!({ "Effect": "Deny", "Resource": null, "NotResource": arn });
+    // The decisions by default, after `ignore-arns` and after `enforce-arns`; whether it can be stored without an account.
     let cases = [
-        (json!({ "Resource": table("e?:000000000000") }), [Allow; 2], false),
-        (json!({ "Resource": [table("us:*"), table("eu:*")] }), [Allow; 2], false),
-        (json!({ "Resource": table("eu:111122223333") }), [Allow; 2], true),
-        (json!({ "Resource": table("us:*") }), [Allow, Unspecified], true),
-        (json!({ "Resource": "arn:aws:dynamodb:us:*" }), [Allow, Unspecified], true),
-        (json!({ "Resource": table("*:999999999999") }), [Allow, Unspecified], true),
-        (
-            json!({ "Effect": "Deny", "Principal": "*", "Resource": table("us:*") }),
-            [Deny, Unspecified],
-            false,
-        ),
-        (
-            json!({ "Effect": "Deny", "Resource": null, "NotResource": table("us:*") }),
-            [Unspecified, Deny],
-            true,
-        ),
-        (json!({ "Principal": { "AWS": partner } }), [Allow, Unspecified], true),
-        (json!({ "Effect": "Deny", "Principal": { "AWS": "999999999999" } }), [Deny, Unspecified], false),
-        (
-            json!({ "Condition": condition("ArnLike", "aws:PrincipalArn", "arn:aws:iam::999999999999:*") }),
-            [Allow, Unspecified],
-            true,
-        ),
-        (
-            json!({ "Effect": "Deny", "Condition": condition("ArnNotLike", "aws:PrincipalArn", partner) }),
-            [Unspecified, Deny],
-            true,
-        ),
-        (json!({ "Condition": condition("StringEquals", "aws:RequestedRegion", "eu") }), [Allow; 2], false),
-        (
-            json!({ "Condition": condition("StringEquals", "aws:RequestedRegion", "us") }),
-            [Unspecified; 2],
-            false,
-        ),
+        (json!({ "Resource": table("e?:000000000000") }), [Allow; 3], true),
+        (json!({ "Resource": [table("us:*"), table("eu:*")] }), [Allow; 3], true),
+        (json!({ "Resource": table("eu:111122223333") }), [no, no, Allow], false),
+        (json!({ "Resource": table("us:*") }), [no, Allow, no], true),
+        (json!({ "Resource": "arn:aws:dynamodb:us:*" }), [no, Allow, no], true),
+        (json!({ "Resource": table("*:999999999999") }), [no; 3], false),
+        (json!({ "Resource": table("us:9999*") }), [no; 3], false),
+        (json!({ "Resource": [table("*:999999999999"), table("*:*")] }), [Allow; 3], false),
+        (json!({ "Resource": null, "NotResource": table("*:999999999999") }), [no, no, Allow], false),
+        (deny("Resource", table("us:*").into()), [Deny, Deny, no], true),
+        (deny("Resource", table("*:999999999999").into()), [Deny, Deny, no], true),
+        (deny_except(table("us:*")), [Deny, no, Deny], true),
+        (deny_except(table("*:999999999999")), [Deny; 3], true),
+        (json!({ "Principal": { "AWS": partner } }), [no; 3], false),
+        (json!({ "Principal": { "AWS": own } }), [no, no, Allow], false),
+        (json!({ "Principal": { "AWS": "999999999999" } }), [no; 3], false),
+        (deny("Principal", json!({ "AWS": partner })), [Deny, Deny, no], true),
+        (deny("Principal", json!({ "AWS": "999999999999" })), [Deny, Deny, no], true),
+        (deny("NotPrincipal", json!({ "AWS": own })), [Deny, Deny, no], true),
+        (json!({ "Condition": arn_is("ArnLike", "arn:aws:iam::999999999999:*") }), [no; 3], false),
+        (json!({ "Condition": arn_is("StringEquals", own) }), [no, no, Allow], false),
+        (deny("Condition", arn_is("ArnNotLike", partner)), [Deny; 3], true),
+        (json!({ "Condition": region_is("eu") }), [Allow; 3], true),
+        (json!({ "Condition": region_is("us") }), [no; 3], true),
     ];
-    for (changes, decisions, is_reported) in cases {
-        let holder = match changes.get("Principal") {
+    for (changes, decisions, is_storable) in cases {
+        let holder = match changes.get("Principal").or(changes.get("NotPrincipal")) {
             Some(_) => Holder::Table("orders".into()),
             None => Holder::User("ann".into(), "main".into()),
         };
         let (name, mut policies) = (holder.row_name(TableId(7)), Policies::default());
         let stored = StoredPolicy { holder, is_enforced: true, document: document(changes.clone()) };
-        for (home, expected) in [&before, &after].into_iter().zip(decisions) {
-            let rows = [(name.clone(), stored.encode()), (HOME_SETTING.into(), home.encode())];
-            policies = policies.updated(
-                &rows.into_iter().map(|(name, value)| SecurityRow { name, revision: 1, value }).collect(),
-            );
+        for (setting, expected) in [&Home::default(), &ignoring, &enforcing].into_iter().zip(decisions) {
+            let rows = [
+                (name.clone(), stored.encode()),
+                (HOME_SETTING.into(), setting.encode()),
+                (LOCAL_REGION_SETTING.into(), LocalRegion::new("eu", Vec::new()).encode()),
+            ];
+            let rows: SecurityRows =
+                rows.into_iter().map(|(name, value)| SecurityRow { name, revision: 1, value }).collect();
+            policies = policies.updated(&rows);
+            let (decision, home) =
+                (policies.decide("ann", "Scan", ORDERS, Some(&Context::default())), Home::from_rows(&rows));
+            assert_eq!(decision, expected, "{changes} {home:?}");
+            assert_eq!(stored.validate(&home).is_ok(), is_storable || home.account.is_some(), "{changes}");
+            let is_excessive = home.ignores_region && decisions[0] != decisions[1];
             assert_eq!(
-                policies.decide("ann", "Scan", ORDERS, Some(&Context::default())),
-                expected,
-                "{changes} {home:?}"
+                stored.compile(&home).unwrap().excess_grants().len(),
+                usize::from(is_excessive),
+                "{changes}"
             );
-            let reports = stored.compile(home).unwrap().excess_grants();
-            assert_eq!(reports.len(), usize::from(is_reported && *home == before), "{changes}");
+            assert_eq!(policies.is_own_account("111122223333"), home.account.is_some());
         }
     }
 }
@@ -411,7 +414,7 @@ fn keys_of_the_cluster_need_a_value_but_no_context() {
     let keys = json!({ "aws:RequestedRegion": "eu", "aws:PrincipalAccount": "111122223333" });
     let document = document(json!({ "Condition": { "StringEquals": keys } }));
     Policy::parse(&document, Scope::User).unwrap();
-    let home = Home { region: Some("eu".into()), account: Some("111122223333".into()), checks_region: false };
+    let home = Home { region: Some("eu".into()), account: Some("111122223333".into()), ..Home::default() };
     let decide = |home| {
         Policy::parse_at(&document, Scope::User, Some(&home))
             .map(|policy| policy.decide("ann", "Scan", ORDERS, None))

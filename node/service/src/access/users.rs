@@ -6,16 +6,18 @@ use super::directory::{KnownTable, Snapshot};
 use evenkeel_model::catalogue::Permission::{self, Manage, Read, Write};
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::features::ledger::LedgerRow;
+use evenkeel_model::catalogue::pairing::{LOCAL_REGION_SETTING, STRETCHED_SETTING};
 use evenkeel_model::catalogue::streams::{RetiredStream, remnant_of, retired_prefix};
 use evenkeel_model::catalogue::{
-    PartitionRow, Permissions, SettingsChange, is_hidden, nodes_prefix, partitions_prefix, tables_prefix,
+    PartitionRow, Permissions, SettingsChange, is_hidden, nodes_prefix, partitions_prefix, security_key,
+    tables_prefix,
 };
 use evenkeel_model::compact::Item;
 use evenkeel_model::item::ReturnContent;
 use evenkeel_model::key::{decode_key, successor};
 use evenkeel_model::system_rows::collection_of;
 use evenkeel_model::{Generation, ItemView, KeyValue, PartitionId, TableId};
-use evenkeel_policy::Resource;
+use evenkeel_policy::{HOME_SETTING, Resource};
 use evenkeel_wire::kinds::{AuxiliaryKind, Class, CommandKind, ItemKind, StreamKind, TableKind};
 use evenkeel_wire::message::{
     self as wire, ActionKind, ArchivedRange, ArchivedUpdateTable, ArchivedWriteOptions,
@@ -198,7 +200,8 @@ impl<'a> User<'a> {
     pub(super) fn sees_row(&self, key: &[u8], row: &[u8]) -> bool {
         if !key.starts_with(&partitions_prefix()) {
             return key.starts_with(&nodes_prefix())
-                || table_in(key).is_some_and(|table| self.describe(&table).is_ok());
+                || table_in(key).is_some_and(|table| self.describe(&table).is_ok())
+                || scope_keys().any(|setting| setting == key);
         }
         let row = ItemView::parse(row)
             .ok()
@@ -421,7 +424,13 @@ pub(crate) fn table_in(key: &[u8]) -> Option<String> {
 
 /// The prefix of the catalogue's list that has this key, if applications may read that list.
 fn list_of(key: &[u8]) -> Option<Vec<u8>> {
-    [tables_prefix(), partitions_prefix(), nodes_prefix()].into_iter().find(|prefix| key.starts_with(prefix))
+    let mut lists = [tables_prefix(), partitions_prefix(), nodes_prefix()].into_iter().chain(scope_keys());
+    lists.find(|prefix| key.starts_with(prefix))
+}
+
+/// The keys of the settings with the cluster's region and account, with which clients compare ARNs.
+fn scope_keys() -> impl Iterator<Item = Vec<u8>> {
+    [LOCAL_REGION_SETTING, STRETCHED_SETTING, HOME_SETTING].into_iter().map(security_key)
 }
 
 pub(super) fn is_listable(key: &[u8]) -> bool {

@@ -3,7 +3,6 @@
 use crate::admin::control::{Control, control_requests};
 use crate::admin::tables::{CreateTable, response_row, table_row};
 use crate::api::indexes::{IndexCapacity, billings, has_vectors, index_settings};
-use crate::api::table_lookup::name_of;
 use crate::client::Client;
 use bytes::Bytes;
 use evenkeel_caller::{Error, Target};
@@ -61,15 +60,10 @@ impl RestoreTable {
         TableFeatures::decode(&self.features).is_ok_and(|features| has_vectors(&features))
     }
 
-    fn into_message(self) -> message::RestoreTable {
+    async fn into_message(self, client: &Client) -> Result<message::RestoreTable, Error> {
         let RestoreTable { table, settings, features, restored, parts } = self;
-        message::RestoreTable {
-            table: table.into_message(),
-            settings: settings.into(),
-            features,
-            restored,
-            parts,
-        }
+        let table = table.into_message(client).await?;
+        Ok(message::RestoreTable { table, settings: settings.into(), features, restored, parts })
     }
 }
 
@@ -80,7 +74,7 @@ impl Client {
     /// [`Error::TableNotFound`], [`Error::TableInUse`], [`Error::Invalid`], and other write errors; [`Error::Unsupported`]
     /// from a cluster without an archive.
     pub async fn recovery(&self, table: &str, change: Option<RecoveryChange>) -> Result<Recovery, Error> {
-        let request = message::ChangeRecovery { table: name_of(table).to_owned(), change };
+        let request = message::ChangeRecovery { table: self.local_name(table).await?.to_owned(), change };
         match request.change {
             Some(_) => self.submit(&request).await,
             None => self.inner().call(&Control(&request), self.deadline()).await,
@@ -89,7 +83,7 @@ impl Client {
 
     /// Creates a restore point of a table at this time, or now. Waits until its data is archived.
     pub async fn cut_table(&self, table: &str, time: Option<Timestamp>) -> Result<TableRestorePoint, Error> {
-        let request = message::CutTable { table: name_of(table).to_owned(), time };
+        let request = message::CutTable { table: self.local_name(table).await?.to_owned(), time };
         let deadline = self.deadline();
         let cut = loop {
             match self.inner().call(&Control(&request), deadline).await {
@@ -109,7 +103,7 @@ impl Client {
     /// Those of [`Client::create_table`]; [`Error::Unsupported`] from a cluster without an archive.
     pub async fn restore_table(&self, order: RestoreTable) -> Result<TableRow, Error> {
         let has_vectors = order.has_vectors();
-        table_row(&self.submit_indexes(order.into_message(), has_vectors).await?)
+        table_row(&self.submit_indexes(order.into_message(self).await?, has_vectors).await?)
     }
 
     /// Like [`Client::restore_table`], for a table that leaves out local indexes or gives global ones their own capacity.
@@ -119,14 +113,15 @@ impl Client {
         capacity: IndexCapacity,
     ) -> Result<TableRow, Error> {
         let has_vectors = order.has_vectors();
-        let request = message::TableRequest::Restore(order.into_message(), billings(capacity.throughputs));
+        let request =
+            message::TableRequest::Restore(order.into_message(self).await?, billings(capacity.throughputs));
         let request = message::WithIndexSettings { request, settings: index_settings(capacity.settings) };
         table_row(&self.submit_indexes(request, has_vectors).await?)
     }
 
     /// Returns the progress of a restore.
     pub async fn restoring(&self, table: &str) -> Result<Restoring, Error> {
-        let request = message::AskRestore { table: name_of(table).to_owned() };
+        let request = message::AskRestore { table: self.local_name(table).await?.to_owned() };
         self.inner().call(&Control(&request), self.deadline()).await
     }
 

@@ -3,7 +3,6 @@
 use crate::admin::control::{ControlMessage, control_requests};
 use crate::api::attributes::Bounds;
 use crate::api::encoded::RangeRequest;
-use crate::api::table_lookup::name_of;
 use crate::client::Client;
 use crate::erased::BoxFuture;
 use crate::limits::{HEARD_LATELY, PARTITIONS_COUNTED_MAX};
@@ -84,14 +83,14 @@ pub(crate) fn billing(throughput: Option<Throughput>) -> Billing {
 }
 
 impl CreateTable {
-    pub(crate) fn into_message(self) -> message::CreateTable {
-        message::CreateTable {
-            name: name_of(&self.name).to_owned(),
+    pub(crate) async fn into_message(self, client: &Client) -> Result<message::CreateTable, Error> {
+        Ok(message::CreateTable {
+            name: client.local_name(&self.name).await?.to_owned(),
             schema: self.schema,
             billing: billing(self.throughput),
             deletion_protection: self.deletion_protection,
             tags: self.tags,
-        }
+        })
     }
 }
 
@@ -102,7 +101,7 @@ impl TableChange {
             change.encode(&mut self.tags_set, &mut self.tags_removed);
         }
         message::UpdateTable {
-            name: name_of(name).to_owned(),
+            name: name.to_owned(),
             billing: self.throughput.map(billing),
             deletion_protection: self.deletion_protection,
             tags_set: self.tags_set,
@@ -123,7 +122,7 @@ impl Client {
         table: CreateTable,
         settings: SettingsChange,
     ) -> Result<TableRow, Error> {
-        let table = table.into_message();
+        let table = table.into_message(self).await?;
         // Nodes of earlier builds know the plain request only.
         let row = if settings == SettingsChange::default() {
             self.submit(&table).await?
@@ -151,7 +150,7 @@ impl Client {
         change: TableChange,
         settings: SettingsChange,
     ) -> Result<TableRow, Error> {
-        let change = change.into_message(name);
+        let change = change.into_message(self.local_name(name).await?);
         if settings == SettingsChange::default() {
             self.change(name, &change).await
         } else {
@@ -172,7 +171,7 @@ impl Client {
 
     /// Deletes a table and what it holds. The row returned is that of a table being deleted.
     pub async fn delete_table(&self, name: &str) -> Result<TableRow, Error> {
-        self.change(name, &message::DeleteTable { name: name_of(name).to_owned() }).await
+        self.change(name, &message::DeleteTable { name: self.local_name(name).await?.to_owned() }).await
     }
 
     /// Asks the control plane to change the table of this name.
@@ -186,7 +185,11 @@ impl Client {
     /// The table's current row in the catalogue, whatever its status.
     pub async fn describe_table(&self, name: &str) -> Result<TableRow, Error> {
         match self
-            .get_encoded(catalogue_table(), &table_key(name_of(name)), self.catalogue_consistency)
+            .get_encoded(
+                catalogue_table(),
+                &table_key(self.local_name(name).await?),
+                self.catalogue_consistency,
+            )
             .await?
         {
             Some(row) => table_row(&row),

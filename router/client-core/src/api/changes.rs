@@ -10,7 +10,6 @@ pub use checkpoint::Checkpoint;
 pub use record::{ChangeKind, ChangeRecord};
 
 use crate::admin::tables::key_attribute;
-use crate::api::table_lookup::name_of;
 use crate::client::Client;
 use checkpoint::{FeedId, expired, feeds};
 use evenkeel_caller::{Cause, Error, FeedPage, FeedShard, StoredItem};
@@ -92,7 +91,7 @@ struct Page {
 
 impl ChangeStream {
     pub(super) async fn open(client: &Client, name: &str, start: StreamStart) -> Result<ChangeStream, Error> {
-        let name = name_of(name);
+        let name = client.local_name(name).await?;
         let table = match &start {
             StreamStart::After(checkpoint) => resumed_table(client, name, checkpoint).await?,
             _ => client.surely().table(name).await?,

@@ -73,7 +73,8 @@ impl Client {
         features: &TableFeatures,
         throughputs: Vec<(String, Option<Throughput>)>,
     ) -> Result<TableRow, Error> {
-        let (table, encoded, billings) = (table.into_message(), features.encode(), billings(throughputs));
+        let (table, encoded, billings) =
+            (table.into_message(self).await?, features.encode(), billings(throughputs));
         let request =
             message::CreateFullTable { table, settings: settings.into(), features: &encoded, billings };
         table_row(&self.submit_indexes(request, has_vectors(features)).await?)
@@ -90,7 +91,7 @@ impl Client {
         sse_key: Option<String>,
     ) -> Result<TableRow, Error> {
         let (table, encoded, billings) =
-            (table.into_message(), features.encode(), billings(capacity.throughputs));
+            (table.into_message(self).await?, features.encode(), billings(capacity.throughputs));
         let table =
             message::CreateFullTable { table, settings: settings.into(), features: &encoded, billings };
         let (request, settings) =
@@ -125,7 +126,7 @@ impl Client {
         indexes: Vec<(String, SettingsChange)>,
     ) -> Result<TableRow, Error> {
         let asked = message::UpdateFullTable {
-            change: change.into_message(name),
+            change: change.into_message(self.local_name(name).await?),
             settings: settings.into(),
             index: features.index,
             billings: billings(features.throughputs),

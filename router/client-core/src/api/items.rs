@@ -50,7 +50,8 @@ pub struct Items {
 }
 
 impl Client {
-    /// The items of the table of this name. As in all operations, it may also be the table's ARN.
+    /// The items of the table of this name. As in all operations, it may also be the table's ARN, but not
+    /// one of another region or account.
     pub fn items(&self, table: impl Into<Arc<str>>) -> Items {
         Items { client: self.clone(), table: table.into() }
     }

@@ -23,7 +23,7 @@ pub enum KeyHint {
     Item(Vec<u8>),
 }
 
-/// Extracts the table name from a name or ARN, ignoring region and account.
+/// Extracts the table name from a name or ARN, without the checks of [`Client::local_name`].
 pub(crate) fn name_of(table: &str) -> &str {
     let in_arn = table.strip_prefix("arn:").and_then(|arn| arn.split_once(":table/"));
     in_arn.map_or(table, |(_, name)| name)
@@ -37,7 +37,7 @@ impl Client {
         name: &str,
         hint: impl FnOnce() -> KeyHint,
     ) -> Result<(Client, Arc<TableRow>), Error> {
-        let name = name_of(name);
+        let name = self.local_name(name).await?;
         let absent = || Error::TableNotFound { table: name.to_owned() };
         if name.is_empty() {
             // That name is the catalogue's, which is not accessible.

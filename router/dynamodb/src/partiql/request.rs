@@ -50,6 +50,10 @@ impl TableAccess for RequestedStatement {
         self.statement.tables()
     }
 
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        self.statement.as_given()
+    }
+
     fn returns_item(&self) -> bool {
         self.statement.returns_item() || (!self.statement.is_select() && self.options.return_old_on_failure)
     }
@@ -122,6 +126,10 @@ impl ExecuteStatement {
 impl TableAccess for ExecuteStatement {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.subject.tables()
+    }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        self.subject.as_given()
     }
 
     fn returns_item(&self) -> bool {

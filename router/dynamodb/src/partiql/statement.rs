@@ -92,6 +92,10 @@ impl TableAccess for Statement {
         std::iter::once(&*self.table)
     }
 
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.table.as_given())
+    }
+
     fn returns_item(&self) -> bool {
         match &self.verb {
             Verb::Update { returns, .. } | Verb::Delete { returns } => *returns != ReturnValues::None,

@@ -51,4 +51,8 @@ impl TableAccess for InsightsScope {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.table.as_deref().into_iter()
     }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        self.table.iter().map(|table| table.as_given())
+    }
 }

@@ -203,6 +203,10 @@ impl TableAccess for RestoreTableToPointInTime {
         std::iter::once(&*self.target)
     }
 
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        [self.source.as_given(), self.target.as_given()].into_iter()
+    }
+
     fn source(&self) -> Option<&str> {
         Some(&self.source)
     }
@@ -211,6 +215,10 @@ impl TableAccess for RestoreTableToPointInTime {
 impl TableAccess for RestoreTableFromBackup {
     fn tables(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&*self.target)
+    }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        [self.backup.full.as_str(), self.target.as_given()].into_iter()
     }
 
     fn source(&self) -> Option<&str> {

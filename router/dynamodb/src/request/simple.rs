@@ -195,6 +195,11 @@ impl TableAccess for SimpleRequest<'_> {
         std::iter::once(self.table)
     }
 
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        // A request with an ARN is not simple.
+        self.tables()
+    }
+
     fn returns_item(&self) -> bool {
         self.write.as_ref().is_some_and(WriteRequest::shows)
     }

@@ -306,11 +306,19 @@ impl TableAccess for ListStreams {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.table.iter().map(|table| &**table)
     }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        self.table.iter().map(|table| table.as_given())
+    }
 }
 
 impl TableAccess for DescribeStream {
     fn tables(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&*self.stream.table)
+    }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.stream.table.as_given())
     }
 }
 
@@ -318,11 +326,19 @@ impl TableAccess for GetShardIterator {
     fn tables(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&*self.stream.table)
     }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.stream.table.as_given())
+    }
 }
 
 impl TableAccess for GetRecords {
     fn tables(&self) -> impl Iterator<Item = &str> {
         std::iter::once(self.iterator.table.as_str())
+    }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        self.tables()
     }
 }
 

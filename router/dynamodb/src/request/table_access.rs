@@ -10,6 +10,10 @@ use super::{
 pub trait TableAccess {
     fn tables(&self) -> impl Iterator<Item = &str>;
 
+    /// Its tables, streams, backups and jobs as it spells them. No default exists, because an ARN that is missing here would
+    /// name a local table whatever its region and account.
+    fn as_given(&self) -> impl Iterator<Item = &str>;
+
     /// An additional table that it only reads.
     fn source(&self) -> Option<&str> {
         None
@@ -29,9 +33,16 @@ impl WriteRequest {
 
 macro_rules! named_in {
     ($($request:ty: $($field:ident).+,)*) => {
+        named_in!($($request: $($field).+ => $($field).+.as_given(),)*);
+    };
+    ($($request:ty: $($field:ident).+ => $($given:ident).+(),)*) => {
         $(impl TableAccess for $request {
             fn tables(&self) -> impl Iterator<Item = &str> {
                 std::iter::once(&*self.$($field).+)
+            }
+
+            fn as_given(&self) -> impl Iterator<Item = &str> {
+                std::iter::once(self.$($given).+())
             }
         })*
     };
@@ -42,6 +53,10 @@ macro_rules! writes {
         $(impl TableAccess for $request {
             fn tables(&self) -> impl Iterator<Item = &str> {
                 std::iter::once(&*self.write.table)
+            }
+
+            fn as_given(&self) -> impl Iterator<Item = &str> {
+                std::iter::once(self.write.table.as_given())
             }
 
             fn returns_item(&self) -> bool {
@@ -60,17 +75,19 @@ named_in!(
     DescribeTable: table,
     UpdateTable: table,
     DeleteTable: table,
-    TagResource: table,
-    UntagResource: table,
-    ListTagsOfResource: table,
-    PolicyRequest: table,
     DescribeFeature: table,
     UpdateContinuousBackups: table,
     CreateBackup: table,
-    BackupRequest: backup.table,
     ExportTable: table,
     ImportTable: table.table,
-    DescribeJob: job.table,
+);
+named_in!(
+    TagResource: table => arn.as_str(),
+    UntagResource: table => arn.as_str(),
+    ListTagsOfResource: table => arn.as_str(),
+    PolicyRequest: table => arn.as_str(),
+    BackupRequest: backup.table => backup.full.as_str(),
+    DescribeJob: job.table => job.full.as_str(),
 );
 writes!(PutItem, UpdateItem, DeleteItem);
 
@@ -78,11 +95,19 @@ impl TableAccess for BatchGetItem {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.tables.iter().map(|input| &*input.table)
     }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        self.tables.iter().map(|input| input.table.as_given())
+    }
 }
 
 impl TableAccess for BatchWriteItem {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.writes.iter().map(|(table, _)| &**table)
+    }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        self.writes.iter().map(|(table, _)| table.as_given())
     }
 }
 
@@ -90,11 +115,19 @@ impl TableAccess for ListBackups {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.table.iter().map(|table| &**table)
     }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        self.table.iter().map(|table| table.as_given())
+    }
 }
 
 impl TableAccess for ListTables {
     fn tables(&self) -> impl Iterator<Item = &str> {
         std::iter::empty()
+    }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        self.tables()
     }
 }
 
@@ -102,6 +135,10 @@ impl TableAccess for ListTables {
 impl<T: TableAccess, U> TableAccess for (T, U) {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.0.tables()
+    }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        self.0.as_given()
     }
 
     fn source(&self) -> Option<&str> {

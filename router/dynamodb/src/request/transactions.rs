@@ -294,6 +294,10 @@ impl TableAccess for TransactWriteItems {
         self.actions.iter().map(|action| &**action.table())
     }
 
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        self.actions.iter().map(|action| action.table().as_given())
+    }
+
     fn returns_item(&self) -> bool {
         self.actions.iter().any(TransactWrite::returns_item)
     }
@@ -302,6 +306,10 @@ impl TableAccess for TransactWriteItems {
 impl TableAccess for TransactGetItems {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.gets.iter().map(|get| &*get.table)
+    }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        self.gets.iter().map(|get| get.table.as_given())
     }
 }
 

@@ -182,6 +182,10 @@ impl TableAccess for ListJobs {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.table.iter().map(|table| &**table)
     }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        self.table.iter().map(|table| table.as_given())
+    }
 }
 
 const _: () = assert!(TOKEN_DIGITS * TOKEN_PARTS >= 112, "as short as DynamoDB allows");

@@ -88,6 +88,10 @@ impl TableAccess for UpdateTimeToLive {
     fn tables(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&*self.table)
     }
+
+    fn as_given(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.table.as_given())
+    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use super::{Call, control_retries};
 use crate::permissions::{Signer, missing};
+use crate::scope;
 use evenkeel_audit::key_parameter;
 use evenkeel_client_core::{KeyHint, now_s};
 use evenkeel_dynamodb::iam::{IamAction, IamRequest};
@@ -20,6 +21,10 @@ impl Call<'_> {
         checked_as: Operation,
         request: &impl IamRequest,
     ) -> Result<(), ApiError> {
+        let arns: Vec<&str> = request.as_given().filter(|name| name.starts_with("arn:")).collect();
+        if !arns.is_empty() {
+            Box::pin(scope::check_arns(self, arns)).await?;
+        }
         // The request's own change may have withdrawn the permission that its earlier attempt had.
         if control_retries::is_resumed(self) {
             self.subject.is_authorized.set(true);

@@ -2,12 +2,14 @@
 //!
 //! Terraform manages a replica through the same endpoint, by signing for the replica's region. If the pairing opts in,
 //! such a call runs there. Both regions check that it is a description or a regional setting of a table that they share,
-//! and that their own user of the signer's name may make it.
+//! and that their own user of the signer's name may make it. A call that cannot be forwarded is rejected.
 
 use super::{Call, control_retries, local, replicas};
 use crate::offload::parsed;
 use crate::response::{ApiResponse, api_error};
+use crate::scope::misdirected;
 use evenkeel_client_core::forwarded_calls::{self, CallOutcome, ForwardCall};
+use evenkeel_client_core::scope::Scope;
 use evenkeel_dynamodb::iam::IamRequest;
 use evenkeel_dynamodb::operation::Class;
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation, request};
@@ -29,10 +31,16 @@ const ERRORS: [ErrorKind; 11] = [
 
 /// Runs such an operation in the region that it is meant for.
 pub(super) async fn route(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let region = call.region;
-    let forwards = call.client.known_security().pairings().peer(region).is_some_and(|peer| peer.forwarding);
-    let table = if forwards { shared_table(call, region).await? } else { None };
-    let Some(table) = table else { return local(call).await };
+    let (region, rows) = (call.region, call.client.known_security());
+    let scope = Scope::from_rows(&rows);
+    if !scope.is_peer(region) {
+        return local(call).await;
+    }
+    if !rows.pairings().peer(region).is_some_and(|peer| peer.forwarding) {
+        let alternative = ". For Terraform's replicas, pair both regions with --forward-control-plane";
+        return Err(misdirected(&scope, region, alternative));
+    }
+    let Some(table) = shared_table(call, region).await? else { return Err(misdirected(&scope, region, "")) };
     let user = call.caller.signer.as_ref().map(|signer| signer.user.to_string());
     let (operation, body) = (call.operation.name().to_owned(), call.body.to_vec());
     let request = ForwardCall { id: 0, region: region.to_owned(), table, user, operation, body };
@@ -68,15 +76,18 @@ pub async fn run_forwarded(call: &Call<'_>, origin: &str, table: &str) -> Result
 async fn run_on_shared(call: &Call<'_>, origin: &str, table: &str) -> Result<ApiResponse, ApiError> {
     match shared_table(call, origin).await? {
         Some(named) if named == table => local(call).await,
-        _ => Err(ApiError::new(
-            ErrorKind::ResourceNotFound,
-            format!("Requested resource not found: Table: {table} has no replica in region {}", call.region),
-        )),
+        _ => Err(no_replica(call, table)),
     }
 }
 
-/// Authorizes a call, and returns its table if the call can be forwarded to or from `peer`. UpdateTable can be
-/// forwarded only with regional settings.
+fn no_replica(call: &Call<'_>, table: &str) -> ApiError {
+    let text =
+        format!("Requested resource not found: Table: {table} has no replica in region {}", call.region);
+    ApiError::new(ErrorKind::ResourceNotFound, text)
+}
+
+/// Authorizes a call, and returns its table if such a call can be forwarded; UpdateTable only with regional settings.
+/// Fails unless the table is shared with `peer`.
 async fn shared_table(call: &Call<'_>, peer: &str) -> Result<Option<String>, ApiError> {
     let mut is_mixed = false;
     let table = match call.operation {
@@ -107,12 +118,15 @@ async fn shared_table(call: &Call<'_>, peer: &str) -> Result<Option<String>, Api
     let is_shared = global.is_some_and(|global| {
         global.peers().any(|member| member.region == peer && !global.expelled.contains(&member.id))
     });
-    if is_shared && is_mixed {
+    if !is_shared {
+        return Err(no_replica(call, &table));
+    }
+    if is_mixed {
         return Err(ApiError::invalid_values(
             "DeletionProtectionEnabled must be the only operation in a request that is signed for another replica's region",
         ));
     }
-    Ok(is_shared.then_some(table))
+    Ok(Some(table))
 }
 
 async fn table_of<T: IamRequest + Send + 'static>(

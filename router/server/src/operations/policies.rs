@@ -70,7 +70,8 @@ pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         return Ok(respond_revision(revision));
     }
     let current = Attachment::read(call, &request).await?;
-    let stored = validate(call, current.holder.clone(), request.policy.clone(), request.confirms_lockout)?;
+    let stored =
+        validate(call, current.holder.clone(), request.policy.clone(), request.confirms_lockout).await?;
     let expected = current.precondition(&request)?;
     let revision = match call.client.change_security(&current.row_name, Some(stored.encode()), expected).await
     {
@@ -105,14 +106,21 @@ pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 }
 
 /// Checks a document that the caller wants to attach.
-pub(super) fn validate(
+pub(super) async fn validate(
     call: &Call<'_>,
     holder: Holder,
     document: String,
     confirms_lockout: bool,
 ) -> Result<StoredPolicy, ApiError> {
     let stored = StoredPolicy { holder, is_enforced: true, document };
-    let policy = match stored.compile(&Home::from_rows(&call.client.known_security())) {
+    let mut home = Home::from_rows(&call.client.known_security());
+    if matches!(stored.validate(&home), Err(PolicyError::UnknownAccount(..))) {
+        // The account may have just been set, and an application's client caches no settings.
+        home = Home::from_rows(&call.client.scope_rows().await.map_err(api_error)?);
+    }
+    // Such an Allow has no effect by itself, so the other statements stay enforced.
+    let compiled = if call.accept_without_effect { stored.compile(&home) } else { stored.validate(&home) };
+    let policy = match compiled {
         Ok(policy) => policy,
         Err(error) if call.accept_without_effect && !matches!(error, PolicyError::TooLarge(_)) => {
             tracing::warn!(reason = error.to_string(), "{} is accepted without effect", stored.holder);

@@ -64,7 +64,9 @@ pub(super) async fn create_row(call: &Call<'_>, request: request::CreateTable) -
         other => change_error(&name, other),
     };
     let policy = match request.policy {
-        Some(document) => policies::validate(call, Holder::Table(name.clone()), document, true)?.encode(),
+        Some(document) => {
+            policies::validate(call, Holder::Table(name.clone()), document, true).await?.encode()
+        }
         None => Vec::new(),
     };
     let sse = request.encryption.filter(|sse| sse.key.is_some());

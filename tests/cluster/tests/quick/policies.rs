@@ -6,7 +6,7 @@ use evenkeel_cluster_tests::{Dev, Http, data_directory, until};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
-const ORDERS: &str = "arn:aws:dynamodb:us-west-2:123456789012:table/orders";
+const ORDERS: &str = "arn:aws:dynamodb:us-west-2:000000000000:table/orders";
 const OK: &str = "";
 const DENIED: &str = "AccessDeniedException";
 const NO_POLICY: &str = "PolicyNotFoundException";
@@ -76,7 +76,7 @@ fn item_requests(owner: &str, attribute: &str) -> Vec<(&'static str, Value)> {
         ("PutItem", put.clone()),
         (
             "PutItem",
-            with(put, json!({ "TableName": "arn:aws:dynamodb:eu-west-1:999999999999:table/orders" })),
+            with(put, json!({ "TableName": "arn:aws:dynamodb:eu-west-1:000000000000:table/orders" })),
         ),
         ("GetItem", get.clone()),
         ("UpdateItem", keyed(json!({ "UpdateExpression": "SET seller = if_not_exists(#a, pk)" }))),

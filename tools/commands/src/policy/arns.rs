@@ -1,18 +1,18 @@
-//! `evenkeel policy enforce-arns`: the switch that compares the regions and accounts in policies with the cluster's.
+//! `evenkeel policy enforce-arns`: sets the region and account with which ARNs are compared.
 
 use crate::cluster::ClusterArguments;
 use crate::error::CommandError;
-use crate::output::{Output, print, print_json};
+use crate::output::{Output, eprint, print, print_json};
 use clap::Args;
 use evenkeel_client_core::{Client, Error};
 use evenkeel_model::catalogue::SecurityRows;
 use evenkeel_model::catalogue::pairing::{LocalRegion, check_region_name};
-use evenkeel_policy::{HOME_SETTING, Home, Policy, StoredPolicy, is_account};
+use evenkeel_policy::{HOME_SETTING, Holder, Home, Policy, Role, StoredPolicy, TrustPolicy, is_account};
 use serde_json::json;
 
 #[derive(Args, Clone, Debug)]
 pub struct EnforceArguments {
-    /// The cluster's AWS account: 12 digits. Without one, accounts stay ignored [default: as before].
+    /// The cluster's AWS account: 12 digits. ARNs with 000000000000 always match too [default: as before].
     #[arg(long, value_name = "ID", value_parser = account)]
     account: Option<String>,
     /// The region of a cluster that is not paired [default: as before].
@@ -42,7 +42,7 @@ pub(super) fn enforce(
         }
         let before = Home::from_rows(&rows);
         let (region, account) = (region.clone().or(before.region), account.clone().or(before.account));
-        let home = Home { checks_region: region.is_some(), region, account };
+        let home = Home { checks_region: region.is_some(), ignores_region: false, region, account };
         if home == Home::default() {
             return invalid(
                 "this cluster has no region name or account yet; add --region, --account or both".to_owned(),
@@ -64,9 +64,9 @@ pub(super) fn ignore(cluster: &ClusterArguments) -> Result<(), CommandError> {
     cluster.ask(async |client| {
         let rows = client.security_rows().await?;
         // The name stays for aws:RequestedRegion.
-        let home = Home { region: Home::from_rows(&rows).region, ..Home::default() };
+        let home = Home { region: Home::from_rows(&rows).region, ignores_region: true, ..Home::default() };
         client.change_security(HOME_SETTING, Some(home.encode()), None).await?;
-        report(cluster.output, &home, &findings(&rows, &home, Policy::excess_grants), false)
+        report(cluster.output, &home, &findings(&rows, &home, doubts), false)
     })
 }
 
@@ -75,31 +75,58 @@ fn report(output: Output, home: &Home, findings: &[String], dry_run: bool) -> Re
     if output == Output::Json {
         return Ok(print_json(&json!({ "region": region, "account": account, "findings": findings }))?);
     }
-    let [region, account] = [region, account].map(|name| name.unwrap_or("any"));
+    let (region, account) = (region.unwrap_or("any"), account.unwrap_or("000000000000"));
     let verb = if dry_run { "would match" } else { "match" };
     let lines: String = findings.iter().map(|line| format!("{line}\n")).collect();
     Ok(print(&format!("{lines}ARNs in policies {verb} with region: {region}, account: {account}\n"))?)
 }
 
-/// Stores the cluster's region. With its first name and no policy whose meaning could change, regions are enforced.
+/// Stores the cluster's region, which ends grants for other regions. With its first name and no policy whose Deny could
+/// end too, regions are enforced.
 pub async fn name_region(client: &Client, own: &LocalRegion) -> Result<(), Error> {
     let rows = client.security_rows().await?;
     let home = Home::from_rows(&rows);
+    let named = Home { region: Some(own.name.clone()), ..home.clone() };
     if home.region.is_none() && enforced(&rows).next().is_none() && outdated_process(client).await?.is_none()
     {
-        let home = Home { region: Some(own.name.clone()), checks_region: true, ..home };
-        client.change_security(HOME_SETTING, Some(home.encode()), None).await?;
+        client
+            .change_security(HOME_SETTING, Some(Home { checks_region: true, ..named.clone() }.encode()), None)
+            .await?;
     }
-    client.set_local_region(own).await
+    client.set_local_region(own).await?;
+    let before = findings(&rows, &home, Policy::unmatched_arns);
+    for line in findings(&rows, &named, Policy::unmatched_arns).iter().filter(|line| !before.contains(line)) {
+        eprint(format_args!("warning: this cluster is now region {}: {line}", own.name));
+    }
+    Ok(())
 }
 
-/// One line per policy that may grant more than it would in AWS.
-pub fn excess_grants(rows: &SecurityRows) -> Vec<String> {
-    findings(rows, &Home::from_rows(rows), |policy| policy.excess_grants().into_iter().take(1).collect())
+/// Where a policy grants more or less than it would in AWS, because of its ARNs.
+pub fn doubts(policy: &Policy) -> Vec<String> {
+    policy.check_accounts().err().iter().map(ToString::to_string).chain(policy.excess_grants()).collect()
+}
+
+/// One line per policy with such a doubt.
+pub fn warnings(rows: &SecurityRows) -> Vec<String> {
+    findings(rows, &Home::from_rows(rows), |policy| doubts(policy).into_iter().take(1).collect())
+}
+
+fn roles(rows: &SecurityRows) -> impl Iterator<Item = (&String, Role)> {
+    rows.with_prefix("").filter_map(|row| Some((&row.name, Role::from_row(row)?)))
 }
 
 fn enforced(rows: &SecurityRows) -> impl Iterator<Item = StoredPolicy> {
-    rows.with_prefix("").filter_map(StoredPolicy::from_row).filter(|stored| stored.is_enforced)
+    let of_roles = roles(rows).flat_map(|(name, role)| {
+        role.policies.into_iter().zip(1_u32..).map(move |(document, number)| StoredPolicy {
+            holder: Holder::User(name.clone(), number.to_string()),
+            is_enforced: true,
+            document,
+        })
+    });
+    rows.with_prefix("")
+        .filter_map(StoredPolicy::from_row)
+        .filter(|stored| stored.is_enforced)
+        .chain(of_roles)
 }
 
 fn findings(rows: &SecurityRows, home: &Home, find: fn(&Policy) -> Vec<String>) -> Vec<String> {
@@ -109,7 +136,11 @@ fn findings(rows: &SecurityRows, home: &Home, find: fn(&Policy) -> Vec<String>) 
             .map_or_else(|error| vec![format!("it denies everything: {error}")], |policy| find(&policy));
         lines.into_iter().map(move |line| format!("{}: {line}", stored.holder))
     };
-    enforced(rows).flat_map(of_policy).collect()
+    let of_trust = roles(rows).filter_map(|(name, role)| {
+        let error = TrustPolicy::parse(&role.trust_policy, home).ok()?.check_accounts().err()?;
+        Some(format!("the trust policy of {name}: {error}"))
+    });
+    enforced(rows).flat_map(of_policy).chain(of_trust).collect()
 }
 
 async fn outdated_process(client: &Client) -> Result<Option<String>, Error> {

@@ -6,7 +6,6 @@ use super::get::IN_FLIGHT_MAX;
 use super::key::ToKey;
 use super::value::ToItem;
 use crate::api::named_table::with_table;
-use crate::api::table_lookup::name_of;
 use crate::client::Client;
 use evenkeel_caller::{Cause, Error};
 use evenkeel_model::TableId;
@@ -137,7 +136,7 @@ impl Run {
         }
         let WriteItem { items: Items { table, .. }, action, requires } = write;
         let action = action?;
-        let (client, item) = self.identify(client, name_of(&table), &action).await?;
+        let (client, item) = self.identify(client, client.local_name(&table).await?, &action).await?;
         let (settled, signal) = oneshot::channel();
         let previous = self.latest.insert(item, signal);
         let write = async move {
