@@ -5,7 +5,6 @@
 
 mod archive;
 mod batch;
-mod cancellation;
 mod changes;
 mod comparison;
 mod control;
@@ -21,6 +20,7 @@ mod ownership;
 mod ranges;
 pub(crate) mod region_feed;
 mod replicas;
+mod retries;
 mod secrets;
 mod settings;
 mod trace;
@@ -261,7 +261,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         match kind {
             AuxiliaryKind::PartitionStatistics => replicas::partition_statistics(context, frame),
             AuxiliaryKind::WeighCollection => local_indexes::weigh_collection(context, frame).await,
-            AuxiliaryKind::CancelWrite => cancellation::cancel_write(context, session, frame).await,
+            AuxiliaryKind::CancelWrite => retries::cancel_write(context, session, frame).await,
+            AuxiliaryKind::FindWrite => retries::find_write(context, session, frame).await,
+            AuxiliaryKind::FindTransaction => retries::find_transaction(context, session, frame).await,
             AuxiliaryKind::Traced => self.items.traced(session, frame, permit).await,
             AuxiliaryKind::KeepTrace => trace::keep_trace(context, frame),
         }

@@ -8,10 +8,12 @@ use evenkeel_expression::{ConditionView, UpdateView};
 use evenkeel_model::item::{HEADER_BYTES, ReturnContent, outline, stored_item_bytes};
 use evenkeel_model::units::write_units;
 use evenkeel_model::{Generation, PartitionId, Units};
-use evenkeel_partition::{Change, Outcome, RequestToken, WriteOptions};
+use evenkeel_partition::{AttemptKind, Change, Outcome, RequestToken, WriteOptions};
 use evenkeel_wire::frame::SIZES_SINCE_VERSION;
+use evenkeel_wire::hint::AttemptHint;
 use evenkeel_wire::message::{
-    ArchivedAttempt, ArchivedWriteOptions, CancelWrite, ConditionFailed, Delete, Put, Update, Written,
+    ArchivedAttempt, ArchivedWriteOptions, CancelWrite, ConditionFailed, Delete, FindWrite, Put, Update,
+    Written,
 };
 use evenkeel_wire::{Cause, Frame, FrameHeader, Kind, decode};
 use std::time::Duration;
@@ -56,11 +58,12 @@ impl<'a> KeyRequest<'a> {
     }
 }
 
-/// A put, delete or update, read in place. A cancellation has the shape of a delete.
+/// A put, delete or update, read in place. A cancellation or a look-up has the shape of a delete.
 pub(crate) struct WriteRequest<'a> {
     pub target: KeyRequest<'a>,
     pub change: Change<'a>,
     pub(crate) options: &'a ArchivedWriteOptions<'a>,
+    hint: Option<AttemptHint>,
 }
 
 impl<'a> WriteRequest<'a> {
@@ -78,6 +81,10 @@ impl<'a> WriteRequest<'a> {
                 let cancel = decode::<CancelWrite>(frame)?;
                 (&cancel.partition, &cancel.generation, &cancel.key, &cancel.options, Change::Delete)
             }
+            Some(Kind::FindWrite) => {
+                let find = decode::<FindWrite>(frame)?;
+                (&find.partition, &find.generation, &find.key, &find.options, Change::Delete)
+            }
             _ => {
                 let update = decode::<Update>(frame)?;
                 let program = UpdateView::check(&update.program).map_err(bad_program)?;
@@ -92,7 +99,13 @@ impl<'a> WriteRequest<'a> {
             target: KeyRequest::new(&frame.header, partition, generation, key),
             change,
             options,
+            hint: options.hint(frame, key),
         })
+    }
+
+    /// Whether the sender repeats a message of its own, which may have arrived.
+    pub(crate) fn is_resent(&self) -> bool {
+        matches!(self.options.attempt, ArchivedAttempt::Again(_)) && self.hint.is_none()
     }
 
     /// What it costs at least, which admission reserves.
@@ -107,10 +120,17 @@ impl<'a> WriteRequest<'a> {
     #[inline]
     pub(crate) fn options(&self) -> Result<WriteOptions<'a>, Rejection> {
         let condition = self.options.condition.as_ref().map(|condition| ConditionView::check(condition));
-        let (token, is_repeated) = match &self.options.attempt {
-            ArchivedAttempt::Unnamed => (None, false),
-            ArchivedAttempt::First(token) => (Some(token), false),
-            ArchivedAttempt::Again(token) => (Some(token), true),
+        let (token, attempt) = match (&self.options.attempt, self.hint) {
+            (ArchivedAttempt::Unnamed, _) => (None, AttemptKind::First),
+            (ArchivedAttempt::First(token), Some(AttemptHint::First)) => {
+                (Some(token), AttemptKind::SharedFirst)
+            }
+            (ArchivedAttempt::First(token), Some(AttemptHint::Unnumbered)) => {
+                (Some(token), AttemptKind::Unnumbered)
+            }
+            // Routers up to release 0.4.0 also send unnumbered attempts so.
+            (ArchivedAttempt::First(token), _) => (Some(token), AttemptKind::First),
+            (ArchivedAttempt::Again(token), _) => (Some(token), AttemptKind::Retry),
         };
         let token = token.map(|token| RequestToken {
             session: token.session.into(),
@@ -123,7 +143,7 @@ impl<'a> WriteRequest<'a> {
             return_new: self.options.return_new.into(),
             return_old_on_failure: self.options.return_old_on_failure,
             token,
-            is_repeated,
+            attempt,
             tenure: None,
             waited_ms: 0,
         })

@@ -23,7 +23,7 @@ use crate::item::size::{MEASURED_VALUES_MAX, measured_bytes};
 use crate::join::alongside;
 use crate::{Caller, Cause, Destination, Error, Options, Step, StoredItem, Transaction, Transport, Verdict};
 use attempt::Attempt;
-use claim::Claim;
+use claim::{Claim, Claimed};
 use evenkeel_model::backoff::Backoff;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::item::stored_item_bytes;
@@ -106,6 +106,9 @@ pub struct TransactCall {
     pub id: Option<u64>,
     /// Whether an earlier attempt may have arrived. A cancellation of this one then holds for all of them.
     pub is_retry: bool,
+    /// Whether this is the first attempt, and other calls may have its token by accident. It is then applied although
+    /// one of those was.
+    pub is_shared_first: bool,
     /// Why the caller has not admitted this attempt. The coordinator then only makes that rejection final.
     pub rejection: Option<Error>,
     /// Extends the timeout if the stored items turn out to be large, which the actions do not show.
@@ -258,9 +261,12 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
             Some(rejection) => Err(rejection),
             None => self.claim_and_run(&mut claim).await,
         };
+        let is_busy_retry = self.call.is_retry && matches!(outcome, Err(Error::Overloaded { .. }));
         let outcome = if self.needs_marker(&outcome) {
             // Boxed, because retries are rare.
             Box::pin(self.make_final(outcome)).await
+        } else if is_busy_retry && Box::pin(self.is_committed()).await {
+            Ok(TransactOutcome::Before)
         } else {
             outcome
         };
@@ -292,8 +298,10 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
                 .call
                 .hash_by_name
                 .unwrap_or_else(|| hash_actions(&mut self.actions.iter().map(Into::into)).by_name);
-            match alongside(preparing, Claim::acquire(self.host, self.options, name, hash_by_name)).await {
-                Ok(Some(acquired)) => *claim = Some(acquired),
+            let claiming =
+                Claim::acquire(self.host, self.options, name, hash_by_name, self.call.is_shared_first);
+            match alongside(preparing, claiming).await {
+                Ok(Claimed::Held(acquired)) => *claim = Some(acquired),
                 // The cluster cannot create the ledger while it does not know every node's version. No claims exist
                 // then, and the first item's partition checks the token, as in a cluster of mixed versions.
                 Err(Error::Invalid { .. }) => {}
@@ -302,11 +310,30 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
                         attempt.transaction.abort();
                         attempt.run().await;
                     }
-                    return failed.map(|_| TransactOutcome::OtherRequest);
+                    return match failed? {
+                        Claimed::OtherCall => Box::pin(self.run_as_new_request()).await,
+                        Claimed::Held(_) | Claimed::OtherRequest => Ok(TransactOutcome::OtherRequest),
+                    };
                 }
             }
         }
-        self.run_attempts(first).await
+        let outcome = self.run_attempts(first).await?;
+        // A receipt can outlive its claim. If no retry has joined this claim, the commit was that of another call.
+        if outcome == TransactOutcome::Before
+            && self.call.is_shared_first
+            && let Some(claim) = claim
+            && Box::pin(claim.is_alone()).await?
+        {
+            return Box::pin(self.run_as_new_request()).await;
+        }
+        Ok(outcome)
+    }
+
+    /// Runs the actions under a generated token, because another call has the caller's.
+    async fn run_as_new_request(&mut self) -> Result<TransactOutcome, Error> {
+        self.request = RequestName { token: unique_id(self.host.caller().0), hash: 0 };
+        self.has_token = false;
+        self.run_attempts(None).await
     }
 
     async fn run_attempts(&mut self, mut first: Option<Attempt<'a, H>>) -> Result<TransactOutcome, Error> {

@@ -7,8 +7,10 @@ use crate::{
 };
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
+use evenkeel_wire::hint::AttemptHint;
 use evenkeel_wire::message::{
-    self, Attempt, CancelWrite, ConditionFailed, Delete, Get, GetResponse, Put, Update, WriteOptions,
+    self, Attempt, CancelWrite, ConditionFailed, Delete, FindWrite, Get, GetResponse, Put, Update,
+    WriteOptions,
 };
 use evenkeel_wire::{DecodeError, Frame, Kind, decode};
 
@@ -97,6 +99,15 @@ impl<T: Transport> Caller<'_, T> {
     ) -> Result<Option<Written>, Error> {
         self.call(&Cancellation(write), options).await
     }
+
+    /// Returns the result of a retry's earlier attempt, if one was applied or finally rejected. It has no effect.
+    pub async fn find_write(
+        self,
+        write: WriteItem<'_>,
+        options: Options<'_, T>,
+    ) -> Result<Option<Written>, Error> {
+        self.call(&EarlierAttempt(write), options).await?.transpose()
+    }
 }
 
 /// Extracts the item, if `wanted`, and its size from a write response. Otherwise the response holds only the size,
@@ -159,9 +170,15 @@ pub struct WriteItem<'a> {
     pub change: Change<'a>,
     /// The condition, the token and the return values.
     pub options: WriteOptions<'a>,
+    /// Present if the token is that of an SDK's call.
+    pub hint: Option<AttemptHint>,
 }
 
 impl WriteItem<'_> {
+    fn hint_bytes(&self) -> &'static [u8] {
+        self.hint.map_or(&[], AttemptHint::as_bytes)
+    }
+
     /// The size of the key, the expressions and the item, which counts as `item_bytes` says.
     pub(crate) fn bytes(&self, item_bytes: impl FnOnce(&[u8]) -> usize) -> usize {
         let change = match self.change {
@@ -192,23 +209,24 @@ impl Request for WriteItem<'_> {
     fn encode(&self, route: &Route, out: RequestWriter<'_>) {
         let Route { partition, generation, .. } = *route;
         let WriteItem { key, options, .. } = *self;
+        let hint = self.hint_bytes();
         match self.change {
             Change::Put(item) => {
                 let item = &out.readable(item);
-                out.write(&Put { partition, generation, options, key, item });
+                out.write_with_hint(hint, &Put { partition, generation, options, key, item });
             }
-            Change::Delete => out.write(&Delete { partition, generation, options, key }),
+            Change::Delete => out.write_with_hint(hint, &Delete { partition, generation, options, key }),
             Change::Update { program, key_item } => {
                 let key_item = &out.readable(key_item);
                 let update = Update { partition, generation, options, key, key_item, program };
-                out.write(&update);
+                out.write_with_hint(hint, &update);
             }
         }
     }
 
     fn encode_retry(&self, route: &Route, out: RequestWriter<'_>) {
         let options = WriteOptions { attempt: self.options.attempt.again(), ..self.options };
-        WriteItem { options, ..*self }.encode(route, out);
+        WriteItem { options, hint: None, ..*self }.encode(route, out);
     }
 
     fn read(&self, _: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
@@ -248,10 +266,41 @@ impl Request for Cancellation<'_> {
     fn encode(&self, route: &Route, out: RequestWriter<'_>) {
         let Route { partition, generation, .. } = *route;
         let options = WriteOptions { condition: None, ..self.0.options };
-        out.write(&CancelWrite { partition, generation, options, key: self.0.key });
+        out.write_with_hint(
+            self.0.hint_bytes(),
+            &CancelWrite { partition, generation, options, key: self.0.key },
+        );
     }
 
     fn read(&self, route: &Route, frame: &Frame) -> Result<Option<Written>, DecodeError> {
         Ok(self.0.read(route, frame)?.ok())
+    }
+}
+
+/// The request that looks a write up.
+struct EarlierAttempt<'a>(WriteItem<'a>);
+
+impl Request for EarlierAttempt<'_> {
+    type Answer = Option<Result<Written, Error>>;
+
+    fn effect(&self) -> Effect {
+        Effect::Read
+    }
+
+    fn destination(&self) -> Destination<'_> {
+        self.0.destination()
+    }
+
+    fn encode(&self, route: &Route, out: RequestWriter<'_>) {
+        let Route { partition, generation, .. } = *route;
+        let options = WriteOptions { condition: None, ..self.0.options };
+        out.write_with_hint(
+            self.0.hint_bytes(),
+            &FindWrite { partition, generation, options, key: self.0.key },
+        );
+    }
+
+    fn read(&self, route: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
+        if frame.header.kind == Kind::Done as u16 { Ok(None) } else { self.0.read(route, frame).map(Some) }
     }
 }

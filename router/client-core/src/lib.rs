@@ -49,7 +49,7 @@ pub use admin::versions::{Adoption, NodeVersions};
 pub use api::attributes::{PageKey, Query, ResultPage, SortCondition};
 pub use api::changes::{ChangeKind, ChangeRecord, ChangeStream, Checkpoint, StreamStart};
 pub use api::definition::TableDefinition;
-pub use api::encoded::{Attempt, RangeRequest, WriteOptions};
+pub use api::encoded::{Attempt, AttemptHint, RangeRequest, WriteOptions};
 pub use api::indexes::{FeaturesChange, IndexCapacity};
 pub use api::items::{
     AttributePath, AttributeSize, Batch, BatchFailure, Binary, Condition, Decimal, GetItem, GetItems, Index,

@@ -140,13 +140,17 @@ impl Frontend {
         let &Request { head, ref id, began, attempts, .. } = request;
         let operation = Operation::from_target(head.text("x-amz-target"));
         let counted = operation.as_ref().ok().copied();
-        let may_repeat_a_write = attempts.is_repeated() && !counted.is_some_and(Operation::is_read_only);
+        let may_repeat_a_write = || {
+            (attempts.is_repeated() || Invocation::of(head, attempts).is_some_and(|call| call.may_be_retry()))
+                && !counted.is_some_and(Operation::is_read_only)
+        };
         let (body, received, body_wait) = match content {
             Content::Complete(body) => (body, began, Duration::ZERO),
             Content::Streaming(body) => match self.read_body(head, body).await {
                 Ok(body) => (body.bytes, Instant::now(), body.waited),
                 Err(error) => {
-                    let answer = ApiResponse::from(if may_repeat_a_write { of_retry(error) } else { error });
+                    let answer =
+                        ApiResponse::from(if may_repeat_a_write() { of_retry(error) } else { error });
                     self.counts.answered(
                         counted,
                         answer.status,
@@ -179,7 +183,7 @@ impl Frontend {
                 };
                 audited.end(&body, result.as_ref().err()).await;
                 match result {
-                    Err(error) if may_repeat_a_write => Err(of_retry(error)),
+                    Err(error) if may_repeat_a_write() => Err(of_retry(error)),
                     result => result,
                 }
             }

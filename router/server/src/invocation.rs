@@ -1,55 +1,89 @@
 //! Idempotency tokens for writes that an SDK may retry, through any router.
 //!
-//! SDKs number a request's attempts and give them one ID (`amz-sdk-invocation-id`, `amz-sdk-request`). The token
-//! derives from that ID and the request's content, so each write is applied once. A different request with the same ID
-//! gets different tokens.
+//! SDKs give a request's attempts one ID, and most number them. The token derives from that ID and the request's content,
+//! so each write is applied once. A different request with the same ID gets different tokens. Forked processes can send
+//! equal requests with equal IDs, so the leader is also told which attempt a write is.
 
 use crate::head::Head;
 use evenkeel_authentication::RequestHead;
-use evenkeel_client_core::{Attempt, WriteToken};
+use evenkeel_client_core::{Attempt, AttemptHint, WriteToken};
 use evenkeel_dynamodb::Operation;
 use xxhash_rust::xxh3::Xxh3;
 
 const ID: &str = "amz-sdk-invocation-id";
+/// What the SDKs for PHP and Android send instead.
+const OTHER_ID: &str = "aws-sdk-invocation-id";
+/// Such as `attempt=2; max=3`.
 const REQUEST: &str = "amz-sdk-request";
+/// What the SDKs for PHP, Android and older Java send instead: the number of earlier attempts, `/`, and delays.
+const RETRY_COUNTS: [&str; 2] = ["aws-sdk-retry", "amz-sdk-retry"];
+
+/// Begins the `User-Agent` of the SDK for Ruby. The minor version of its core follows.
+const RUBY_AGENT: &[u8] = b"aws-sdk-ruby3/3.";
+/// Cores before this one are taken to count from 0. If one counts from 1, its first attempts only cost a marker.
+const RUBY_COUNTS_FROM_1_SINCE: u32 = 248;
 
 /// The default attempt limit, as in the SDKs' standard retry mode.
 const ATTEMPTS_DEFAULT: u32 = 3;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attempts {
-    number: u32,
+    /// Counted from 1; 0 if an unknown SDK counts from there.
+    number: Option<u32>,
     max: u32,
 }
 
 impl Attempts {
-    /// Parses the header. Without it, this is the only attempt.
+    /// Parses the headers.
     pub fn of(head: &Head<'_>) -> Attempts {
         let fields = head.text(REQUEST).unwrap_or_default();
         let field = |name: &str| -> Option<u32> {
             let number = |text: &str| text.trim().strip_prefix(name)?.strip_prefix('=')?.parse().ok();
             fields.split(';').find_map(number)
         };
-        field("attempt").map_or_else(Attempts::default, |number| Attempts {
-            number,
-            max: field("max").unwrap_or(ATTEMPTS_DEFAULT),
+        if let Some(number) = field("attempt") {
+            let number = number.saturating_add(is_old_ruby(head).into());
+            return Attempts { number: Some(number), max: field("max").unwrap_or(ATTEMPTS_DEFAULT) };
+        }
+        let earlier = |name: &&str| head.text(name)?.split_once('/')?.0.parse::<u32>().ok();
+        RETRY_COUNTS.iter().find_map(earlier).map_or_else(Attempts::default, |earlier| Attempts {
+            number: Some(earlier.saturating_add(1)),
+            max: ATTEMPTS_DEFAULT,
         })
     }
 
+    /// Whether the sender says that this is a retry.
     pub fn is_repeated(self) -> bool {
-        self.number > 1
+        self.number > Some(1)
     }
 
-    /// Whether the sender gives up if this one fails.
+    /// Whether the sender gives up if this one fails. One that does not count is taken to make one attempt.
     pub fn is_last(self) -> bool {
-        self.number >= self.max
+        self.number.is_none_or(|number| number >= self.max)
     }
+
+    fn hint(self) -> AttemptHint {
+        match self.number {
+            None => AttemptHint::Unnumbered,
+            Some(1) => AttemptHint::First,
+            // The retry of attempt 0 will look like a first attempt. As a retry, this one logs the marker that stops it.
+            Some(_) => AttemptHint::Retry,
+        }
+    }
+}
+
+fn is_old_ruby(head: &Head<'_>) -> bool {
+    let minor = || {
+        let version = head.values("user-agent").next()?.strip_prefix(RUBY_AGENT)?;
+        str::from_utf8(version).ok()?.split_once('.')?.0.parse::<u32>().ok()
+    };
+    minor().is_some_and(|minor| minor < RUBY_COUNTS_FROM_1_SINCE)
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct Invocation<'a> {
     id: &'a [u8],
-    is_repeated: bool,
+    pub attempt: AttemptHint,
 }
 
 /// The token source for one request's writes.
@@ -63,17 +97,18 @@ pub struct Writes {
 impl<'a> Invocation<'a> {
     /// Parses the headers; `None` without an invocation ID.
     pub fn of(head: &'a Head<'_>, attempts: Attempts) -> Option<Invocation<'a>> {
-        let id = head.values(ID).next()?;
-        (!id.is_empty()).then(|| Invocation { id, is_repeated: attempts.is_repeated() })
+        let id = head.values(ID).next().or_else(|| head.values(OTHER_ID).next())?;
+        (!id.is_empty()).then(|| Invocation { id, attempt: attempts.hint() })
     }
 
     /// A call from another region, which does not say whether it is a retry.
     pub fn forwarded(id: &'a [u8]) -> Invocation<'a> {
-        Invocation { id, is_repeated: true }
+        Invocation { id, attempt: AttemptHint::Unnumbered }
     }
 
-    pub fn is_repeated(&self) -> bool {
-        self.is_repeated
+    /// Whether an earlier attempt may have been applied, or may still be on its way.
+    pub fn may_be_retry(&self) -> bool {
+        self.attempt != AttemptHint::First
     }
 
     /// The token of a control request. It depends on the user, because a recorded response needs no authorization.
@@ -94,7 +129,7 @@ impl<'a> Invocation<'a> {
         hash.update(operation.name().as_bytes());
         hash.update(b"\n");
         hash.update(body);
-        Writes { session: Some(hash.digest128()), is_repeated: self.is_repeated }
+        Writes { session: Some(hash.digest128()), is_repeated: self.attempt == AttemptHint::Retry }
     }
 }
 
@@ -135,6 +170,31 @@ mod tests {
         assert_eq!(read(Some("attempt=1")), (false, false), "two more follow if it fails");
         assert_eq!(read(Some("attempt=3")), (true, true));
         assert_eq!((read(Some("attempt=; max=9")), read(None)), ((false, true), (false, true)));
+    }
+
+    #[test]
+    fn each_sdk_has_its_first_attempt_told_from_its_retries() {
+        use AttemptHint::{First, Retry, Unnumbered};
+        let old_ruby = ("User-Agent", "aws-sdk-ruby3/3.168.1 ruby/3.1.2 x86_64-linux");
+        let new_ruby = ("User-Agent", "aws-sdk-ruby3/3.250.0 ua/2.1 api/dynamodb#1.170.0");
+        let cases: [(&[(&str, &str)], AttemptHint); 12] = [
+            (&[(ID, "a"), (REQUEST, "attempt=1")], First),
+            (&[(ID, "a"), old_ruby], Unnumbered),
+            (&[(ID, "a"), old_ruby, (REQUEST, "attempt=0; max=3")], First),
+            (&[(ID, "a"), old_ruby, (REQUEST, "attempt=1; max=3")], Retry),
+            (&[(ID, "a"), new_ruby, (REQUEST, "attempt=1; max=3")], First),
+            (&[(ID, "a"), (REQUEST, "attempt=0; max=3")], Retry),
+            (&[(ID, "a"), (REQUEST, "attempt=x")], Unnumbered),
+            (&[(OTHER_ID, "a")], Unnumbered),
+            (&[(OTHER_ID, "a"), ("aws-sdk-retry", "0/0")], First),
+            (&[(OTHER_ID, "a"), ("aws-sdk-retry", "1/50")], Retry),
+            (&[(ID, "a"), ("amz-sdk-retry", "0/0/500")], First),
+            (&[(ID, "a"), ("amz-sdk-retry", "2/22/")], Retry),
+        ];
+        for (headers, expected) in cases {
+            let head = post(headers.iter().copied());
+            assert_eq!(Invocation::of(&head, Attempts::of(&head)).unwrap().attempt, expected, "{headers:?}");
+        }
     }
 
     #[test]

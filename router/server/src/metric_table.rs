@@ -110,7 +110,7 @@ pub const TABLE_REQUESTS: Metric = Metric::counter(
 );
 pub const REPEATED: Metric = Metric::counter(
     "evenkeel_router_requests_repeated_total",
-    "Item requests that were SDK retries, according to amz-sdk-request.",
+    "Item requests that were SDK retries, according to their headers.",
 );
 pub const LOST: Metric = Metric::counter(
     "evenkeel_router_requests_lost_total",

@@ -26,6 +26,7 @@ mod tests;
 mod transactions;
 mod transfers;
 mod ttl;
+mod write_retry;
 
 pub use forwarding::run_forwarded;
 
@@ -38,7 +39,7 @@ use crate::response::{ApiResponse, api_error};
 use crate::scratch::Scratch;
 use crate::throughput::Throughput;
 use bytes::Bytes;
-use evenkeel_client_core::{Blame, Cause, Client, Consistency, Error, KeyHint, Quota};
+use evenkeel_client_core::{AttemptHint, Blame, Cause, Client, Consistency, Error, KeyHint, Quota};
 use evenkeel_dynamodb::iam::IamRequest;
 use evenkeel_dynamodb::operation::{CatalogueReplica, Class, Region};
 use evenkeel_dynamodb::{ApiError, ErrorKind, ExceededLimit, Operation, reply};
@@ -165,7 +166,11 @@ impl Call<'_> {
 
     /// Whether an earlier attempt may have applied the request.
     fn is_retry(&self) -> bool {
-        self.invocation.is_some_and(|invocation| invocation.is_repeated())
+        self.invocation.is_some_and(|invocation| invocation.may_be_retry())
+    }
+
+    fn attempt_hint(&self) -> Option<AttemptHint> {
+        self.invocation.map(|invocation| invocation.attempt)
     }
 
     fn writes(&self) -> Writes {
@@ -235,7 +240,11 @@ fn general<'a>(call: &'a Call<'_>) -> Pin<Box<dyn Future<Output = Result<ApiResp
         return Box::pin(async move { routed(&Call { client: &client, ..*call }).await });
     }
     if call.operation.class() == Class::Manages {
-        return Box::pin(control_retries::once(call, async |call: &Call<'_>| routed(call).await));
+        let handler = async |call: &Call<'_>| {
+            call.check_injected_change()?;
+            routed(call).await
+        };
+        return Box::pin(control_retries::once(call, handler));
     }
     routed(call)
 }

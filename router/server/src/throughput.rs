@@ -13,7 +13,7 @@ use crate::consumption::{Consumption, LabelledTables, TableCounts};
 use crate::settings::LiveSettings;
 use evenkeel_admission::{AccessKind, LocalBuckets};
 use evenkeel_availability::Windows;
-use evenkeel_client_core::{Attempt, Cause, Client, Error, Written, in_router_queue};
+use evenkeel_client_core::{Cause, Client, Error, Written, in_router_queue};
 use evenkeel_model::Units;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::units::{read_units, write_units};
@@ -126,7 +126,7 @@ impl Throughput {
         table: &TableRow,
         now: Instant,
         new_bytes: u64,
-        attempt: Attempt,
+        may_be_retry: bool,
         writing: impl Future<Output = Result<Written, Error>>,
     ) -> Result<Written, Error> {
         let charge = self.take(table, AccessKind::Write, write_units(new_bytes), now).await?;
@@ -134,7 +134,7 @@ impl Throughput {
         charge.settle(&result, |written| match written.charged_bytes {
             Some(bytes) => Some(write_units(bytes)),
             // The attempt that applied the write was already charged.
-            None => matches!(attempt, Attempt::Again(_)).then_some(Units::ZERO),
+            None => may_be_retry.then_some(Units::ZERO),
         });
         result
     }
@@ -244,7 +244,7 @@ impl Charge<'_> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use evenkeel_client_core::{Quota, WriteToken};
+    use evenkeel_client_core::Quota;
     use evenkeel_model::catalogue;
     use evenkeel_model::{KeyAttribute, KeySchema, KeyType, TableId};
     use std::future::ready;
@@ -273,24 +273,23 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn write_is_charged_once_at_the_reported_cost() {
-        let token = Attempt::First(WriteToken { session: 1, sequence: 1, lowest: 0 });
         let written = |charged_bytes| Ok(Written { old: None, new: None, charged_bytes });
         let message = String::new;
         let cases = [
-            (token, written(Some(5000)), 5),
-            (token, written(None), 3),
-            (token.again(), written(Some(5000)), 5),
-            (token.again(), written(None), 0),
-            (token, Err(Error::ConditionFailed { old: None, charged_bytes: Some(1025) }), 2),
-            (token, Err(Error::ConditionFailed { old: None, charged_bytes: None }), 3),
-            (token, Err(Error::OutcomeUnknown { cause: Cause::OutcomeUnknown, message: message() }), 3),
-            (token, Err(Error::Overloaded { cause: Cause::Overloaded, message: message() }), 0),
-            (token, Err(Error::refused(Some(Cause::KeyRangeThroughput), message())), 0),
+            (false, written(Some(5000)), 5),
+            (false, written(None), 3),
+            (true, written(Some(5000)), 5),
+            (true, written(None), 0),
+            (false, Err(Error::ConditionFailed { old: None, charged_bytes: Some(1025) }), 2),
+            (false, Err(Error::ConditionFailed { old: None, charged_bytes: None }), 3),
+            (false, Err(Error::OutcomeUnknown { cause: Cause::OutcomeUnknown, message: message() }), 3),
+            (false, Err(Error::Overloaded { cause: Cause::Overloaded, message: message() }), 0),
+            (false, Err(Error::refused(Some(Cause::KeyRangeThroughput), message())), 0),
         ];
-        for (attempt, result, units) in cases {
+        for (may_be_retry, result, units) in cases {
             let (throughput, table) = (throughput(true), table(None));
-            let label = format!("{attempt:?} {result:?}");
-            let _ = throughput.write(&table, Instant::now(), 3000, attempt, ready(result)).await;
+            let label = format!("{may_be_retry} {result:?}");
+            let _ = throughput.write(&table, Instant::now(), 3000, may_be_retry, ready(result)).await;
             assert_eq!(
                 throughput.consumption.of(&table).consumed(AccessKind::Write),
                 Units::whole(units),
@@ -338,7 +337,7 @@ pub(crate) mod tests {
             let (mut done, written) = (0, Written { old: None, new: None, charged_bytes: Some(100_000) });
             for _ in 0..5 {
                 let writing = ready(Ok(written.clone()));
-                match throughput.write(&table, throughput.started, 0, Attempt::Unnamed, writing).await {
+                match throughput.write(&table, throughput.started, 0, false, writing).await {
                     Ok(_) => done += 1,
                     Err(error) => {
                         assert!(matches!(error, Error::Throttled { quota: Quota::OnDemand, .. }), "{error}");

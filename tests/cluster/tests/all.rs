@@ -54,6 +54,7 @@ mod region_verification;
 mod requests;
 mod restore_points;
 mod retries;
+mod retry_kinds;
 mod roles;
 mod runbooks;
 mod seed;

@@ -88,7 +88,7 @@ const fn row(mutant: Mutant, scenario: Scenario, violation: &'static str) -> Row
 }
 
 /// All mutants of random runs. Those that need several rare events at once have [scripted](crate::scripted) tests.
-pub static TABLE: [Row; 82] = [
+pub static TABLE: [Row; 83] = [
     row(partition::SENT_BEFORE_DURABLE, Scenario::PowerCuts, "promise broken").trap(1),
     row(partition::SWAP_BEFORE_LEARNED, Scenario::LogReplicas, "taken in early").trap(8),
     row(IDENTITY_REUSED, Scenario::Replacements, "false alarm: * outdated disk image").trap(9),
@@ -192,4 +192,5 @@ pub static TABLE: [Row; 82] = [
     row(caller::CANCELLATION_NOT_FINAL, Scenario::Quiet, "tables differ: * its retry was cancelled")
         .focus(Focus::Retries),
     row(partition::LEASE_NOT_CONFIRMED, Scenario::HiddenPauses, "not linearizable").trap(12),
+    row(partition::MARKER_IGNORED, Scenario::LostResponses, "not linearizable").rare(),
 ];

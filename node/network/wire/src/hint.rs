@@ -12,12 +12,13 @@
 //!
 //! A `Prepare` uses the same place for a [`CallHint`], which earlier releases may ignore too. A `RowsMerged` uses it
 //! to report that its region stores compact items, a `ChangesAck` that its disk is full, and a
-//! [refusal](crate::refusal) for its cause. Changes to tables use it for their [token](crate::control_token).
+//! [refusal](crate::refusal) for its cause. Changes to tables use it for their [token](crate::control_token), and
+//! writes of items for an [`AttemptHint`].
 
 use crate::message::{
     ArchivedAskSlowest, ArchivedChangesAck, ArchivedGet, ArchivedLookUps, ArchivedPrepare, ArchivedRange,
-    ArchivedRowsMerged, ArchivedSearchVectors, ChangesAck, LookupResponse, NodeAddress, RouteVersion,
-    RowsMerged,
+    ArchivedRowsMerged, ArchivedSearchVectors, ArchivedWriteOptions, ChangesAck, LookupResponse, NodeAddress,
+    RouteVersion, RowsMerged,
 };
 use crate::refusal::ArchivedRefusal;
 use crate::{Frame, FrameHeader, encode_with, encode_with_hint};
@@ -46,6 +47,42 @@ impl ArchivedSearchVectors<'_> {
     /// The limit in this request's hint, if the sender fetches the items beyond it.
     pub fn items_bytes_max(&self, frame: &Frame) -> Option<usize> {
         before(frame, &self.lower).first_chunk().map(|limit| u32::from_le_bytes(*limit) as usize)
+    }
+}
+
+/// Which attempt of an SDK's call a write is. A router's own resend has no hint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AttemptHint {
+    /// The first. Another call may have the same token, because forked processes can draw equal ids.
+    First,
+    /// The SDK does not say. Its token is sent as that of a first attempt.
+    Unnumbered,
+    /// A later one.
+    Retry,
+}
+
+impl AttemptHint {
+    /// One byte.
+    pub fn as_bytes(self) -> &'static [u8] {
+        match self {
+            AttemptHint::First => &[1],
+            AttemptHint::Unnumbered => &[2],
+            AttemptHint::Retry => &[3],
+        }
+    }
+}
+
+impl ArchivedWriteOptions<'_> {
+    /// The hint in the frame of the write with these options and this key, if there is one.
+    #[doc(hidden)]
+    #[inline]
+    pub fn hint(&self, frame: &Frame, key: &[u8]) -> Option<AttemptHint> {
+        match before(frame, self.condition.as_deref().unwrap_or(key)) {
+            [1] => Some(AttemptHint::First),
+            [2] => Some(AttemptHint::Unnumbered),
+            [3] => Some(AttemptHint::Retry),
+            _ => None,
+        }
     }
 }
 
@@ -228,6 +265,23 @@ mod tests {
             assert_eq!((read.hint(&frame), &*read.actions[0].key), (hint, &b"key"[..]));
         }
         assert_eq!(CallHint::new(0x0201, true).to_bytes(), [1, 2, 0, 0, 0, 0, 0, 0, 1]);
+    }
+
+    #[test]
+    fn a_write_names_its_attempt_only_with_a_hint() {
+        use super::AttemptHint::{self, First, Retry, Unnumbered};
+        use crate::message::{Put, WriteOptions};
+        let (partition, generation) = Default::default();
+        for condition in [None, Some(&[1][..])] {
+            let options = WriteOptions { condition, ..WriteOptions::default() };
+            let put = Put { partition, generation, options, key: &[2], item: &[3] };
+            for hint in [None, Some(First), Some(Unnumbered), Some(Retry)] {
+                let frame = framed(hint.map_or(&[][..], AttemptHint::as_bytes), &put);
+                let read = decode::<Put>(&frame).unwrap();
+                assert_eq!(read.options.hint(&frame, &read.key), hint);
+                assert_eq!(read.options.condition.as_deref(), condition);
+            }
+        }
     }
 
     #[test]

@@ -178,6 +178,8 @@ kinds! {
         KeepTrace = 0x0081, Items;
         WeighCollection<'_> = 0x00A4, Items;
         CancelWrite<'_> = 0x0310, Items;
+        FindWrite<'_> = 0x0311, Items;
+        FindTransaction<'_> = 0x0312, Items;
     }
     /// Describes or reads a partition's stream.
     requests Stream(StreamKind) {

@@ -78,7 +78,7 @@ pub use replication::membership::Reconfiguration;
 pub use replication::progress::Progress;
 pub use scrub::verifier::{Agreement, Answer, Verifier};
 pub use scrub::{Comparison, Difference, Scrub};
-pub use sessions::{OUTCOME_TTL_NS, OUTCOMES_BYTES_MAX, RequestToken};
+pub use sessions::{AttemptKind, OUTCOME_TTL_NS, OUTCOMES_BYTES_MAX, RequestToken};
 pub use shard::Shard;
 pub use shard::broken::BrokenReplica;
 pub use shard::failures::FailingMember;

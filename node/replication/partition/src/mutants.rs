@@ -28,6 +28,11 @@ pub const FORGOTTEN_APPLIED_AGAIN: Mutant =
 pub const EVICTED_TOKENS_DROPPED: Mutant = Mutant("partition: evicted tokens are not remembered");
 /// A retry leaves nothing that stops its delayed first attempt.
 pub const RETRY_NOT_MARKED: Mutant = Mutant("partition: a retry logs no marker");
+/// As up to release 0.4.0: a first attempt gets the outcome of another call with the same token.
+pub const FIRST_ATTEMPT_DEDUPLICATED: Mutant =
+    Mutant("partition: a first attempt gets another call's outcome");
+/// A first attempt that its retry has overtaken is taken for another call.
+pub const MARKER_IGNORED: Mutant = Mutant("partition: a first attempt ignores its retry's marker");
 /// As up to release 0.2.0: a retry meets a transaction's lock before its token is looked up, and logs nothing.
 pub const CONFLICT_NOT_FINAL: Mutant = Mutant("partition: the conflict of a retry is not final");
 /// A new leader does not look for tokens in the log that it adopts.

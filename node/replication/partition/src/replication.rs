@@ -676,6 +676,14 @@ pub(crate) fn first_image(entry: &Entry) -> Option<&Rc<[u8]>> {
     }
 }
 
+/// Whether this write has a pending marker.
+#[inline]
+pub(crate) fn has_pending_marker(group: &RefCell<Group>, token: RequestToken) -> bool {
+    let pending = &group.borrow().pending_tokens;
+    let markers = [Marker::Retried, Marker::Rejected].map(|marker| token.marker(marker));
+    markers.iter().any(|marker| pending.contains_key(&(marker.session, marker.sequence)))
+}
+
 /// The slot of the pending write with this token, or of its pending rejection.
 pub(crate) fn pending_slot(group: &RefCell<Group>, token: RequestToken) -> Option<Slot> {
     let pending = &group.borrow().pending_tokens;

@@ -20,7 +20,7 @@ use outcome_queue::{CompactOutcome, ItemSummary, OUTCOME_BYTES, OutcomeQueue};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 pub(crate) use token::Marker;
-pub use token::{OUTCOME_TTL_NS, RequestToken};
+pub use token::{AttemptKind, OUTCOME_TTL_NS, RequestToken};
 /// Maximum bytes of outcomes per partition.
 pub const OUTCOMES_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// 1/N of the outcome memory is reserved for item images.
@@ -91,12 +91,15 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    /// The status of a token. `is_repeated` if an earlier attempt may have arrived.
-    pub fn known(&self, token: RequestToken, is_repeated: bool) -> TokenStatus {
+    /// The status of a token. A shared first attempt that [has a marker](Self::has_marker) must ask as a plain one.
+    pub fn known(&self, token: RequestToken, attempt: AttemptKind) -> TokenStatus {
         if self.writers.get(&token.session).is_some_and(|writer| token.sequence < writer.lowest)
             || self.evicted.as_ref().is_some_and(|evicted| evicted.is_acknowledged(token))
         {
             return TokenStatus::Stale;
+        }
+        if attempt == AttemptKind::SharedFirst {
+            return TokenStatus::Fresh;
         }
         if let Some(outcome) = self.find(token) {
             return self.recorded(outcome).map_or(TokenStatus::Forgotten, TokenStatus::Done);
@@ -108,11 +111,19 @@ impl Sessions {
                 .recorded(outcome)
                 .map_or(TokenStatus::Forgotten, |found| TokenStatus::Rejected(found.old));
         }
-        if self.evicted.as_ref().is_some_and(|evicted| evicted.may_contain(token, is_repeated)) {
+        if self.evicted.as_ref().is_some_and(|evicted| evicted.may_contain(token, attempt)) {
             TokenStatus::Forgotten
         } else {
             TokenStatus::Fresh
         }
+    }
+
+    /// Whether this write has a [`Marker`], evicted or not.
+    #[inline]
+    pub fn has_marker(&self, token: RequestToken) -> bool {
+        self.marker_count > 0
+            && (self.was_retried(token) || self.find(token.marker(Marker::Rejected)).is_some())
+            || self.evicted.as_ref().is_some_and(|evicted| evicted.has_marker(token))
     }
 
     /// Whether this write has a [`Marker::Retried`] that is not evicted.
@@ -304,6 +315,7 @@ pub(crate) fn size_only(item: &[u8]) -> [u8; HEADER_BYTES] {
 
 #[cfg(test)]
 mod tests {
+    use super::AttemptKind::{First, Retry, Unnumbered};
     use super::*;
 
     pub const SECOND: u64 = 1_000_000_000;
@@ -319,7 +331,7 @@ mod tests {
     }
 
     fn slot(sessions: &Sessions, sequence: u64) -> Option<u64> {
-        match sessions.known(token(sequence, 0), false) {
+        match sessions.known(token(sequence, 0), First) {
             TokenStatus::Done(recorded) => Some(recorded.slot.0),
             _ => None,
         }
@@ -332,8 +344,8 @@ mod tests {
         assert_eq!(slot(&sessions, 1), Some(1));
         record(&mut sessions, 4, 3, 4);
         assert_eq!((slot(&sessions, 2), slot(&sessions, 3)), (None, Some(3)));
-        assert_eq!(sessions.known(token(2, 0), false), TokenStatus::Stale, "a late duplicate is not new");
-        assert_eq!(sessions.known(token(5, 0), true), TokenStatus::Fresh);
+        assert_eq!(sessions.known(token(2, 0), First), TokenStatus::Stale, "a late duplicate is not new");
+        assert_eq!(sessions.known(token(5, 0), Retry), TokenStatus::Fresh);
         // They take no memory for long.
         (5..5_000).for_each(|sequence| record(&mut sessions, sequence, sequence, sequence));
         assert_eq!((sessions.recent.len(), sessions.older.len(), sessions.images.len()), (1024, 0, 1024));
@@ -348,10 +360,21 @@ mod tests {
         record(&mut sessions, 92, 0, 91 * SECOND + 2);
         assert_eq!((slot(&sessions, 1), slot(&sessions, 2)), (None, Some(2)));
         assert_eq!(
-            sessions.known(token(1, 0), true),
+            sessions.known(token(1, 0), Retry),
             TokenStatus::Fresh,
             "no client retries a write for so long"
         );
+    }
+
+    #[test]
+    fn the_newest_outcome_of_a_shared_token_outlives_the_others() {
+        let mut sessions = Sessions::default();
+        let metadata = TokenMetadata { token: token(1, 0), new: ReturnContent::Nothing, old: None };
+        (1..=3).for_each(|at| sessions.record(&metadata, Slot(at), Timestamp(at), None));
+        for (count, expected) in [(3, Some(3)), (1, Some(3)), (0, None)] {
+            sessions.shrink(count * OUTCOME_BYTES);
+            assert_eq!(slot(&sessions, 1), expected);
+        }
     }
 
     #[test]
@@ -369,9 +392,9 @@ mod tests {
         sessions.shrink(10_000);
         assert!(sessions.bytes() <= 10_000);
         assert_eq!((slot(&sessions, 1), slot(&sessions, 20)), (None, Some(20)));
-        for is_repeated in [false, true] {
-            assert_eq!(sessions.known(token(1, 0), is_repeated), TokenStatus::Forgotten);
-            assert_eq!(sessions.known(token(21, 0), is_repeated), TokenStatus::Fresh);
+        for attempt in [First, Unnumbered, Retry] {
+            assert_eq!(sessions.known(token(1, 0), attempt), TokenStatus::Forgotten);
+            assert_eq!(sessions.known(token(21, 0), attempt), TokenStatus::Fresh);
         }
     }
 
@@ -387,22 +410,24 @@ mod tests {
         };
         (1..=12).for_each(&mut put);
         let TokenStatus::Done(RecordedOutcome { old: None, new: Some(new), .. }) =
-            sessions.known(token(3, 0), true)
+            sessions.known(token(3, 0), Retry)
         else {
             panic!("the last ten are known");
         };
         assert_eq!((new.len(), stored_item_bytes(&new)), (outline(0).len(), 77), "a size takes no item");
-        assert_eq!(sessions.known(token(2, 0), true), TokenStatus::Forgotten);
-        assert_eq!(sessions.known(token(13, 0), true), TokenStatus::Fresh, "the filter does not have it");
+        assert_eq!(sessions.known(token(2, 0), Retry), TokenStatus::Forgotten);
+        assert_eq!(sessions.known(token(13, 0), Retry), TokenStatus::Fresh, "the filter does not have it");
+        assert_eq!(sessions.known(token(2, 0), Unnumbered), TokenStatus::Forgotten);
         sessions.limit(OUTCOME_BYTES);
         assert!(sessions.bytes() <= OUTCOME_BYTES);
         for sequence in [2, 13] {
-            assert_eq!(sessions.known(token(sequence, 0), false), TokenStatus::Fresh);
-            assert_eq!(sessions.known(token(sequence, 0), true), TokenStatus::Forgotten);
+            assert_eq!(sessions.known(token(sequence, 0), First), TokenStatus::Fresh);
+            assert_eq!(sessions.known(token(sequence, 0), Unnumbered), TokenStatus::Fresh);
+            assert_eq!(sessions.known(token(sequence, 0), Retry), TokenStatus::Forgotten);
         }
         (13..=100).for_each(|at| sessions.pass(Timestamp(at * SECOND)));
-        assert_eq!(sessions.known(token(13, 0), true), TokenStatus::Forgotten, "write 11 is 89 s old");
+        assert_eq!(sessions.known(token(13, 0), Retry), TokenStatus::Forgotten, "write 11 is 89 s old");
         (101..=103).for_each(|at| sessions.pass(Timestamp(at * SECOND)));
-        assert_eq!(sessions.known(token(13, 0), true), TokenStatus::Fresh, "all that was forgotten is old");
+        assert_eq!(sessions.known(token(13, 0), Retry), TokenStatus::Fresh, "all that was forgotten is old");
     }
 }

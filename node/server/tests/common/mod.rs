@@ -1,6 +1,6 @@
 //! An in-process single-node cluster, and a QUIC client on loopback.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use evenkeel_driver::{Core, CoreConfig, run_core};
 use evenkeel_model::{KeyAttribute, KeySchema, KeyType};
 use evenkeel_node::{NodeConfig, NodeHandle};
@@ -204,11 +204,24 @@ impl TestClient {
 
     /// Sends a request with a deadline, without waiting.
     pub fn begin<M: Message>(&self, lane: &Lane, message: &M, left_us: u64) -> oneshot::Receiver<Frame> {
+        self.begin_with(lane, |id| encode(message, id, left_us))
+    }
+
+    /// Like [`call`](Self::call), with a hint.
+    pub async fn call_with_hint<M: Message>(&self, lane: &Lane, hint: &[u8], message: &M) -> Frame {
+        let encode = |id| {
+            let mut buffer = BytesMut::new();
+            evenkeel_wire::encode_with_hint(&mut buffer, hint, message, id, TIMEOUT.as_micros() as u64);
+            buffer.freeze()
+        };
+        self.begin_with(lane, encode).await.expect("the connection lasts")
+    }
+
+    fn begin_with(&self, lane: &Lane, encode: impl FnOnce(u64) -> Bytes) -> oneshot::Receiver<Frame> {
         let id = self.next.replace(self.next.get() + 1);
         let (sender, answer) = oneshot::channel();
         self.answers.0.borrow_mut().insert(id, sender);
-        let frame: Bytes = encode(message, id, left_us);
-        lane.send(frame).unwrap();
+        lane.send(encode(id)).unwrap();
         answer
     }
 

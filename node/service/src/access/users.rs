@@ -143,7 +143,9 @@ impl<'a> User<'a> {
     fn check_auxiliary(&self, kind: AuxiliaryKind, frame: &Frame, table_of: TableOf<'_>) -> Decision {
         match kind {
             // Only routers know the tokens of SDK calls.
-            AuxiliaryKind::CancelWrite => Err(Denial::Role),
+            AuxiliaryKind::CancelWrite | AuxiliaryKind::FindWrite | AuxiliaryKind::FindTransaction => {
+                Err(Denial::Role)
+            }
             AuxiliaryKind::WeighCollection => {
                 let request = decode::<wire::WeighCollection>(frame)?;
                 let target =

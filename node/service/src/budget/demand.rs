@@ -96,7 +96,11 @@ impl Demand {
                 | RoutingKind::Detoured,
             )
             | Class::Auxiliary(
-                AuxiliaryKind::PartitionStatistics | AuxiliaryKind::KeepTrace | AuxiliaryKind::CancelWrite,
+                AuxiliaryKind::PartitionStatistics
+                | AuxiliaryKind::KeepTrace
+                | AuxiliaryKind::CancelWrite
+                | AuxiliaryKind::FindWrite
+                | AuxiliaryKind::FindTransaction,
             )
             | Class::Command(_)
             | Class::Table(_)

@@ -156,7 +156,11 @@ fn costliest(kind: Kind, now_ns: u64) -> Option<Row> {
             Some(row(&wire::SeekStream { partition, generation, stream: STREAM, at_ms: 0 }, Kind::Changes, 0))
         }
         Class::Auxiliary(
-            AuxiliaryKind::PartitionStatistics | AuxiliaryKind::KeepTrace | AuxiliaryKind::CancelWrite,
+            AuxiliaryKind::PartitionStatistics
+            | AuxiliaryKind::KeepTrace
+            | AuxiliaryKind::CancelWrite
+            | AuxiliaryKind::FindWrite
+            | AuxiliaryKind::FindTransaction,
         )
         | Class::Stream(StreamKind::AskFeed | StreamKind::ListStreamShards) => None,
         _ => {

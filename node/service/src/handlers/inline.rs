@@ -18,7 +18,7 @@ use evenkeel_model::compact::Format;
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::limits::ITEM_BYTES_MAX;
 use evenkeel_model::units::read_units;
-use evenkeel_partition::{CompletedWrite, is_cheap_to_convert};
+use evenkeel_partition::{AttemptKind, CompletedWrite, is_cheap_to_convert};
 use evenkeel_wire::message::{Get, GetResponse};
 use evenkeel_wire::{Frame, Kind, decode, encode_into};
 use std::rc::Rc;
@@ -78,7 +78,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
     ) -> Option<Served> {
         let (request, session) = (WriteRequest::decode(frame).ok()?, channel.session());
         // Retries are rare, and have their own admission rule.
-        let options = request.options().ok().filter(|options| !options.is_repeated)?;
+        let options = request.options().ok().filter(|options| options.attempt != AttemptKind::Retry)?;
         // Converting a returned item may have to wait for its turn.
         if [options.return_old, options.return_new].contains(&ReturnContent::Item)
             && !(session.reads_compact_items() && channel.has_room(ITEM_BYTES_MAX))
@@ -113,6 +113,10 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                     Served::Rejected(rejection)
                 }
             };
+        // The rejection of a possible retry may have to be logged.
+        if matches!(served, Served::Rejected(_)) && options.attempt.may_be_retry() {
+            return None;
+        }
         self.context.counts.count_access(request.target.id);
         Some(served)
     }

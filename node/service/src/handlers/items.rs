@@ -4,6 +4,7 @@
 //! its deadline allows. So an election costs each client one extra round trip and causes no retry storm.
 
 use super::ownership::{check_ledger_read, check_ledger_write, is_user_in_ledger};
+use super::retries::unless_applied;
 use crate::admission::{Admission, RequestCharge, cost};
 use crate::budget::Permit;
 use crate::context::ShardContext;
@@ -129,8 +130,11 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let began_ns = permit.arrived_ns().unwrap_or_else(|| self.context.runtime.now_ns());
         let waited = || Duration::from_nanos(self.context.runtime.now_ns().saturating_sub(began_ns));
         let wait_left = || leader_timeout(target.header).min(WAIT_MAX).saturating_sub(waited());
-        if self.is_paced(session, &owner, &request) {
-            Box::pin(self.admission.pace(&owner, target.header, request.units_min(), wait_left())).await?;
+        if self.is_paced(session, &owner, &request)
+            && let Err(rejection) =
+                Box::pin(self.admission.pace(&owner, target.header, request.units_min(), wait_left())).await
+        {
+            return Box::pin(unless_applied(&self.context, session, &request, rejection)).await;
         }
         let stamped = if is_user_in_ledger(&self.context, session, &owner) {
             Box::pin(check_ledger_write(
@@ -145,13 +149,16 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         };
         let change = stamped.as_deref().map_or(change, Change::Put);
         let bill = match self.admission.admit(session, &owner, AccessKind::Write, request.units_min()).await {
-            // A retry may have been applied before a leader change. Rejecting it would leave its outcome unknown.
-            Err(_) if options.is_repeated && !session.is_native() => None,
+            // The router's earlier message may still arrive, so it would have to report an unknown outcome.
+            Err(_) if request.is_resent() && !session.is_native() => None,
             Err(rejection) if self.context.runtime.mutant_enabled(THROTTLED_WRITE_APPLIED) => {
                 Box::pin(owner.write(target.key, change, options)).await?;
                 return Err(rejection);
             }
-            admitted => admitted?,
+            Err(rejection) => {
+                return Box::pin(unless_applied(&self.context, session, &request, rejection)).await;
+            }
+            Ok(bill) => bill,
         };
         let write = async |owner: &Partition<D, R>| loop {
             let waited_ms = waited().as_millis().try_into().unwrap_or(u16::MAX);

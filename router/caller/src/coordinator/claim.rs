@@ -3,6 +3,9 @@
 //! The partition of a transaction's first item detects replays, atomically with the commit. It cannot see a request that
 //! reuses the token for other items. So the coordinator first claims the token in a ledger row whose key depends on the
 //! token alone. The row counts the requests that may have committed under it; at zero the token is free again.
+//!
+//! A token that a router derives from an SDK's call can be that of another call too. A call has only one first attempt, so
+//! a first attempt that finds the claim of another one has met such a collision. Any other claim may be its own retry's.
 
 use super::TransactName;
 use super::ledger::Write;
@@ -22,6 +25,17 @@ const ID_PREFIX: u8 = b't';
 const HOLDERS: &str = "holders";
 /// The attribute that holds [`Row::nonce`].
 const NONCE: &str = "nonce";
+/// The attribute that holds [`Row::is_first`].
+const IS_FIRST: &str = "is_first";
+
+/// What a request has found when it tried to claim its token.
+pub(super) enum Claimed<'a, H: TransactionHost> {
+    Held(Claim<'a, H>),
+    /// A request with different actions holds the token.
+    OtherRequest,
+    /// The first attempt of another call holds it.
+    OtherCall,
+}
 
 /// One request's hold on a token. Dropping it leaves the token bound until the row expires.
 pub(super) struct Claim<'a, H: TransactionHost> {
@@ -40,10 +54,13 @@ struct Row {
     hash: u64,
     /// A hash over table names instead of ids: a request stays the same when its table is deleted and created again.
     hash_by_name: u64,
+    /// Whether a first attempt with a derived token has created it.
+    #[serde(default)]
+    is_first: bool,
 }
 
 impl<'a, H: TransactionHost> Claim<'a, H> {
-    /// Claims the token, or joins the claim of an identical request. Returns `None` if a different request holds it.
+    /// Claims the token, or joins the claim of an identical request. `is_first` is as in the row.
     ///
     /// # Errors
     /// Never [`Error::OutcomeUnknown`]: no item has been written yet.
@@ -52,14 +69,26 @@ impl<'a, H: TransactionHost> Claim<'a, H> {
         options: Options<'a, H::Transport>,
         name: TransactName,
         hash_by_name: u64,
-    ) -> Result<Option<Claim<'a, H>>, Error> {
-        let own = Row { nonce: host.caller().0.random(), hash: name.hash, hash_by_name };
+        is_first: bool,
+    ) -> Result<Claimed<'a, H>, Error> {
+        let own = Row { nonce: host.caller().0.random(), hash: name.hash, hash_by_name, is_first };
         let id = [&[ID_PREFIX][..], &name.token.to_be_bytes()].concat();
-        let mut claim = Claim { host, options, id, nonce: own.nonce };
+        let claim = Claim { host, options, id, nonce: own.nonce };
         match claim.create_or_join(&own).await {
-            Ok(is_held) => Ok(is_held.then_some(claim)),
             Err(Error::OutcomeUnknown { message, .. }) => Err(Error::unavailable(message)),
-            Err(error) => Err(error),
+            claimed => claimed,
+        }
+    }
+
+    /// Whether no other request has joined the claim, or all have given it up.
+    pub(super) async fn is_alone(&self) -> Result<bool, Error> {
+        let mut is_alone = Condition::equals(NONCE, AttributeValue::N(self.nonce.into()));
+        let one = Operand::Value(AttributeValue::N(1.into()));
+        is_alone.test(Test::Compare(Comparator::Equal, Operand::Path(Path::attribute(HOLDERS)), one));
+        is_alone.combine(Logic::And);
+        match self.add_holders_if(is_alone, 0).await {
+            Err(Error::ConditionFailed { .. }) => Ok(false),
+            checked => checked.map(|()| true),
         }
     }
 
@@ -71,23 +100,26 @@ impl<'a, H: TransactionHost> Claim<'a, H> {
         }
     }
 
-    async fn create_or_join(&mut self, own: &Row) -> Result<bool, Error> {
+    async fn create_or_join(mut self, own: &Row) -> Result<Claimed<'a, H>, Error> {
         loop {
             let found: Row = match self.create(own).await {
                 Err(Error::ConditionFailed { old: Some(old), .. }) => old.to().map_err(Error::internal)?,
                 // Retry if the response lacks the row.
                 Err(Error::ConditionFailed { old: None, .. }) => continue,
-                created => return created.map(|()| true),
+                created => return created.map(|()| Claimed::Held(self)),
             };
+            if found.is_first && own.is_first {
+                return Ok(Claimed::OtherCall);
+            }
             if found.hash != own.hash && found.hash_by_name != own.hash_by_name {
-                return Ok(false);
+                return Ok(Claimed::OtherRequest);
             }
             match self.add_holders(found.nonce, 1).await {
                 // The row was replaced in between. The deadline bounds this loop.
                 Err(Error::ConditionFailed { .. }) => {}
                 joined => {
                     self.nonce = found.nonce;
-                    return joined.map(|()| true);
+                    return joined.map(|()| Claimed::Held(self));
                 }
             }
         }
@@ -103,7 +135,9 @@ impl<'a, H: TransactionHost> Claim<'a, H> {
             (GONE_AT, now_s + TOKENS_KEPT_MS / 1000),
         ];
         let numbers = numbers.map(|(name, number)| (name, AttributeValue::N(number.into())));
-        let item = compact::encode(&numbers.into_iter().chain([self.id_attribute()]).collect());
+        let is_first = row.is_first.then_some((IS_FIRST, AttributeValue::Bool(true)));
+        let item =
+            compact::encode(&numbers.into_iter().chain(is_first).chain([self.id_attribute()]).collect());
         let mut is_free = Condition::absent(ID);
         for (name, comparator, number) in
             [(HOLDERS, Comparator::Equal, 0), (GONE_AT, Comparator::Less, now_s)]
@@ -116,6 +150,10 @@ impl<'a, H: TransactionHost> Claim<'a, H> {
     }
 
     async fn add_holders(&self, nonce: u64, count: i64) -> Result<(), Error> {
+        self.add_holders_if(Condition::equals(NONCE, AttributeValue::N(nonce.into())), count).await
+    }
+
+    async fn add_holders_if(&self, condition: Condition, count: i64) -> Result<(), Error> {
         let add = Action::Add(
             Path::attribute(HOLDERS),
             AttributeValue::N(count.to_string().parse().map_err(Error::internal)?),
@@ -123,7 +161,7 @@ impl<'a, H: TransactionHost> Claim<'a, H> {
         let program = Update { operands: Vec::new(), actions: vec![add] }.encode();
         let key_item = compact::encode(&Attributes::from_iter([self.id_attribute()]));
         let change = Change::Update { program: &program, key_item: &key_item };
-        self.write(change, Condition::equals(NONCE, AttributeValue::N(nonce.into())).encode()).await
+        self.write(change, condition.encode()).await
     }
 
     fn id_attribute(&self) -> (&'static str, AttributeValue) {

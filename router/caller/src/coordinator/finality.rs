@@ -5,11 +5,14 @@
 //! before it reports the rejection. A first attempt that is answered at once needs none.
 
 use super::{Coordinator, Transact, TransactOutcome, unique_id};
+use crate::join::join_all;
 use crate::mutants::CANCELLATION_NOT_FINAL;
 use crate::{Blame, Destination, Effect, Error, Request, RequestWriter, Route, TransactionHost, Transport};
 use evenkeel_expression::{Condition, Logic, Path, Test};
 use evenkeel_wire::hint::CallHint;
-use evenkeel_wire::message::{Prepare, Prepared, PreparedState, RequestName, TransactAction};
+use evenkeel_wire::message::{
+    FindTransaction, Prepare, Prepared, PreparedState, RequestName, TransactAction,
+};
 use evenkeel_wire::{Cause, DecodeError, Frame, decode};
 
 type TransactResult = Result<TransactOutcome, Error>;
@@ -43,6 +46,8 @@ impl<H: TransactionHost> Coordinator<'_, H> {
             // Only a whole attempt shows whether all partitions have finished, so that reads see the commit.
             Ok(PreparedState::Before) => match self.run_attempts(None).await {
                 committed @ Ok(TransactOutcome::Done { .. } | TransactOutcome::Before) => return committed,
+                // That attempt may have been throttled.
+                _ if self.is_committed().await => return Ok(TransactOutcome::Before),
                 _ => "an earlier attempt is being committed".to_owned(),
             },
             Ok(PreparedState::InProgress) if !self.was_resent => return Ok(TransactOutcome::InProgress),
@@ -52,6 +57,48 @@ impl<H: TransactionHost> Coordinator<'_, H> {
             Err(error) => format!("an earlier attempt could not be cancelled: {error}"),
         };
         Err(Error::OutcomeUnknown { cause: Cause::OutcomeUnknown, message })
+    }
+
+    /// Whether a request with the caller's token is known to be committed, and finished in all partitions.
+    pub(super) async fn is_committed(&self) -> bool {
+        if !self.has_token || self.state_at(&self.actions[0]).await != Ok(PreparedState::Before) {
+            return false;
+        }
+        // Cached routes may be older than a split, so each action asks for its own partition.
+        let others =
+            join_all(self.actions[1..].iter().map(|action| self.state_at(action)).collect::<Vec<_>>()).await;
+        others.iter().all(|other| other.as_ref().is_ok_and(|other| *other != PreparedState::InProgress))
+    }
+
+    async fn state_at(&self, action: &Transact) -> Result<PreparedState, Error> {
+        self.host.caller().call(&FindRequest { action, request: self.request }, self.options).await
+    }
+}
+
+/// Asks the partition of an action what it knows of a request.
+struct FindRequest<'a> {
+    action: &'a Transact,
+    request: RequestName,
+}
+
+impl Request for FindRequest<'_> {
+    type Answer = PreparedState;
+
+    fn effect(&self) -> Effect {
+        Effect::Read
+    }
+
+    fn destination(&self) -> Destination<'_> {
+        self.action.destination()
+    }
+
+    fn encode(&self, route: &Route, out: RequestWriter<'_>) {
+        let Route { partition, generation, .. } = *route;
+        out.write(&FindTransaction { partition, generation, request: self.request, key: &self.action.key });
+    }
+
+    fn read(&self, _: &Route, frame: &Frame) -> Result<PreparedState, DecodeError> {
+        Ok((&decode::<Prepared>(frame)?.state).into())
     }
 }
 

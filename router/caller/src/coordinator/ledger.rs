@@ -164,7 +164,13 @@ impl Write<'_> {
         let table = host.ledger(options).await?;
         let condition = self.condition.as_deref();
         let conditional = WriteOptions { condition, return_old_on_failure: true, ..WriteOptions::default() };
-        let write = WriteItem { table: &table, key: &self.key, change: self.change, options: conditional };
+        let write = WriteItem {
+            table: &table,
+            key: &self.key,
+            change: self.change,
+            options: conditional,
+            hint: None,
+        };
         host.caller().write(write, options).await.map(drop)
     }
 }

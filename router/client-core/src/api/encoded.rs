@@ -9,6 +9,7 @@ use evenkeel_caller::{
     StoredItem, WriteItem, Written,
 };
 use evenkeel_model::catalogue::TableRow;
+pub use evenkeel_wire::hint::AttemptHint;
 pub use evenkeel_wire::message::{Attempt, WriteOptions};
 use evenkeel_wire::message::{LookupTarget, Range, RangeOfIndex};
 use evenkeel_wire::{DecodeError, Frame};
@@ -115,12 +116,24 @@ impl Client {
     }
 
     /// Like [`Client::write_encoded`], in the form of [`Client::get_as`].
-    pub async fn write_as<E: From<Error>>(
+    pub fn write_as<E: From<Error>>(
         &self,
         table: impl Deref<Target = TableRow>,
         key: &[u8],
         change: Change<'_>,
         options: WriteOptions<'_>,
+    ) -> impl Future<Output = Result<Written, E>> {
+        self.write_attempt(table, key, change, options, None)
+    }
+
+    /// Like [`Client::write_as`], for a write that may be an attempt of an SDK's call. For routers.
+    pub async fn write_attempt<E: From<Error>>(
+        &self,
+        table: impl Deref<Target = TableRow>,
+        key: &[u8],
+        change: Change<'_>,
+        options: WriteOptions<'_>,
+        hint: Option<AttemptHint>,
     ) -> Result<Written, E> {
         let _begun = self.inner().in_flight.begin()?;
         let operation = match change {
@@ -131,7 +144,7 @@ impl Client {
         let timed = self.inner().timing.begin(operation, &table);
         let call = self.options_at(Some(timed.began));
         let written = timed
-            .scope(pin!(self.caller().write(WriteItem { table: &table, key, change, options }, call)))
+            .scope(pin!(self.caller().write(WriteItem { table: &table, key, change, options, hint }, call)))
             .await;
         timed.end(&written);
         match written {
@@ -149,10 +162,24 @@ impl Client {
         table: &TableRow,
         key: &[u8],
         options: WriteOptions<'_>,
+        hint: Option<AttemptHint>,
     ) -> Result<Option<Written>, Error> {
         let _begun = self.inner().in_flight.begin()?;
-        let write = WriteItem { table, key, change: Change::Delete, options };
+        let write = WriteItem { table, key, change: Change::Delete, options, hint };
         self.caller().cancel_write(write, self.options_at(None)).await
+    }
+
+    /// Like [`Client::cancel_write`], without any effect. A final rejection is returned as that error. For routers.
+    pub async fn find_write(
+        &self,
+        table: &TableRow,
+        key: &[u8],
+        options: WriteOptions<'_>,
+        hint: Option<AttemptHint>,
+    ) -> Result<Option<Written>, Error> {
+        let _begun = self.inner().in_flight.begin()?;
+        let write = WriteItem { table, key, change: Change::Delete, options, hint };
+        self.caller().find_write(write, self.options_at(None)).await
     }
 
     /// Reads a range across partitions, up to a limit or its end. The result is not a snapshot across partitions.

@@ -149,7 +149,7 @@ async fn write_all(call: &Call<'_>) -> Result<ApiResponse, BatchError> {
     }
     let mut outcomes = all(items.iter().map(|item| item.send(call, invalid.is_some()))).await;
     if call.is_batch_retry() {
-        outcomes = Box::pin(conclude_full_disks(&items, outcomes)).await?;
+        outcomes = Box::pin(conclude_full_disks(call, &items, outcomes)).await?;
     }
     let mut outcomes = outcomes.into_iter();
     let mut progress = Progress {
@@ -315,12 +315,12 @@ impl ItemWrite<'_> {
     async fn send(&self, call: &Call<'_>, is_invalid: bool) -> ItemOutcome {
         if is_invalid {
             let cancelled = Error::Conflict { message: "the write was cancelled".to_owned() };
-            return Box::pin(self.cancel(cancelled)).await;
+            return Box::pin(self.cancel(call, cancelled)).await;
         }
         if self.is_withheld {
             let throttled = injected::throttled(self.table);
             return if call.is_batch_retry() {
-                Box::pin(self.cancel(throttled)).await
+                Box::pin(self.cancel(call, throttled)).await
             } else {
                 Err(throttled)
             };
@@ -332,15 +332,15 @@ impl ItemWrite<'_> {
         Ok(self.capacity(written.old).await)
     }
 
-    async fn cancel(&self, rejection: Error) -> ItemOutcome {
+    async fn cancel(&self, call: &Call<'_>, rejection: Error) -> ItemOutcome {
         let ItemWrite { client, table, write, options, .. } = *self;
-        let written = batch_retry::cancel(client, table, &write.key, options, rejection).await?;
+        let written = batch_retry::cancel(call, client, table, &write.key, options, rejection).await?;
         Ok(self.capacity(written.old).await)
     }
 
-    async fn cancel_if_disk_full(&self, outcome: ItemOutcome) -> ItemOutcome {
+    async fn cancel_if_disk_full(&self, call: &Call<'_>, outcome: ItemOutcome) -> ItemOutcome {
         match outcome {
-            Err(error) if is_disk_full(&error) => self.cancel(error).await,
+            Err(error) if is_disk_full(&error) => self.cancel(call, error).await,
             outcome => outcome,
         }
     }
@@ -359,6 +359,7 @@ impl ItemWrite<'_> {
 /// Cancels the items of a retry that found a full disk, unless all did. Unprocessed items carry no reason, so the
 /// application would repeat such a batch for ever. It fails instead, and like a single write is retried with its tokens.
 async fn conclude_full_disks(
+    call: &Call<'_>,
     items: &[ItemWrite<'_>],
     outcomes: Vec<ItemOutcome>,
 ) -> Result<Vec<ItemOutcome>, BatchError> {
@@ -369,7 +370,7 @@ async fn conclude_full_disks(
     }
     let mut concluding = Vec::with_capacity(items.len());
     for (item, outcome) in items.iter().zip(outcomes) {
-        concluding.push(item.cancel_if_disk_full(outcome));
+        concluding.push(item.cancel_if_disk_full(call, outcome));
     }
     Ok(all(concluding.into_iter()).await)
 }

@@ -14,7 +14,7 @@ const UNKNOWN: &str = "Some or all writes of this batch may have been applied, a
     Read the items before you repeat them in a new request";
 
 impl Call<'_> {
-    /// Whether this is an SDK's retry of a batch that can write.
+    /// Whether this may be an SDK's retry of a batch that can write.
     pub(super) fn is_batch_retry(&self) -> bool {
         matches!(self.operation, Operation::BatchWriteItem | Operation::BatchExecuteStatement)
             && self.is_retry()
@@ -34,6 +34,7 @@ pub(super) fn is_disk_full(error: &Error) -> bool {
 
 /// The final result of an item whose retry has failed with `error`, or else [`Error::OutcomeUnknown`].
 pub(super) async fn conclude(
+    call: &Call<'_>,
     client: &Client,
     table: &TableRow,
     key: &[u8],
@@ -49,7 +50,7 @@ pub(super) async fn conclude(
         | Error::Invalid { .. }
         | Error::TableNotFound { .. } => Err(error),
         Error::Throttled { .. } | Error::Overloaded { .. } => {
-            cancel(client, table, key, options, error).await
+            cancel(call, client, table, key, options, error).await
         }
         // The leader has not responded, so it would not respond to a cancellation either.
         obstacle => Err(outcome_unknown(&obstacle)),
@@ -58,6 +59,7 @@ pub(super) async fn conclude(
 
 /// The result of an earlier attempt that was applied. Otherwise `rejection`, which then holds for all attempts.
 pub(super) async fn cancel(
+    call: &Call<'_>,
     client: &Client,
     table: &TableRow,
     key: &[u8],
@@ -65,13 +67,13 @@ pub(super) async fn cancel(
     rejection: Error,
 ) -> Result<Written, Error> {
     client
-        .cancel_write(table, key, options)
+        .cancel_write(table, key, options, call.attempt_hint())
         .await
         .map_err(|obstacle| outcome_unknown(&obstacle))?
         .ok_or(rejection)
 }
 
-fn outcome_unknown(obstacle: &Error) -> Error {
+pub(super) fn outcome_unknown(obstacle: &Error) -> Error {
     Error::OutcomeUnknown { cause: Cause::OutcomeUnknown, message: obstacle.to_string() }
 }
 

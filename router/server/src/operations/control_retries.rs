@@ -3,17 +3,27 @@
 //! The catalogue records each change of a request with the request's token, and finally its response. An attempt that
 //! finds the response returns it. One that finds only changes is *resumed*: its handler skips the checks that those
 //! changes have invalidated, and takes the remaining steps.
+//!
+//! Forked processes can draw equal tokens for different calls. A call has only one first attempt, so only one first
+//! attempt may keep the token's response. The others are executed without the token, unless a retry has left a marker.
 
 use super::Call;
+use crate::invocation::Invocation;
 use crate::response::{ApiResponse, api_error};
-use evenkeel_client_core::control_tokens::{self, RecordStep, Step};
-use evenkeel_client_core::{Error, TableRow};
+use evenkeel_client_core::control_tokens::{self, RecordStep, RecordedSteps, Step};
+use evenkeel_client_core::{AttemptHint, Error, TableRow};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::JobId;
+use evenkeel_process::system::random;
 use std::time::Duration;
 
 /// How long a success waits for its record. That waits for a running attempt, which may be creating a table for 3 s.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Holds a random number of the first attempt that keeps the token's response. It belongs to [`attempts_token`].
+const FIRST_ATTEMPT: Step = Step(100);
+/// Says that a retry has got that response, and belongs there too.
+const RETRY_MARKER: Step = Step(101);
 
 /// The errors of control requests that SDKs do not retry.
 const FINAL_ERRORS: [ErrorKind; 16] = [
@@ -43,14 +53,64 @@ pub(super) async fn once(
     let Some(invocation) = call.invocation else { return handler(call).await };
     let user = call.caller.signer.as_ref().map_or("", |signer| &*signer.user);
     let token = invocation.control_token(user, call.region, call.operation, call.body);
+    if invocation.attempt == AttemptHint::First {
+        let attempts = control_tokens::read(call.client, attempts_token(token)).await.map_err(api_error)?;
+        if attempts.is_some_and(|attempts| is_collision(&attempts, &[])) {
+            return handler(call).await;
+        }
+    }
     // A first attempt must look too, because its retry may have overtaken it.
-    let Some(mut steps) = control_tokens::read(call.client, token).await.map_err(api_error)? else {
+    let Some(steps) = control_tokens::read(call.client, token).await.map_err(api_error)? else {
         return handler(call).await;
     };
+    let result = match deduplicate(call, invocation, token, steps, &handler).await {
+        Response::Recorded(result) => result,
+        Response::Unrecorded(result) => return result,
+    };
+    let step = match invocation.attempt {
+        AttemptHint::First => FIRST_ATTEMPT,
+        AttemptHint::Retry => RETRY_MARKER,
+        AttemptHint::Unnumbered => return result,
+    };
+    // This follows the response, so that it needs the same permission and expires no earlier.
+    let outcome = random().to_le_bytes().to_vec();
+    let request = RecordStep { token: attempts_token(token), step, outcome, expected_count: None };
+    match control_tokens::record(call.client, &request).await {
+        // Concurrent first attempts have shared one execution, which counts for one of them.
+        Ok(attempts) if is_collision(&attempts, &request.outcome) => handler(call).await,
+        _ => result,
+    }
+}
+
+/// The token under which a request's attempts are recorded. Under its own, they would count as steps.
+fn attempts_token(token: u128) -> u128 {
+    !token
+}
+
+/// Whether another first attempt than `own` keeps the token's response, and no retry has been seen.
+fn is_collision(attempts: &RecordedSteps, own: &[u8]) -> bool {
+    attempts.outcome(FIRST_ATTEMPT).is_some_and(|first| first != own)
+        && attempts.outcome(RETRY_MARKER).is_none()
+}
+
+enum Response {
+    /// All attempts get it.
+    Recorded(Result<ApiResponse, ApiError>),
+    Unrecorded(Result<ApiResponse, ApiError>),
+}
+
+/// Takes the steps that are missing from `steps`, and records the response.
+async fn deduplicate(
+    call: &Call<'_>,
+    invocation: Invocation<'_>,
+    token: u128,
+    mut steps: RecordedSteps,
+    handler: &impl AsyncFn(&Call<'_>) -> Result<ApiResponse, ApiError>,
+) -> Response {
     // A further round follows only if a step was committed during this one, and a request has few steps.
     loop {
         if let Some(response) = steps.outcome(Step::RESPONSE) {
-            return decode(response);
+            return Response::Recorded(decode(response));
         }
         let count = steps.count();
         let client = control_tokens::with_token(call.client, token, steps);
@@ -61,23 +121,25 @@ pub(super) async fn once(
             Ok(_) => match control_tokens::record(&call.client.within(RECORD_TIMEOUT), &request).await {
                 Ok(steps) => steps,
                 // The change is committed, and a retry would be resumed.
-                Err(_) => return result,
+                Err(_) => return Response::Unrecorded(result),
             },
-            Err(error) if !is_final(call, error) => return result,
+            Err(error) if !is_final(call, error) => return Response::Unrecorded(result),
             // The record stops earlier attempts that are still on their way. If one has taken a step meanwhile, that
             // may have caused this error.
             Err(_) => {
                 request.expected_count = Some(count);
                 match control_tokens::record(call.client, &request).await {
                     Ok(steps) => steps,
-                    Err(error) if invocation.is_repeated() => return Err(api_error(error)),
+                    Err(error) if invocation.may_be_retry() => {
+                        return Response::Unrecorded(Err(api_error(error)));
+                    }
                     // A first attempt has no earlier one to stop.
-                    Err(_) => return result,
+                    Err(_) => return Response::Unrecorded(result),
                 }
             }
         };
         if steps.outcome(Step::RESPONSE) == Some(&request.outcome[..]) {
-            return result;
+            return Response::Recorded(result);
         }
     }
 }

@@ -4,7 +4,7 @@ mod pages;
 pub mod simple;
 pub mod vectors;
 
-use super::{Call, OpenTable, batch_retry, consistency};
+use super::{Call, OpenTable, consistency};
 use crate::offload::{Shared, json_bytes, sized};
 use crate::response::{ApiResponse, malformed};
 use bytes::Bytes;
@@ -231,8 +231,8 @@ async fn write(
 /// Charges and sends the write of one item. In the retry of a batch, the result holds for all attempts, unless
 /// [`Call::must_conclude`] leaves that to the caller.
 ///
-/// The throttling of a single write describes only this attempt. Making it final would log a marker for each throttled
-/// retry, and fail the SDK's next attempt.
+/// A single write is throttled only if no attempt has been applied so far. Making that final would log a marker for each
+/// throttled retry, and fail the SDK's next attempt.
 pub(super) async fn send_write(
     call: &Call<'_>,
     client: &Client,
@@ -241,10 +241,13 @@ pub(super) async fn send_write(
     new_bytes: u64,
     options: WriteOptions<'_>,
 ) -> Result<evenkeel_client_core::Written, Error> {
-    let writing = pin!(client.write_encoded(table, key, change, options));
-    match call.throughput.write(table, call.began, new_bytes, options.attempt, writing).await {
-        Err(error) if call.must_conclude(&error) => {
-            Box::pin(batch_retry::conclude(client, table, key, options, error)).await
+    if let Some(rejection) = call.subject.injected.get().and_then(|fault| fault.write_error(table)) {
+        return Box::pin(call.reject_retry(client, table, key, options, rejection)).await;
+    }
+    let writing = pin!(client.write_attempt(&**table, key, change, options, call.attempt_hint()));
+    match call.throughput.write(table, call.began, new_bytes, call.is_retry(), writing).await {
+        Err(error) if call.is_retry() => {
+            Box::pin(call.conclude_retry(client, table, key, options, error)).await
         }
         result => result,
     }

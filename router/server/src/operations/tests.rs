@@ -4,6 +4,7 @@ mod archives;
 mod control_retries;
 mod costly_items;
 mod full_disks;
+mod write_retries;
 
 use super::{Call, effective_op, exceeded_limit, run, run_forwarded};
 use crate::archive::Archive;

@@ -6,14 +6,14 @@ use super::batch::{all, open_all};
 use super::index_checks::IndexChecks;
 use super::items::collection_size;
 use super::{Call, OpenTable, RESPONSE_BYTES, injected};
-use crate::injection::FaultKind;
+use crate::injection::{Fault, FaultKind};
 use crate::offload::{Shared, json_bytes, request_bytes, sized};
 use crate::response::{ApiResponse, api_error, malformed};
 use bytes::Bytes;
 use evenkeel_admission::AccessKind;
 use evenkeel_client_core::{
-    Attempt, Client, Error, ReasonCode, StoredItem, Transact, TransactCall, TransactGetOutcome, TransactKind,
-    TransactName, TransactOutcome, TransactReason, legacy,
+    Attempt, AttemptHint, Client, Error, ReasonCode, StoredItem, Transact, TransactCall, TransactGetOutcome,
+    TransactKind, TransactName, TransactOutcome, TransactReason, legacy,
 };
 use evenkeel_dynamodb::key::{exact_key, item_key};
 use evenkeel_dynamodb::reply::{
@@ -164,7 +164,10 @@ async fn transact(
     request: &Shared<TransactWriteItems>,
     actions: &Arc<[Transact]>,
 ) -> Result<TransactResult, ApiError> {
-    tables.check_injected(call)?;
+    let fault = call.subject.injected.get();
+    if let Some(fault) = fault.filter(|_| !call.is_retry()) {
+        return Err(tables.injected_error(call, fault));
+    }
     let new_bytes = |action: &Transact| match &action.kind {
         TransactKind::Put(item) => stored_item_bytes(item),
         TransactKind::Check | TransactKind::Delete | TransactKind::Update { .. } => 0,
@@ -173,13 +176,19 @@ async fn transact(
     let uses = tables.uses(least);
     let (name, mut attempt) = identity_of(call, request.token.as_deref(), actions).await;
     let (mut charges, mut throttled) = (None, None);
-    match call.throughput.take_each(AccessKind::Write, call.began, &uses).await {
-        Ok(taken) => charges = Some(taken),
-        // SDKs do not retry the cancellation that reports this, so it must hold for the earlier attempts too.
-        Err((table, error)) if attempt.is_retry => {
-            (throttled, attempt.rejection) = (Some(table), Some(error))
+    if fault.is_some() {
+        attempt.rejection = Some(injected::conflict());
+    } else {
+        match call.throughput.take_each(AccessKind::Write, call.began, &uses).await {
+            Ok(taken) => charges = Some(taken),
+            // SDKs do not retry the cancellation that reports this, so it must hold for the earlier attempts too. Those
+            // that send no invocation ID still repeat their token.
+            Err((table, error)) if attempt.is_retry || name.is_some() && attempt.id.is_none() => {
+                attempt.is_retry = true;
+                (throttled, attempt.rejection) = (Some(table), Some(error));
+            }
+            Err((table, error)) => return Err(tables.map_error(call, Some(table), error)),
         }
-        Err((table, error)) => return Err(tables.map_error(call, Some(table), error)),
     }
     attempt.large_items_grace = LARGE_ITEMS_GRACE;
     let done = tables.client().transact_shared(actions.clone(), name, attempt).await;
@@ -220,6 +229,7 @@ async fn transact(
             "Transaction from previous request is still in progress",
         )),
         Ok(TransactOutcome::Cancelled(reasons)) => Err(cancelled_by(call.operation, request, reasons).await),
+        Err(Error::Conflict { .. }) if let Some(fault) = fault => Err(tables.injected_error(call, fault)),
         Err(error) => Err(tables.map_error(call, throttled, error)),
     }
 }
@@ -231,13 +241,14 @@ async fn identity_of(
     actions: &Arc<[Transact]>,
 ) -> (Option<TransactName>, TransactCall) {
     let invocation = match call.writes().attempt(0) {
-        Attempt::First(write) => Some((write.session, false)),
-        Attempt::Again(write) => Some((write.session, true)),
+        Attempt::First(write) | Attempt::Again(write) => Some(write.session),
         Attempt::Unnamed => None,
     };
-    let token = token.map(|token| xxh3_128(token.as_bytes())).or(invocation.map(|(id, _)| id));
     let mut attempt =
-        invocation.map(|(id, is_retry)| TransactCall::attempt(id as u64, is_retry)).unwrap_or_default();
+        invocation.map(|id| TransactCall::attempt(id as u64, call.is_retry())).unwrap_or_default();
+    // A client's own token makes even a new call a replay.
+    attempt.is_shared_first = token.is_none() && call.attempt_hint() == Some(AttemptHint::First);
+    let token = token.map(|token| xxh3_128(token.as_bytes())).or(invocation);
     let Some(token) = token else { return (None, attempt) };
     let actions = actions.clone();
     sized(request_bytes(call.body), move || (Some(attempt.name(token, &actions)), attempt)).await
@@ -317,7 +328,9 @@ async fn read_snapshot(
     let keys = gets.iter().zip(tables.per_item()).enumerate().map(key);
     let keys = keys.collect::<Result<Vec<(Arc<TableRow>, Vec<u8>)>, ApiError>>()?;
     check_distinct(keys.iter().map(|(table, key)| (table.id, key.as_slice())))?;
-    tables.check_injected(call)?;
+    if let Some(fault) = call.subject.injected.get() {
+        return Err(tables.injected_error(call, fault));
+    }
     let uses = tables.uses(tables.units(gets.iter().map(|_| read_half_units(0, true))));
     let charges = call.throughput.take_each(AccessKind::Read, call.began, &uses).await;
     let charges = charges.map_err(|(table, error)| tables.map_error(call, Some(table), error))?;
@@ -418,17 +431,16 @@ impl Tables {
         cancelled(self.item_tables.iter().map(reason).collect())
     }
 
-    /// Cancels the transaction because of one of its items, if a fault is injected.
-    fn check_injected(&self, call: &Call<'_>) -> Result<(), ApiError> {
-        let Some(fault) = call.subject.injected.get() else { return Ok(()) };
+    /// Cancels the transaction because of one of its items.
+    fn injected_error(&self, call: &Call<'_>, fault: Fault) -> ApiError {
         let item = fault.pick(self.item_tables.len());
         if fault.kind == FaultKind::Throttle {
             let table = self.item_tables[item];
-            return Err(self.map_error(call, Some(table), injected::throttled(&self.opened[table].1.table)));
+            return self.map_error(call, Some(table), injected::throttled(&self.opened[table].1.table));
         }
         let mut reasons = vec![Cancellation::None; self.item_tables.len()];
         reasons[item] = Cancellation::Conflict;
-        Err(cancelled(reasons))
+        cancelled(reasons)
     }
 
     /// The sizes of the collections that were written to, by table, for those tables that have local indexes.

@@ -12,7 +12,8 @@ use evenkeel_model::item::{HEADER_BYTES, ReturnContent, set_aside};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{AttributeValue, KeyValue, Timestamp};
 use evenkeel_partition::{
-    Action, Change, NotReady, Outcome, Preparation, PrepareOutcome, RequestToken, WriteError, WriteOptions,
+    Action, AttemptKind, Change, NotReady, Outcome, Preparation, PrepareOutcome, RequestToken, WriteError,
+    WriteOptions,
 };
 use evenkeel_storage::Refused;
 use std::time::Duration;
@@ -163,14 +164,9 @@ fn the_largest_packed_items_are_committed_streamed_and_returned_to_a_retry() {
         };
         let position = FeedPosition::first_of(partition.applied().next());
         let (token, all) = (Some(RequestToken { session: 7, sequence: 1, lowest: 1 }), ReturnContent::Item);
-        for is_repeated in [false, true] {
-            let options = WriteOptions {
-                return_old: all,
-                return_new: all,
-                token,
-                is_repeated,
-                ..WriteOptions::default()
-            };
+        for attempt in [AttemptKind::First, AttemptKind::Retry] {
+            let options =
+                WriteOptions { return_old: all, return_new: all, token, attempt, ..WriteOptions::default() };
             let outcome = partition.write(&key(0), Change::Put(&new), options).await.unwrap();
             let Outcome::Written(written) = outcome else { panic!("there is no condition") };
             check([written.old.as_deref(), written.new.as_deref()]);

@@ -4,8 +4,10 @@ use crate::harness::{SECOND, holds_unless};
 use crate::partition::world::*;
 use evenkeel_expression::ConditionView;
 use evenkeel_host::Runtime;
+use evenkeel_host::join::all;
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::{AttributeValue, Attributes, encode_item};
+use evenkeel_partition::AttemptKind::{self, First, Retry, SharedFirst, Unnumbered};
 use evenkeel_partition::{Change, Outcome, RequestToken, WriteError, WriteOptions, Written, mutants};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -88,7 +90,7 @@ fn repeat_updates_of_large_items(
             add_one(&partition, &[11, key], options(key)).await.unwrap();
         }
         for key in 0..64 {
-            let options = WriteOptions { is_repeated: true, ..options(key) };
+            let options = WriteOptions { attempt: Retry, ..options(key) };
             answers.push(add_one(&partition, &[11, key], options).await);
             let stored = partition.get(&[11, key]).await.unwrap().unwrap();
             assert_eq!(count_of(&stored), 1, "added twice to item {key}");
@@ -152,8 +154,8 @@ fn a_leader_that_has_a_write_only_from_a_snapshot_does_not_repeat_it() {
     });
 }
 
-fn attempt(sequence: u64, is_repeated: bool) -> WriteOptions<'static> {
-    WriteOptions { token: Some(token(sequence)), is_repeated, ..WriteOptions::default() }
+fn attempt(sequence: u64, kind: AttemptKind) -> WriteOptions<'static> {
+    WriteOptions { token: Some(token(sequence)), attempt: kind, ..WriteOptions::default() }
 }
 
 /// A group that keeps 16 outcomes.
@@ -163,12 +165,10 @@ fn evicting_world(mutants: &'static [evenkeel_host::Mutant]) -> World {
     world
 }
 
-fn increment(world: &mut World, sequence: u64, is_repeated: bool) -> Result<Written, WriteError> {
+fn increment(world: &mut World, sequence: u64, kind: AttemptKind) -> Result<Written, WriteError> {
     let leader = world.leader();
     let partition = world.partition(leader);
-    world
-        .run(5 * SECOND, async move { add_one(&partition, &[11], attempt(sequence, is_repeated)).await })
-        .unwrap()
+    world.run(5 * SECOND, async move { add_one(&partition, &[11], attempt(sequence, kind)).await }).unwrap()
 }
 
 #[test]
@@ -176,13 +176,13 @@ fn after_evictions_a_new_retry_succeeds_and_an_old_one_is_not_applied_again() {
     holds_unless(&[mutants::EVICTED_TOKENS_DROPPED], |mutants| {
         let mut world = evicting_world(mutants);
         let holds = |world: &mut World, unknown| {
-            assert!(matches!(increment(world, 1, true), Err(WriteError::Forgotten)));
-            increment(world, unknown, true).is_ok()
+            assert!(matches!(increment(world, 1, Retry), Err(WriteError::Forgotten)));
+            increment(world, unknown, Retry).is_ok()
         };
         let first = world.leader();
         let behind = (first + 1) % 3;
         world.crash(behind);
-        (1..=40).for_each(|sequence| drop(increment(&mut world, sequence, false).unwrap()));
+        (1..=40).for_each(|sequence| drop(increment(&mut world, sequence, First).unwrap()));
         let on_leader = holds(&mut world, 101);
         world.start(behind);
         world.settle(&[0, 1, 2]);
@@ -202,26 +202,27 @@ fn after_evictions_a_new_retry_succeeds_and_an_old_one_is_not_applied_again() {
 
 #[test]
 fn a_first_attempt_that_arrives_after_its_retry_was_evicted_is_not_applied() {
-    fn holds(mutants: &'static [evenkeel_host::Mutant], lowest: u64) -> bool {
+    fn holds(mutants: &'static [evenkeel_host::Mutant], lowest: u64, first: AttemptKind) -> bool {
         let mut world = evicting_world(mutants);
-        let send = |world: &mut World, is_repeated| {
+        let send = |world: &mut World, kind| {
             let (leader, token) = (world.leader(), RequestToken { session: 8, sequence: 1, lowest });
-            let options = WriteOptions { token: Some(token), is_repeated, ..WriteOptions::default() };
+            let options = WriteOptions { token: Some(token), attempt: kind, ..WriteOptions::default() };
             let partition = world.partition(leader);
             world.run(5 * SECOND, async move { add_one(&partition, &[11], options).await }).unwrap()
         };
-        let slot = send(&mut world, true).unwrap().slot;
+        let slot = send(&mut world, Retry).unwrap().slot;
         (2..=40).all(|sequence| {
-            increment(&mut world, sequence, false).unwrap();
-            match send(&mut world, false) {
+            increment(&mut world, sequence, First).unwrap();
+            match send(&mut world, first) {
                 Ok(written) => written.slot == slot,
                 Err(error) => matches!(error, WriteError::Forgotten),
             }
         })
     }
     // An SDK's request, and a native client's last write to this partition.
-    holds_unless(&[mutants::RETRY_NOT_MARKED], |mutants| holds(mutants, 0));
-    holds_unless(&[mutants::RETRY_NOT_MARKED], |mutants| holds(mutants, 1));
+    holds_unless(&[mutants::RETRY_NOT_MARKED], |mutants| holds(mutants, 0, SharedFirst));
+    holds_unless(&[mutants::MARKER_IGNORED], |mutants| holds(mutants, 0, SharedFirst));
+    holds_unless(&[mutants::RETRY_NOT_MARKED], |mutants| holds(mutants, 1, First));
 }
 
 #[test]
@@ -229,13 +230,12 @@ fn a_rejected_retry_is_final_for_its_delayed_first_attempt() {
     holds_unless(&[mutants::RETRY_NOT_MARKED], |mutants| {
         let mut world = evicting_world(mutants);
         // Returns the holder that made the condition fail.
-        let take_lock = |world: &mut World, core, is_repeated| {
+        let take_lock = |world: &mut World, core, kind| {
             let partition = world.partition(core);
             let write = async move {
                 let program = text_is("free");
                 let condition = Some(ConditionView::check(&program).unwrap());
-                let options =
-                    WriteOptions { condition, return_old_on_failure: true, ..attempt(1, is_repeated) };
+                let options = WriteOptions { condition, return_old_on_failure: true, ..attempt(1, kind) };
                 match partition.write(&[12], Change::Put(&item("mine")), options).await.unwrap() {
                     Outcome::ConditionFailed { old, .. } => Some(text(&old.unwrap())),
                     Outcome::Written(_) => None,
@@ -245,19 +245,19 @@ fn a_rejected_retry_is_final_for_its_delayed_first_attempt() {
         };
         let first = world.leader();
         put(&mut world, first, 12, "theirs").unwrap().unwrap();
-        assert_eq!(take_lock(&mut world, first, true).as_deref(), Some("theirs"));
+        assert_eq!(take_lock(&mut world, first, Retry).as_deref(), Some("theirs"));
         let partition = world.partition(first);
         let not_a_number = encode_item(&Attributes::from_iter([("count", AttributeValue::Bool(true))]));
         world.run(5 * SECOND, async move { partition.put(&[11], &not_a_number).await }).unwrap().unwrap();
         for _ in 0..2 {
-            assert!(matches!(increment(&mut world, 2, true), Err(WriteError::Update(_))));
+            assert!(matches!(increment(&mut world, 2, Retry), Err(WriteError::Update(_))));
         }
         world.crash(first);
         let second = world.leader();
         [11, 12].into_iter().for_each(|key| put(&mut world, second, key, "free").unwrap().unwrap());
-        take_lock(&mut world, second, false).as_deref() == Some("theirs")
+        take_lock(&mut world, second, First).as_deref() == Some("theirs")
             && get(&mut world, second, 12).flatten().as_deref() == Some("free")
-            && increment(&mut world, 2, false).is_err()
+            && increment(&mut world, 2, First).is_err()
     });
 }
 
@@ -269,17 +269,84 @@ fn a_cancellation_finds_an_applied_write_and_stops_any_other_for_good() {
         let cancel = |world: &mut World, sequence| {
             let leader = world.leader();
             let partition = world.partition(leader);
-            let cancelling = async move { partition.cancel_write(&[11], token(sequence)).await };
+            let cancelling = async move { partition.cancel_write(&[11], token(sequence), Retry).await };
             world.run(5 * SECOND, cancelling).unwrap().unwrap().map(|written| written.slot)
         };
-        let applied = increment(&mut world, 1, false).unwrap().slot;
+        let applied = increment(&mut world, 1, First).unwrap().slot;
         assert_eq!(cancel(&mut world, 2), None);
         let first = world.leader();
         world.crash(first);
         assert_eq!(cancel(&mut world, 2), None);
         cancel(&mut world, 1) == Some(applied)
-            && [false, true]
+            && [First, SharedFirst, Unnumbered, Retry]
                 .into_iter()
-                .all(|is_repeated| matches!(increment(&mut world, 2, is_repeated), Err(WriteError::Conflict)))
+                .all(|kind| matches!(increment(&mut world, 2, kind), Err(WriteError::Conflict)))
     });
+}
+
+/// Sends attempts with one token at once, so that each finds the earlier ones pending. Returns the slots of their outcomes.
+fn race(world: &mut World, sequence: u64, kinds: &'static [AttemptKind]) -> Vec<u64> {
+    let leader = world.leader();
+    let partition = world.partition(leader);
+    let racing = async move {
+        let written =
+            all(kinds.iter().map(|&kind| add_one(&partition, &[11], attempt(sequence, kind)))).await;
+        written.into_iter().map(|written| written.unwrap().slot.0).collect()
+    };
+    world.run(5 * SECOND, racing).unwrap()
+}
+
+#[test]
+fn calls_that_share_a_token_are_all_applied() {
+    holds_unless(&[mutants::FIRST_ATTEMPT_DEDUPLICATED], |mutants| {
+        let mut world = evicting_world(mutants);
+        let mut slots = race(&mut world, 1, &[SharedFirst; 4]);
+        slots.extend(race(&mut world, 1, &[SharedFirst]));
+        assert_eq!(race(&mut world, 1, &[Retry]), slots[4..], "a retry gets the newest outcome");
+        slots.sort_unstable();
+        slots.dedup();
+        slots.len() == 5
+    });
+}
+
+#[test]
+fn a_shared_first_attempt_obeys_a_pending_marker() {
+    holds_unless(&[mutants::MARKER_IGNORED], |mutants| {
+        let slots = race(&mut evicting_world(mutants), 1, &[Retry, SharedFirst]);
+        slots[0] == slots[1]
+    });
+}
+
+#[test]
+fn an_unnumbered_attempt_is_deduplicated_and_not_suspected_of_a_dropped_fingerprint() {
+    // Every retry with an unknown token is then told that it may have been applied.
+    let mut world = evicting_world(&[mutants::EVICTED_TOKENS_DROPPED]);
+    (1..=40).for_each(|sequence| drop(increment(&mut world, sequence, Unnumbered).unwrap()));
+    assert!(matches!(increment(&mut world, 41, Retry), Err(WriteError::Forgotten)));
+    let slots = race(&mut world, 42, &[Unnumbered; 2]);
+    assert_eq!(race(&mut world, 42, &[Unnumbered; 2]), slots);
+    assert_eq!(slots[0], slots[1]);
+    let leader = world.leader();
+    let partition = world.partition(leader);
+    let cancelling = async move { partition.cancel_write(&[11], token(43), Unnumbered).await };
+    assert!(world.run(5 * SECOND, cancelling).unwrap().unwrap().is_none());
+}
+
+#[test]
+fn a_look_up_finds_an_applied_write_and_stops_no_other() {
+    let mut world = World::new(5, 0);
+    let leader = world.leader();
+    let find = |world: &mut World, sequence| {
+        let partition = world.partition(leader);
+        let finding =
+            async move { partition.find_write(&[11], Change::Delete, &attempt(sequence, Retry)).await };
+        world.run(20 * SECOND, finding)
+    };
+    let slot = increment(&mut world, 1, SharedFirst).unwrap().slot;
+    assert!(matches!(find(&mut world, 1), Some(Ok(Some(Outcome::Written(found)))) if found.slot == slot));
+    assert!(matches!(find(&mut world, 2), Some(Ok(None))));
+    increment(&mut world, 2, Retry).unwrap();
+    world.cut_off(leader, true);
+    world.pass(5 * SECOND);
+    assert!(!matches!(find(&mut world, 3), Some(Ok(_))), "another leader may have applied it");
 }

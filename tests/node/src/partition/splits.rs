@@ -7,7 +7,8 @@ use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, PlannedSplit};
 use evenkeel_model::{Generation, PartitionId, Slot, encode_item};
 use evenkeel_partition::{
-    Change, CreateError, NotReady, Outcome, RangeRequest, RequestToken, WriteError, WriteOptions, mutants,
+    AttemptKind, Change, CreateError, NotReady, Outcome, RangeRequest, RequestToken, WriteError,
+    WriteOptions, mutants,
 };
 use evenkeel_paxos::ElectionCause;
 use std::ops::Range;
@@ -57,7 +58,8 @@ fn write(world: &mut World, key: u8, value: &str, sequence: u64) -> Slot {
         let (partition, item) = (owner(world, key).unwrap(), item(value));
         let written = world.run(5 * SECOND, async move {
             let token = Some(RequestToken { session: 7, sequence, lowest: 0 });
-            let options = WriteOptions { token, is_repeated: attempt > 0, ..WriteOptions::default() };
+            let attempt = if attempt > 0 { AttemptKind::Retry } else { AttemptKind::First };
+            let options = WriteOptions { token, attempt, ..WriteOptions::default() };
             partition.write(&[key], Change::Put(&item), options).await
         });
         match written {

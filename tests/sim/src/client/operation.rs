@@ -10,6 +10,7 @@ use evenkeel_expression::{Action, Condition, Path, SetOperand, Update};
 use evenkeel_history::{Consistency, Image, Outcome, Request};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::{AttributeValue, compact};
+use evenkeel_wire::hint::AttemptHint;
 use evenkeel_wire::message::{Attempt, WriteOptions};
 use std::time::Duration;
 
@@ -179,6 +180,8 @@ impl Operation {
             attempt,
             condition: self.condition.as_deref(),
         };
-        WriteItem { table, key: &self.key, change, options }
+        // Only its retry's marker stops the first attempt of an SDK's call.
+        let hint = matches!(attempt, Attempt::First(_)).then_some(AttemptHint::First);
+        WriteItem { table, key: &self.key, change, options, hint }
     }
 }

@@ -287,6 +287,7 @@ async fn renew_session(client: &SimTransport, table: &TableRow, random: &mut Ran
         key: &items::encode_id(&id),
         change: Change::Put(&item),
         options: WriteOptions::default(),
+        hint: None,
     };
     if let Err(error) = Caller(client).write(write, options(client)).await {
         client.check_error(&error);

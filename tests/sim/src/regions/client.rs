@@ -161,8 +161,13 @@ impl Simulation {
             ..WriteOptions::default()
         };
         client.unresolved.take();
-        let write =
-            WriteItem { table: &table, key: &self.items.encoded(key), change, options: write_options };
+        let write = WriteItem {
+            table: &table,
+            key: &self.items.encoded(key),
+            change,
+            options: write_options,
+            hint: None,
+        };
         let written = Caller(client).write(write, options(client)).await.map_err(|error| {
             if client.unresolved.borrow().is_empty() || error.cause().is_some_and(Cause::is_disk_full) {
                 self.oracle.borrow_mut().writes[index].start_ns = NEVER;

@@ -117,6 +117,19 @@ pub struct CancelWrite<'a> {
     pub key: &'a [u8],
 }
 
+/// Looks up a write that has a token, without any effect. The response is that of an attempt that was applied or finally
+/// rejected, or else [`Done`](super::Done). Since release 0.5.0.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct FindWrite<'a> {
+    pub partition: PartitionId,
+    pub generation: Generation,
+    /// The options of the write. Its condition is ignored.
+    pub options: WriteOptions<'a>,
+    /// The encoded key.
+    #[rkyv(with = InlineAsBox)]
+    pub key: &'a [u8],
+}
+
 /// Updates or creates one item.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Update<'a> {

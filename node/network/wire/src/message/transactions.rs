@@ -129,6 +129,18 @@ pub enum ReasonCode {
     EmptyIndexKey = 5,
 }
 
+/// Looks up a transaction request, without any effect. The state in the [`Prepared`] response is `Refused` if the
+/// partition knows nothing of it. Since release 0.5.0.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct FindTransaction<'a> {
+    pub partition: PartitionId,
+    pub generation: Generation,
+    pub request: RequestName,
+    /// The encoded key of an action. Only that of the first one finds a commit.
+    #[rkyv(with = InlineAsBox)]
+    pub key: &'a [u8],
+}
+
 /// Commits or aborts a partition's prepared actions. Returns [`Done`](super::Done), even for an unknown transaction.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Finish<'a> {

@@ -40,7 +40,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub(super) fn meets_preconditions(&self, key: &[u8], options: &WriteOptions<'_>) -> bool {
         Precondition::BEFORE_TOKEN.iter().all(|&precondition| self.is_met(precondition, key))
             && Precondition::AFTER_TOKEN.iter().all(|&precondition| self.is_met(precondition, key))
-            && options.token.is_none_or(|token| self.is_fresh(token, options.is_repeated))
+            && options.token.is_none_or(|token| self.is_fresh(token, options.attempt))
     }
 
     /// Waits for each of these preconditions in turn, or rejects the write.

@@ -3,6 +3,9 @@
 //! An application repeats a write after an error that its SDK does not retry, so no attempt of that write may ever be
 //! applied. A first attempt that is rejected needs no record: the client either gets that response and sends nothing
 //! more, or never sees it. A retry can overtake an earlier attempt, so its rejection is logged before it is reported.
+//!
+//! Forked processes can draw equal tokens for different calls. A first attempt has no earlier one, so it takes an outcome
+//! for its own only if a retry has logged a marker.
 
 use super::Partition;
 use super::encoding::{Change, apply_change};
@@ -11,8 +14,8 @@ use super::write::{Outcome, Proposal, Sizes, WriteOptions, Written};
 use crate::error::WriteError;
 use crate::format::entry_metadata::EntryMetadata;
 use crate::mutants;
-use crate::replication::pending_slot;
-use crate::sessions::{Marker, RecordedOutcome, RequestToken, TokenMetadata, TokenStatus};
+use crate::replication::{has_pending_marker, pending_slot};
+use crate::sessions::{AttemptKind, Marker, RecordedOutcome, RequestToken, TokenMetadata, TokenStatus};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
 use evenkeel_model::item::packed::unpacked_shared;
@@ -68,8 +71,26 @@ impl FinalError {
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Whether no other attempt of the write is proposed, recorded or possibly forgotten.
     #[inline]
-    pub(super) fn is_fresh(&self, token: RequestToken, is_repeated: bool) -> bool {
-        pending_slot(&self.group, token).is_none() && self.known(token, is_repeated) == TokenStatus::Fresh
+    pub(super) fn is_fresh(&self, token: RequestToken, attempt: AttemptKind) -> bool {
+        let attempt = self.effective_attempt(token, attempt);
+        (attempt == AttemptKind::SharedFirst || pending_slot(&self.group, token).is_none())
+            && self.known(token, attempt) == TokenStatus::Fresh
+    }
+
+    /// A first attempt that a retry has overtaken must take the outcome under its token for its own.
+    #[inline]
+    fn effective_attempt(&self, token: RequestToken, attempt: AttemptKind) -> AttemptKind {
+        if attempt != AttemptKind::SharedFirst {
+            return attempt;
+        }
+        let is_marked =
+            has_pending_marker(&self.group, token) || self.group.borrow().meta.sessions.has_marker(token);
+        if is_marked && !self.mutant_enabled(mutants::MARKER_IGNORED)
+            || self.mutant_enabled(mutants::FIRST_ATTEMPT_DEDUPLICATED)
+        {
+            return AttemptKind::First;
+        }
+        attempt
     }
 
     /// The outcome of another attempt of this write, if there was one. `None` remains true only while the key's latch is
@@ -81,8 +102,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         options: &WriteOptions<'_>,
     ) -> Result<Option<Outcome>, WriteError> {
         let Some(token) = options.token else { return Ok(None) };
-        if self.mutant_enabled(mutants::DUPLICATE_APPLIED_TWICE) || self.is_fresh(token, options.is_repeated)
-        {
+        let attempt = self.effective_attempt(token, options.attempt);
+        if self.mutant_enabled(mutants::DUPLICATE_APPLIED_TWICE) || self.is_fresh(token, attempt) {
             return Ok(None);
         }
         // An attempt that is proposed but not chosen may still go either way, so neither writing again nor reporting
@@ -91,7 +112,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             self.until_chosen(Proposal { slot, tenure: self.lifecycle.tenure() }).await?;
         }
         let sizes = Sizes::default();
-        let outcome = match self.known(token, options.is_repeated) {
+        let outcome = match self.known(token, attempt) {
             TokenStatus::Fresh => return Ok(None),
             TokenStatus::Stale => return Err(WriteError::Stale),
             // It may have been applied. An unknown outcome is better than a second increment.
@@ -127,8 +148,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
     }
 
-    pub(crate) fn known(&self, token: RequestToken, is_repeated: bool) -> TokenStatus {
-        match self.group.borrow().meta.sessions.known(token, is_repeated) {
+    pub(crate) fn known(&self, token: RequestToken, attempt: AttemptKind) -> TokenStatus {
+        match self.group.borrow().meta.sessions.known(token, attempt) {
             TokenStatus::Forgotten if self.mutant_enabled(mutants::FORGOTTEN_APPLIED_AGAIN) => {
                 TokenStatus::Fresh
             }
@@ -139,7 +160,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Marks a retry whose write is about to be proposed. The marker comes first, so that no log has only the write.
     #[inline]
     pub(super) fn mark_retry(&self, options: &WriteOptions<'_>, tenure: u64) -> Result<(), WriteError> {
-        if !options.is_repeated {
+        // The other attempts of an unnumbered write search its outcome, so they need no marker.
+        if options.attempt != AttemptKind::Retry {
             return Ok(());
         }
         let Some(token) = options.token else { return Ok(()) };
@@ -186,13 +208,43 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         result
     }
 
+    /// The outcome of an earlier attempt that was applied or finally rejected. It has no effect, so after `None` an attempt
+    /// that is still on its way can be applied.
+    ///
+    /// # Errors
+    /// Those of an earlier attempt, and see [`WriteError`].
+    pub async fn find_write(
+        &self,
+        key: &[u8],
+        change: Change<'_>,
+        options: &WriteOptions<'_>,
+    ) -> Result<Option<Outcome>, WriteError> {
+        self.await_preconditions(Precondition::BEFORE_TOKEN, key, options).await?;
+        let key = Rc::from(key);
+        // An attempt that is being evaluated holds the latch until it is proposed.
+        drop(self.latches.hold(&key).await);
+        let tenure = self.lifecycle.tenure();
+        let outcome = self.replay(&key, change, options).await?;
+        if outcome.is_none() {
+            // A leader that has been replaced would miss what its successor has applied.
+            self.settled(None, tenure).await?;
+        }
+        Ok(outcome)
+    }
+
     /// Returns the outcome of the write with this token if it was applied. Otherwise it ensures that no attempt ever is.
     /// Later attempts get a conflict, which every release stores and applications take as temporary.
     ///
     /// # Errors
     /// See [`WriteError`]. The write may then have been applied, or may be applied later.
-    pub async fn cancel_write(&self, key: &[u8], token: RequestToken) -> Result<Option<Written>, WriteError> {
-        let options = WriteOptions { token: Some(token), is_repeated: true, ..WriteOptions::default() };
+    pub async fn cancel_write(
+        &self,
+        key: &[u8],
+        token: RequestToken,
+        attempt: AttemptKind,
+    ) -> Result<Option<Written>, WriteError> {
+        let attempt = if attempt.may_be_retry() { attempt } else { AttemptKind::Retry };
+        let options = WriteOptions { token: Some(token), attempt, ..WriteOptions::default() };
         self.await_preconditions(Precondition::BEFORE_TOKEN, key, &options).await?;
         match self.conclude_retry(&Rc::from(key), Change::Delete, &options, Err(WriteError::Conflict)).await {
             Ok(Outcome::Written(written)) => Ok(Some(written)),

@@ -14,7 +14,7 @@ use crate::hub::steps::Cost;
 use crate::hub::waits::Wait;
 use crate::mutants;
 use crate::replication::Group;
-use crate::sessions::{RequestToken, TokenMetadata, size_only};
+use crate::sessions::{AttemptKind, RequestToken, TokenMetadata, size_only};
 use evenkeel_expression::ConditionView;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::Role;
@@ -148,8 +148,7 @@ pub struct WriteOptions<'a> {
     pub return_old_on_failure: bool,
     /// The idempotency token: a retry is applied once and returns the first outcome.
     pub token: Option<RequestToken>,
-    /// Whether an earlier attempt of the write may have arrived.
-    pub is_repeated: bool,
+    pub attempt: AttemptKind,
     /// Fences the write to this tenure ([`Partition::tenure`]), so that reads from that tenure are still valid.
     pub tenure: Option<u64>,
     /// How long the write has already been delayed at this leader.
@@ -194,7 +193,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Ok(outcome);
         }
         let result = self.attempt_write(&key, change, options).await;
-        if !options.is_repeated {
+        if !options.attempt.may_be_retry() {
             return result;
         }
         // Boxed, because retries are rare.

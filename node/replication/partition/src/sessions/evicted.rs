@@ -6,7 +6,7 @@
 //! ```
 
 use super::outcome_queue::CompactOutcome;
-use super::token::{Marker, OUTCOME_TTL_NS, RequestToken};
+use super::token::{AttemptKind, Marker, OUTCOME_TTL_NS, RequestToken};
 use super::token_filter::{self, TokenFilter};
 use crate::format::bytes::{Reader, Writer};
 use std::collections::BTreeMap;
@@ -64,9 +64,16 @@ impl EvictedTokens {
     }
 
     /// Whether another attempt of this write may have an evicted outcome.
-    pub fn may_contain(&self, token: RequestToken, is_repeated: bool) -> bool {
+    pub fn may_contain(&self, token: RequestToken, attempt: AttemptKind) -> bool {
+        // Most unnumbered attempts are first ones, so suspecting them of a lost token would fail all their writes.
+        self.has_marker(token)
+            || attempt.may_be_retry() && self.writes.contains(token.id())
+            || attempt == AttemptKind::Retry && self.lost_ns.is_some()
+    }
+
+    /// Whether this write may have an evicted [`Marker`].
+    pub fn has_marker(&self, token: RequestToken) -> bool {
         self.markers.contains(token.id())
-            || is_repeated && (self.lost_ns.is_some() || self.writes.contains(token.id()))
     }
 
     /// Drops the tokens from before this log time.

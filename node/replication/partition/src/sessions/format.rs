@@ -152,6 +152,7 @@ mod tests {
     use super::super::TokenStatus;
     use super::super::tests::{SECOND, record, token};
     use super::*;
+    use crate::AttemptKind::{First, Retry};
 
     #[test]
     fn an_acknowledged_write_stays_stale_after_its_whole_session_is_evicted() {
@@ -163,7 +164,7 @@ mod tests {
         sessions.write_evicted(&mut to);
         again.read_evicted(&mut Reader::new(&to.bytes));
         for sessions in [sessions, again] {
-            let known = [1, 2, 3].map(|sequence| sessions.known(token(sequence, sequence), true));
+            let known = [1, 2, 3].map(|sequence| sessions.known(token(sequence, sequence), Retry));
             assert_eq!(known, [TokenStatus::Stale, TokenStatus::Forgotten, TokenStatus::Fresh]);
         }
     }
@@ -179,8 +180,8 @@ mod tests {
         sessions.write(&mut to);
         let again = Sessions::read(&mut Reader::new(&to.bytes)).unwrap();
         for sequence in 0..8 {
-            for is_repeated in [false, true] {
-                let known = |sessions: &Sessions| sessions.known(token(sequence, 0), is_repeated);
+            for attempt in [First, Retry] {
+                let known = |sessions: &Sessions| sessions.known(token(sequence, 0), attempt);
                 assert_eq!(known(&again), known(&sessions));
             }
         }
@@ -210,7 +211,7 @@ mod tests {
         let mut from = Reader::new(&to.bytes);
         let sessions = Sessions::read(&mut from).unwrap();
         assert!(from.is_empty());
-        let known = |sequence| match sessions.known(token(sequence, 0), true) {
+        let known = |sequence| match sessions.known(token(sequence, 0), Retry) {
             TokenStatus::Done(recorded) => Some((recorded.slot.0, recorded.old, recorded.new)),
             _ => None,
         };

@@ -64,7 +64,7 @@ pub(super) struct OutcomeQueue {
     queue: VecDeque<CompactOutcome>,
     /// The number of the oldest; the rest are numbered consecutively.
     first: u32,
-    /// The numbers, indexed by token.
+    /// The numbers, indexed by token. Of several calls with one token, only the newest is here.
     numbers: HashTable<u32>,
 }
 
@@ -100,16 +100,19 @@ impl OutcomeQueue {
         let number = self.first.wrapping_add(u32::try_from(self.queue.len()).expect("memory is bounded"));
         self.queue.push_back(outcome);
         let OutcomeQueue { queue, first, numbers } = self;
-        let rehash = |number: &u32| hash(&queue[number.wrapping_sub(*first) as usize]);
-        numbers.insert_unique(rehash(&number), number, rehash);
+        let at = |number: &u32| &queue[number.wrapping_sub(*first) as usize];
+        let is_same =
+            |other: &u32| (at(other).session, at(other).sequence) == (outcome.session, outcome.sequence);
+        numbers.entry(hash(&outcome), is_same, |other| hash(at(other))).insert(number);
     }
 
     /// Takes the oldest one out.
     pub fn pop(&mut self) -> Option<CompactOutcome> {
         let oldest = self.queue.pop_front()?;
         let number = self.first;
-        let entry = self.numbers.find_entry(hash(&oldest), |&found| found == number);
-        entry.expect("each has its number there").remove();
+        if let Ok(entry) = self.numbers.find_entry(hash(&oldest), |&found| found == number) {
+            entry.remove();
+        }
         self.first = number.wrapping_add(1);
         if self.queue.capacity() > CAPACITY_MIN.max(4 * self.queue.len()) {
             let capacity = 2 * self.queue.len();

@@ -27,12 +27,35 @@ impl RequestToken {
     }
 }
 
+/// What the sender of a write knows about its other attempts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AttemptKind {
+    /// The first attempt of a write whose token is unique.
+    #[default]
+    First,
+    /// The first attempt of a write whose token other calls may have too. An outcome under that token is theirs, unless
+    /// a retry has logged a marker.
+    SharedFirst,
+    /// It may be a retry, as may every other attempt from its sender.
+    Unnumbered,
+    /// An earlier attempt may have arrived.
+    Retry,
+}
+
+impl AttemptKind {
+    /// Whether an earlier attempt may have been applied, or may still be on its way.
+    #[inline]
+    pub fn may_be_retry(self) -> bool {
+        matches!(self, AttemptKind::Unnumbered | AttemptKind::Retry)
+    }
+}
+
 /// An entry without operations, by which a retry stops earlier attempts that are still on their way. It is logged as a
 /// write with a derived token, which releases without markers store and never look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u64)]
 pub(crate) enum Marker {
-    /// It precedes the retry's write, and stops the first attempt once the outcome is evicted.
+    /// It precedes the retry's write, and stops a first attempt that skips the outcome or finds it evicted.
     Retried = 0xFFFF_FFFF_6D72_6B00,
     /// A retry was rejected with an error that SDKs do not retry.
     Rejected = 0xFFFF_FFFF_6D72_6B01,

@@ -170,7 +170,7 @@ mod tests {
             let response = |entry: &Entry| {
                 let mut sessions = Sessions::default();
                 sessions.record(&metadata(), Slot(1), Timestamp(1), first_image(entry));
-                let TokenStatus::Done(recorded) = sessions.known(token, true) else {
+                let TokenStatus::Done(recorded) = sessions.known(token, crate::AttemptKind::Retry) else {
                     panic!("it is recorded")
                 };
                 recorded.new

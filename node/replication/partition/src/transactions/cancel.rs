@@ -7,7 +7,7 @@
 use super::{PrepareOutcome, Transactions};
 use crate::error::WriteError;
 use crate::replication::pending_slot;
-use crate::sessions::{Marker, RequestToken, TokenStatus};
+use crate::sessions::{AttemptKind, Marker, RequestToken, TokenStatus};
 use evenkeel_host::{Disk, Runtime};
 use std::rc::Rc;
 
@@ -28,6 +28,24 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         request: (u128, u64),
         call: u64,
     ) -> Result<PrepareOutcome, WriteError> {
+        self.look_up(first, request, Some(call)).await
+    }
+
+    /// Like [`cancel_call`](Self::cancel_call), without any effect. A `key` of a later action finds only a request that is
+    /// in progress.
+    ///
+    /// # Errors
+    /// See [`WriteError`].
+    pub async fn find_request(self, key: &[u8], request: (u128, u64)) -> Result<PrepareOutcome, WriteError> {
+        self.look_up(key, request, None).await
+    }
+
+    async fn look_up(
+        self,
+        first: &[u8],
+        request: (u128, u64),
+        cancelled_call: Option<u64>,
+    ) -> Result<PrepareOutcome, WriteError> {
         self.partition.count_request();
         self.check_first_key(first)?;
         self.partition.lead().await?;
@@ -36,7 +54,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         // A prepare holds this latch from its look-up of the marker to its proposal.
         let latch = self.partition.latches.hold(&Rc::from(first)).await;
         let known = self.known_request(request, None, Some(first)).await?;
-        if known.is_none() && !self.is_call_cancelled(request.0, call) {
+        if let Some(call) = cancelled_call
+            && known.is_none()
+            && !self.is_call_cancelled(request.0, call)
+        {
             self.partition.propose_marker(
                 call_token(request.0, call).marker(Marker::Rejected),
                 None,
@@ -52,6 +73,6 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     pub(super) fn is_call_cancelled(self, token: u128, call: u64) -> bool {
         let token = call_token(token, call);
         pending_slot(&self.partition.group, token).is_some()
-            || self.partition.known(token, false) != TokenStatus::Fresh
+            || self.partition.known(token, AttemptKind::First) != TokenStatus::Fresh
     }
 }

@@ -1,22 +1,15 @@
 //! Every write that finds a full disk reports a definite rejection with the node's advice, also in an SDK's retry.
 
-use super::{create_table, throughput};
-use crate::availability::RequestTarget;
-use crate::invocation::Invocation;
-use crate::operations::{Call, run};
-use crate::permissions::Caller;
-use crate::scratch::Scratch;
-use bytes::Bytes;
+use super::create_table;
+use super::write_retries::send_attempt;
 use evenkeel_client_core::testing::Cluster;
-use evenkeel_client_core::{Cause, Client};
+use evenkeel_client_core::{AttemptHint, Cause, Client};
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
 use evenkeel_wire::message::ConditionFailed;
 use evenkeel_wire::{Kind, Refusal};
 use serde_json::{Value, json};
-use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
 
 const ADVICE: &str = "the disk is full: free some space";
 
@@ -53,30 +46,7 @@ impl FullCluster {
     }
 
     async fn send(&self, operation: Operation, body: &Value, is_retry: bool) -> Result<String, ApiError> {
-        let forbidden = Cell::new(0);
-        let call = Call {
-            operation,
-            began: Instant::now(),
-            client: &self.client,
-            throughput: &throughput(),
-            caller: &Caller {
-                origin: Default::default(),
-                signer: None,
-                is_enforced: true,
-                forbidden: &forbidden,
-            },
-            region: "eu-west-1",
-            host: "localhost",
-            body: &Bytes::from(body.to_string()),
-            invocation: is_retry.then(|| Invocation::forwarded(b"id")),
-            accept_without_effect: false,
-            consistent_index_reads: false,
-            is_embedded: false,
-            subject: &RequestTarget::default(),
-            archive: None,
-        };
-        let response = Box::pin(run(&call, &mut Scratch::default())).await?;
-        Ok(String::from_utf8(response.body.to_vec()).unwrap())
+        send_attempt(&self.client, operation, body, is_retry.then_some(AttemptHint::Retry)).await
     }
 }
 

@@ -2,11 +2,12 @@
 
 use super::*;
 use crate::harness::holds_unless;
+use evenkeel_partition::AttemptKind::{self, First, Retry};
 use evenkeel_partition::{RequestToken, WriteOptions, Written};
 
-fn increment(world: &mut World, sequence: u64, is_repeated: bool) -> Result<Written, WriteError> {
+fn increment(world: &mut World, sequence: u64, kind: AttemptKind) -> Result<Written, WriteError> {
     let token = Some(RequestToken { session: 9, sequence, lowest: 0 });
-    let options = WriteOptions { token, is_repeated, ..WriteOptions::default() };
+    let options = WriteOptions { token, attempt: kind, ..WriteOptions::default() };
     let leader = world.leader();
     let partition = world.partition(leader);
     world.run(5 * SECOND, async move { add_one(&partition, &[11], options).await }).unwrap()
@@ -28,11 +29,11 @@ fn cancel(world: &mut World, message: &Message) -> PrepareOutcome {
 fn the_retry_of_an_applied_write_succeeds_although_its_item_is_locked() {
     holds_unless(&[mutants::CONFLICT_NOT_FINAL], |mutants| {
         let (mut world, leader) = with_mutants(mutants);
-        let slot = increment(&mut world, 1, false).unwrap().slot;
+        let slot = increment(&mut world, 1, First).unwrap().slot;
         lock(&mut world, leader);
-        [true, false].iter().all(|&is_repeated| {
-            increment(&mut world, 1, is_repeated).is_ok_and(|written| written.slot == slot)
-        })
+        [Retry, First]
+            .iter()
+            .all(|&kind| increment(&mut world, 1, kind).is_ok_and(|written| written.slot == slot))
     });
 }
 
@@ -43,13 +44,13 @@ fn the_conflict_of_a_retry_is_final_and_that_of_a_first_attempt_logs_nothing() {
         lock(&mut world, leader);
         world.pass(SECOND);
         let end = world.partition(leader).report().end;
-        assert!(matches!(increment(&mut world, 1, false), Err(WriteError::Conflict)));
+        assert!(matches!(increment(&mut world, 1, First), Err(WriteError::Conflict)));
         assert_eq!(world.partition(leader).report().end, end);
-        assert!(matches!(increment(&mut world, 2, true), Err(WriteError::Conflict)));
+        assert!(matches!(increment(&mut world, 2, Retry), Err(WriteError::Conflict)));
         finish(&mut world, leader, 1, false);
         world.crash(leader);
-        let is_final = matches!(increment(&mut world, 2, false), Err(WriteError::Conflict));
-        increment(&mut world, 1, true).expect("its first attempt has left no marker");
+        let is_final = matches!(increment(&mut world, 2, First), Err(WriteError::Conflict));
+        increment(&mut world, 1, Retry).expect("its first attempt has left no marker");
         is_final
     });
 }
