@@ -10,10 +10,14 @@ pub(crate) use listing::found;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as StorePath;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt};
+use rustix::fs::{Mode, OFlags, openat};
+use rustix::io::Errno;
+use rustix::process::geteuid;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -55,7 +59,33 @@ impl Directory {
 
     pub async fn put(self: &Arc<Self>, path: &StorePath, content: Bytes) -> Result<(), ObjectError> {
         let files = self.blocking(|this| fs::create_dir_all(&this.root).and_then(|()| this.files())).await?;
-        files.put(path, content.into()).await.map(drop).map_err(|error| Failure::from(error).into())
+        files.put(path, content.into()).await.map_err(|error| ObjectError::from(Failure::from(error)))?;
+        if !geteuid().is_root() {
+            return Ok(());
+        }
+        let path = path.clone();
+        self.blocking(move |this| found(this.hand_over(&path)).map(drop)).await
+    }
+
+    /// Gives an object that root has written, and its new folders, to the owner of the folder above them. Files are
+    /// private, so the nodes could not otherwise read what a command such as `restore` stores for them.
+    fn hand_over(&self, path: &StorePath) -> io::Result<()> {
+        let mut parent = File::open(&self.root)?;
+        for name in path.as_ref().split('/') {
+            // The owner must not be able to lead root to other files.
+            let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+            let child = match openat(&parent, name, flags, Mode::empty()) {
+                Err(Errno::LOOP) => break,
+                opened => File::from(opened?),
+            };
+            let above = parent.metadata()?;
+            if above.uid() != 0 && child.metadata()?.uid() == 0 {
+                // Some file systems have no owners to change.
+                let _ = fchown(&child, Some(above.uid()), Some(above.gid()));
+            }
+            parent = child;
+        }
+        Ok(())
     }
 
     pub async fn get(
@@ -96,5 +126,23 @@ impl Directory {
             Ok(())
         })
         .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_object_belongs_to_the_owner_of_its_folder() {
+        let root = tempfile::tempdir().unwrap();
+        let cluster = root.path().join("cluster");
+        fs::create_dir(&cluster).unwrap();
+        if geteuid().is_root() {
+            std::os::unix::fs::chown(&cluster, Some(999), Some(999)).unwrap();
+        }
+        Directory::new(root.path(), false).put(&"cluster/new/object".into(), Bytes::new()).await.unwrap();
+        let owner = |path: &str| fs::metadata(cluster.join(path)).unwrap().uid();
+        assert_eq!(["new", "new/object"].map(owner), [owner("."); 2]);
     }
 }
