@@ -18,7 +18,7 @@ use evenkeel_driver::{create_dir, write_file};
 use evenkeel_model::NodeId;
 use evenkeel_process::Certificate;
 use evenkeel_process::certificate::UnusableCertificate;
-use evenkeel_quic::node_name;
+use evenkeel_quic::{ANY_NODE, certificate_identity};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
@@ -134,18 +134,18 @@ impl Bundles {
     }
 
     /// Renews a machine's certificates for their existing keys and returns the rewritten files. Skips certificates from
-    /// other CAs, and those of the `removed` nodes.
+    /// other CAs, and those that have ended.
     pub fn renew(
         &self,
         machine: &str,
         term: Validity,
-        removed: &[NodeId],
+        has_ended: impl Fn(&Path, &Certificate) -> bool,
     ) -> Result<Vec<PathBuf>, BundleError> {
         let bundle = self.bundle(machine)?;
         let ca = bundle.join(CA_FILE);
         let mut renewed = Vec::new();
         for (path, certificate) in self.signed(&bundle)? {
-            if named_node(&certificate, removed).is_some() {
+            if has_ended(&path, &certificate) {
                 continue;
             }
             let certificate = self.authority.renew(&certificate, term);
@@ -157,10 +157,19 @@ impl Bundles {
         Ok(renewed)
     }
 
-    /// The one of these nodes whose certificate a machine has.
-    pub fn node_of(&self, machine: &str, nodes: &[NodeId]) -> Result<Option<NodeId>, BundleError> {
-        let signed = self.signed(&self.bundle(machine)?)?;
-        Ok(signed.iter().find_map(|(_, certificate)| named_node(certificate, nodes)))
+    /// Deletes a machine's certificate and key, if it has them.
+    pub fn remove(&self, machine: &str, owner: &Owner) -> Result<(), BundleError> {
+        let IdentityFiles { certificate, key, .. } = files(&self.bundle(machine)?, owner.file());
+        [key, certificate].iter().try_for_each(|path| match fs::remove_file(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error(path)(error)),
+            _ => Ok(()),
+        })
+    }
+
+    /// A machine's certificate for this role, if it has one.
+    pub fn certificate(&self, machine: &str, owner: &Owner) -> Result<Option<Certificate>, BundleError> {
+        let path = files(&self.bundle(machine)?, owner.file()).certificate;
+        Ok(if path.exists() { read(&path)?.into_iter().next() } else { None })
     }
 
     /// The files in a directory whose first certificate was issued by this CA.
@@ -193,8 +202,10 @@ pub fn find(path: &Path) -> Result<Vec<(PathBuf, Certificate)>, BundleError> {
     Ok(found)
 }
 
-fn named_node(certificate: &Certificate, nodes: &[NodeId]) -> Option<NodeId> {
-    nodes.iter().copied().find(|&node| certificate.names.contains(&node_name(node)))
+/// The node that a certificate is for, unless all nodes share it.
+pub fn named_node(certificate: &Certificate) -> Option<NodeId> {
+    let (_, node) = certificate_identity(&certificate.der).ok()?;
+    node.filter(|&node| node != ANY_NODE)
 }
 
 fn is_pem(path: &Path) -> bool {
@@ -286,17 +297,22 @@ mod tests {
         let of_others = rcgen::generate_simple_self_signed(vec!["db.example.com".to_owned()]).unwrap();
         fs::write(&external, of_others.cert.pem()).unwrap();
         let old = read_cert(&node.certificate);
-        let without_removed = bundles.renew("alpha", Validity::Days(20), &[NodeId(1)]).unwrap();
+        let without_removed = bundles
+            .renew("alpha", Validity::Days(20), |_, found| named_node(found) == Some(NodeId(1)))
+            .unwrap();
         assert_eq!(
             (without_removed, read_cert(&node.certificate).ends_s),
             (vec![node.ca.clone()], old.ends_s)
         );
-        let renewed = bundles.renew("alpha", Validity::Days(20), &[NodeId(11)]).unwrap();
+        let renewed = bundles.renew("alpha", Validity::Days(20), |_, _| false).unwrap();
         assert_eq!(renewed, [node.ca.clone(), node.certificate.clone()]);
         assert!(read_cert(&node.certificate).ends_s > old.ends_s);
         assert_eq!(read_cert(&node.certificate).public_key, old.public_key);
         assert_eq!(fs::read_to_string(&external).unwrap(), of_others.cert.pem());
-        assert!(matches!(bundles.renew("gamma", Validity::Days(20), &[]), Err(BundleError::File { .. })));
+        assert!(matches!(
+            bundles.renew("gamma", Validity::Days(20), |_, _| false),
+            Err(BundleError::File { .. })
+        ));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use evenkeel_model::NodeId;
 use evenkeel_process::Certificate;
 use evenkeel_process::certificate::UnusableCertificate;
 use evenkeel_process::system::random;
-use evenkeel_quic::{Role, SERVER_NAME, node_name, user_name};
+use evenkeel_quic::{Role, SERVER_NAME, generation_name, node_name, user_name};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData, SerialNumber, SubjectPublicKeyInfo,
@@ -33,8 +33,8 @@ pub enum Owner {
     Metadata,
     /// A web console. Nodes of 0.3.0 take it for a router.
     Console,
-    /// An application with the permissions of this user.
-    User(String),
+    /// An application with the permissions of this user, and the user's generation if it has one.
+    User(String, Option<String>),
     /// A client without a user, which works only while enforcement is off.
     Client,
     Admin,
@@ -52,20 +52,24 @@ impl Owner {
             Owner::Router => "router",
             Owner::Metadata => "metadata",
             Owner::Console => "console",
-            Owner::User(_) | Owner::Client | Owner::Operator => "client",
+            Owner::User(..) | Owner::Client | Owner::Operator => "client",
             Owner::Admin => "admin",
             Owner::Front(_) => "http",
         }
     }
 
-    fn names(&self) -> Result<Vec<String>, AuthorityError> {
+    /// The subject alternative names of its certificates.
+    pub fn names(&self) -> Result<Vec<String>, AuthorityError> {
         Ok(match self {
             Owner::Node(id) => vec![SERVER_NAME.to_owned(), node_name(*id)],
             Owner::Router => vec![Role::Router.name().to_owned()],
             Owner::Metadata => vec![Role::Metadata.name().to_owned()],
             Owner::Console => vec![Role::Console.name().to_owned(), Role::Router.name().to_owned()],
             Owner::Client => vec![Role::Client.name().to_owned()],
-            Owner::User(user) => vec![Role::Client.name().to_owned(), user_name(user)],
+            Owner::User(user, generation) => {
+                let generation = generation.as_deref().map(generation_name);
+                [Role::Client.name().to_owned(), user_name(user)].into_iter().chain(generation).collect()
+            }
             Owner::Admin | Owner::Operator => vec![Role::Admin.name().to_owned()],
             Owner::Front(hosts) => match hosts.iter().find(|host| !is_host(host)) {
                 Some(host) => return Err(AuthorityError::Host { host: host.clone() }),
@@ -264,7 +268,8 @@ mod tests {
             (Owner::Client, Role::Client, None),
             (Owner::Admin, Role::Admin, None),
             (Owner::Operator, Role::Admin, None),
-            (Owner::User("Bob".to_owned()), Role::Client, None),
+            (Owner::User("Bob".to_owned(), None), Role::Client, None),
+            (Owner::User("Bob".to_owned(), Some("17".to_owned())), Role::Client, None),
         ];
         for (owner, role, node) in cases {
             let issued = authority.issue(&owner, Validity::Days(10)).unwrap();

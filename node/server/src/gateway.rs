@@ -11,14 +11,17 @@ use connections::{Connections, GatewayHandler, REMOVED};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
+use evenkeel_model::catalogue::SecurityRows;
 use evenkeel_model::catalogue::pairing::Pairings;
+use evenkeel_node_service::Snapshot;
 use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits, NodeVerifier, client_tls, server_tls};
-use evenkeel_trust::Fingerprint;
+use evenkeel_trust::{Departures, Fingerprint};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Pause after the port could not be opened.
@@ -38,14 +41,15 @@ impl<'a> GatewayPort<'a> {
         GatewayPort { core, plan, service, open: RefCell::default() }
     }
 
-    /// Applies each change of the pairings, the node's certificate or its revocation list. Never returns.
+    /// Applies each change of the pairings, their departures, the node's certificate or its revocation list. Never returns.
     pub async fn follow(&self) {
         let (mut snapshots, mut trust) =
             (self.plan.node.directory.subscribe(), self.plan.node.trust.changes());
         let mut logged = None;
         loop {
             let pairings = self.service.context.pairings().unwrap_or_default();
-            let error = self.apply(&pairings).await.err().map(|error| error.to_string());
+            let departures = departures(&self.service.context.security_rows().unwrap_or_default());
+            let error = self.apply(&pairings, &departures).await.err().map(|error| error.to_string());
             if let Some(error) = error.as_ref().filter(|_| error != logged) {
                 tracing::error!(
                     node = self.plan.config.node.id,
@@ -57,8 +61,10 @@ impl<'a> GatewayPort<'a> {
                 self.core.sleep(RETRY_PAUSE).await;
                 continue;
             }
-            let changed = snapshots
-                .wait_for(|latest| latest.as_ref().is_some_and(|latest| latest.pairings != pairings));
+            let differs = |latest: &Arc<Snapshot>| {
+                latest.pairings != pairings || self::departures(&latest.security) != departures
+            };
+            let changed = snapshots.wait_for(|latest| latest.as_ref().is_some_and(differs));
             unless(async { drop(changed.await) }, trust.changed()).await;
         }
     }
@@ -71,7 +77,11 @@ impl<'a> GatewayPort<'a> {
         }
     }
 
-    async fn apply(&self, pairings: &Pairings) -> Result<(), Box<dyn Error>> {
+    async fn apply(
+        &self,
+        pairings: &Pairings,
+        departures: &BTreeMap<String, Departures>,
+    ) -> Result<(), Box<dyn Error>> {
         let gateway =
             pairings.gateways().iter().find(|gateway| gateway.shard == self.service.context.identity.place);
         let port = gateway.map(|gateway| gateway.port);
@@ -83,7 +93,7 @@ impl<'a> GatewayPort<'a> {
         let config = self.endpoint_config(port, &roots)?;
         let open = self.open.borrow().clone();
         let open = open.map_or_else(|| self.bind(config.clone()), Ok)?;
-        open.trust_only(verifiers);
+        open.trust_only(verifiers, departures.clone());
         open.endpoint.reject_revoked(&self.plan.node.trust);
         Ok(open.endpoint.renew(config.server_tls, config.client_tls)?)
     }
@@ -118,6 +128,12 @@ impl<'a> GatewayPort<'a> {
         self.open.replace(Some(connections.clone()));
         Ok(connections)
     }
+}
+
+/// What each paired region has reported.
+fn departures(rows: &SecurityRows) -> BTreeMap<String, Departures> {
+    let peers = rows.pairings().peers.values();
+    peers.map(|peer| (peer.name.clone(), Departures::of_peer(rows, peer.cluster))).collect()
 }
 
 /// A verifier per paired region and one for all removed ones, and all their CAs as PEM. An unusable CA affects only its own region.

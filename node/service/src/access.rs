@@ -22,6 +22,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::NodeId;
 use evenkeel_model::catalogue::ENFORCEMENT;
 use evenkeel_partition::Page;
+use evenkeel_trust::{Fingerprint, UnenforcedUse};
 use evenkeel_wire::message::ChangeSecurity;
 use evenkeel_wire::{Cause, Frame, Kind, Rule, decode};
 use rules::{admits, is_exception, role_denial};
@@ -157,9 +158,9 @@ pub(crate) fn hide_rows<D: Disk, R: Runtime>(
         page.items.retain(|(key, _)| console::list_of(key).is_some());
         page.last.take_if(|key| console::list_of(key).is_none());
     }
-    let Some(name) = session.user() else { return };
+    let Some(id) = session.user_id() else { return };
     let snapshot = context.directory.get();
-    let user = snapshot.as_ref().and_then(|snapshot| User::find(snapshot, name).ok());
+    let user = snapshot.as_ref().and_then(|snapshot| User::find(snapshot, id).ok());
     page.items.retain(|(key, row)| user.as_ref().is_some_and(|user| user.sees_row(key, row)));
     page.last.take_if(|key| !users::is_listable(key));
 }
@@ -178,12 +179,12 @@ fn decide<D: Disk, R: Runtime>(
     if session.principal.is_console {
         return console::check(context.directory.get().as_deref(), kind, frame, &table_of);
     }
-    let Some(name) = session.user() else { return decide_without_user(context, session, kind, frame) };
+    let Some(id) = session.user_id() else { return decide_without_user(context, session, kind, frame) };
     if !matches!(kind.rule(), Rule::Items | Rule::Tables) {
         return Err(Denial::Role);
     }
     let snapshot = context.directory.get().ok_or(Denial::Unknown)?;
-    User::find(&snapshot, name)?.check(kind, frame, &table_of)
+    User::find(&snapshot, id)?.check(kind, frame, &table_of)
 }
 
 /// Until enforcement is on, a certificate without a user counts as an administrator's.
@@ -206,8 +207,26 @@ fn decide_without_user<D: Disk, R: Runtime>(
         _ => {}
     }
     context.counts.unenforced.update(|count| count + 1);
-    if let Some(address) = session.address().filter(|_| !session.is_reported.replace(true)) {
-        tracing::info!(%address, caller = session.caller(), ?kind, "enforcement would deny this certificate");
-    }
+    record_unenforced(context, session, kind);
     Ok(Grant::Full)
+}
+
+/// Records the connection of a client without a user while enforcement is off. It may be idle until that changes.
+pub(crate) fn record_handshake<D: Disk, R: Runtime>(context: &ShardContext<D, R>, session: &Session) {
+    let is_unbound = session.user_id().is_none()
+        && !session.principal.is_console
+        && !admits(Kind::DescribeCluster, session.principal);
+    if is_unbound && context.directory.get().is_none_or(|snapshot| !snapshot.is_enforced) {
+        record_unenforced(context, session, Kind::Hello);
+    }
+}
+
+/// Once per connection, notes its certificate for `evenkeel rollout --finish`.
+fn record_unenforced<D: Disk, R: Runtime>(context: &ShardContext<D, R>, session: &Session, kind: Kind) {
+    let peer = session.address().zip(session.fingerprint);
+    let Some((address, key)) = peer.filter(|_| !session.is_reported.replace(true)) else { return };
+    let caller = session.caller();
+    tracing::info!(%address, caller, ?kind, "enforcement would deny this certificate");
+    let address = address.ip().to_canonical();
+    context.node.reports.record_unenforced(UnenforcedUse { key: Fingerprint(key), caller, address });
 }

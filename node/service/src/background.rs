@@ -81,6 +81,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         ];
         if self.context.identity.place.shard.0 == 0 && self.context.node.directory.is_followed() {
             jobs.push(("permissions", Box::pin(follow_directory(&self.context))));
+            jobs.push(("departures", Box::pin(self.gateway.report_departures())));
         }
         if self.context.node.directory.is_followed() {
             jobs.push(("audit_delivery", Box::pin(self.auditor.keep_delivering_audit())));

@@ -74,7 +74,7 @@ impl<D: Disk, R: Runtime> Detours<D, R> {
             is_router,
             is_admin,
             is_client,
-            user: session.user().map(str::to_owned),
+            user: session.user_id().map(str::to_owned),
             fingerprint: session.fingerprint,
             address: session.address(),
             frame: &request.frame,

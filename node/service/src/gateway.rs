@@ -7,6 +7,7 @@
 mod budget;
 pub(crate) mod call;
 mod caller;
+mod departures;
 mod failover;
 mod inbound;
 mod outbound;

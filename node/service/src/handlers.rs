@@ -350,6 +350,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let own = self.context.identity.cluster;
         let version = session.negotiate(own, frame)?;
         self.old_routers.admit(session, &self.context.directory)?;
+        crate::access::record_handshake(&self.context, session);
         let welcome = Welcome {
             cluster: own,
             version,

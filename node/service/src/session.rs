@@ -88,7 +88,7 @@ pub struct Session {
     address: Option<SocketAddr>,
     /// The hash of the peer's public key.
     pub(crate) fingerprint: Option<[u8; 32]>,
-    /// Whether the log says that enforcement would deny this peer.
+    /// Whether the node has recorded that enforcement would deny this peer.
     pub(crate) is_reported: Cell<bool>,
 }
 
@@ -123,9 +123,15 @@ impl Session {
         Session { fingerprint, ..self }
     }
 
-    /// The user of an application's certificate.
+    /// The name of the user of an application's certificate.
     #[inline]
     pub fn user(&self) -> Option<&str> {
+        self.user_id().map(name_of_user)
+    }
+
+    /// That user as `NAME`, or as `NAME/GENERATION` if earlier users had its name.
+    #[inline]
+    pub(crate) fn user_id(&self) -> Option<&str> {
         self.user.as_deref()
     }
 
@@ -136,7 +142,7 @@ impl Session {
 
     /// Names the peer in messages.
     pub fn caller(&self) -> String {
-        match (&self.user, self.principal) {
+        match (self.user(), self.principal) {
             (Some(user), _) => format!("user {user}"),
             (_, Principal { is_admin: true, .. }) => "admin".to_owned(),
             (_, Principal { is_node: true, node: Some(NodeId(0)), .. }) => "node".to_owned(),
@@ -195,6 +201,12 @@ impl Session {
             common_version(versions(), lowest..=highest).inspect(|version| self.version.set(*version));
         version.ok_or_else(|| mismatch(no_common_version(lowest, highest)))
     }
+}
+
+/// The name in a [`Session::user_id`].
+#[inline]
+pub(crate) fn name_of_user(id: &str) -> &str {
+    id.split_once('/').map_or(id, |(name, _)| name)
 }
 
 /// Rejects a request for another cluster.

@@ -11,7 +11,7 @@ pub mod peer;
 
 use evenkeel_client_core::expression::{Condition, Update as Program};
 use evenkeel_client_core::{
-    Client, ClientConfig, CreateTable, Error, KeyType, KeyValue, TransactionFailure, encode_key,
+    Client, ClientConfig, CreateTable, Error, KeyType, KeyValue, TransactionFailure, encode_key, sessions,
 };
 use evenkeel_cluster_tests::cluster::console_file;
 use evenkeel_cluster_tests::http::access_key;
@@ -190,6 +190,108 @@ async fn an_application_has_the_current_permissions_of_its_user() {
     assert!(!output.status.success(), "it would lock itself out");
     assert_eq!(dev.json_of(&["security", "enforce"])["enforcement"], "enforce");
     until!(is_forbidden(old.items("secrets").get("a").await));
+    dev.stop();
+}
+
+#[tokio::test]
+async fn finishing_an_upgrade_lists_and_denies_certificates_without_a_user() {
+    let dev = Dev::temporary(&ONE_SHARD);
+    create_table(&native::connect(&dev.client_file()).await, "orders").await;
+    dev.text_of(&["security", "warn"]);
+    let application = issue(&dev, None).await;
+    until!(Client::from_file(&application).await.is_ok());
+    let old = Client::from_file(&application).await.unwrap();
+    old.items("orders").get("a").await.unwrap();
+    // The operator's directory, as 0.1.1 wrote it.
+    let certs = dev.client_file().with_file_name("certs");
+    for machine in ["operator", "unused"] {
+        binary::printed(&["certs", "client", "--machine", machine, "--dir", certs.to_str().unwrap()]).await;
+    }
+    let (operator, text) =
+        (certs.join("operator/client.toml"), fs::read_to_string(dev.client_file()).unwrap());
+    fs::write(&operator, text.replace("certs/admin.", "client.").replace("certs/", "")).unwrap();
+    let finish = ["rollout", "--finish", "--yes", "--cluster"];
+
+    let output = binary::run(&[&finish[..], &[application.to_str().unwrap()]].concat()).await;
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains("enforcement is still off"), "{output:?}");
+    let listed = binary::printed(&[&finish[..], &[operator.to_str().unwrap()]].concat()).await;
+    let is_listed =
+        |file: &str| listed.lines().any(|line| line.contains("127.0.0.1") && line.ends_with(file));
+    assert!(is_listed("unbound/client.pem") && !is_listed("unused/client.pem"), "{listed}");
+    until!(is_forbidden(old.items("orders").get("a").await));
+    binary::printed(&["user", "list", "--cluster", operator.to_str().unwrap()]).await;
+    dev.stop();
+}
+
+#[tokio::test]
+async fn a_new_user_or_role_inherits_nothing_from_a_deleted_namesake() {
+    let dev = Dev::temporary(&ONE_SHARD);
+    let admin = native::connect(&dev.client_file()).await;
+    for table in ["own", "shared"] {
+        create_table(&admin, table).await;
+    }
+    let policy = dev.client_file().with_file_name("policy.json");
+    let arns = ["user/dan", "role/dan"].map(|path| format!("arn:aws:iam::000000000000:{path}"));
+    let statement =
+        json!({ "Effect": "Allow", "Principal": { "AWS": arns }, "Action": "*", "Resource": "*" });
+    fs::write(&policy, json!({ "Statement": statement }).to_string()).unwrap();
+    let grant = || dev.text_of(&["policy", "put", "--table", "shared", policy.to_str().unwrap()]);
+    let granted = || {
+        let shown = dev.json_of(&["policy", "get", "--table", "shared"]).to_string();
+        arns.each_ref().map(|arn| shown.contains(arn))
+    };
+    let create = async || {
+        dev.json_of(&["user", "create", "dan", "--allow", "read:own"]);
+        // Unlike a client from files, it does not load the next certificate.
+        let dan = Client::connect(native::config(&issue(&dev, Some("dan")).await)).await.unwrap();
+        until!(dan.items("own").get("a").await.is_ok());
+        dan
+    };
+    let reads = async |dan: &Client, table: &str| !is_forbidden(dan.items(table).get("a").await);
+    let first = create().await;
+    grant();
+    assert!(reads(&first, "shared").await);
+
+    dev.text_of(&["user", "delete", "dan"]);
+    assert_eq!(granted(), [false, true]);
+    let second = create().await;
+    assert!(!reads(&first, "own").await && !reads(&second, "shared").await);
+    grant();
+    assert!(reads(&second, "shared").await && !reads(&first, "shared").await);
+
+    dev.text_of(&["user", "delete", "dan"]);
+    let third = create().await;
+    assert!(!reads(&second, "own").await && !reads(&third, "shared").await);
+    dev.text_of(&[
+        "role",
+        "put",
+        "dan",
+        "--issuer",
+        "https://id.example",
+        "--audience",
+        "a",
+        "--subject",
+        "s",
+    ]);
+    dev.text_of(&["role", "delete", "dan"]);
+    assert_eq!(granted(), [false, false]);
+
+    // What 0.4.0 leaves of a deleted eve, and of a deleted and recreated fay.
+    dev.json_of(&["user", "create", "fay", "--allow", "nothing"]);
+    let fay = Client::from_file(&issue(&dev, Some("fay")).await).await.unwrap();
+    let arns = ["eve", "fay"].map(|name| format!("arn:aws:iam::000000000000:user/{name}"));
+    let statement =
+        json!({ "Effect": "Allow", "Principal": { "AWS": arns }, "Action": "*", "Resource": "*" });
+    fs::write(&policy, json!({ "Statement": statement }).to_string()).unwrap();
+    grant();
+    let later_ms = (UNIX_EPOCH.elapsed().unwrap().as_millis() + 1000).to_string();
+    for name in ["eve", "fay"] {
+        admin.change_security(&sessions::setting(name), Some(later_ms.clone().into()), None).await.unwrap();
+    }
+    dev.json_of(&["user", "create", "eve", "--allow", "read:own"]);
+    let eve = Client::from_file(&issue(&dev, Some("eve")).await).await.unwrap();
+    assert!(reads(&eve, "own").await && !reads(&eve, "shared").await && reads(&fay, "shared").await);
     dev.stop();
 }
 

@@ -96,13 +96,35 @@ fn dev_does_not_start_the_process_of_a_removed_node_again() {
     run_on_without_a_removed_node(&["--nodes", "4", "--zones", "3", "--processes"]);
 }
 
+/// Gives node 4 a machine directory that the cluster knows nothing of, as 0.4.0 did. Returns the CA directory.
+fn issue_to_fourth_machine(dev: &Dev) -> String {
+    let certs = dev.client_file().with_file_name("certs").display().to_string();
+    for role in [&["router"][..], &["metadata"], &["node", "4"]] {
+        let issued =
+            binary::command(&["certs", "--dir", &certs]).args(role).args(["--machine", "db4"]).output();
+        assert!(issued.expect("the binary starts").status.success());
+    }
+    certs
+}
+
+fn revoked_names(dev: &Dev) -> Vec<String> {
+    let listed = dev.json_of(&["certs", "revoked"]);
+    let name = |row: &Value| row["names"][0].as_str().expect("a name").to_owned();
+    let mut names: Vec<String> = listed["revoked"].as_array().expect("a list").iter().map(name).collect();
+    names.sort();
+    names
+}
+
 fn run_on_without_a_removed_node(arguments: &[&str]) {
     let directory = data_directory();
     let start = || Dev::start_with(directory.path(), arguments);
     let dev = start();
     dev.json_of(&["node", "drain", "4", "--wait"]);
     assert!(dev.text_of(&["audit", "show", "--action", "DrainNode"]).contains("DrainNode"));
-    assert_eq!(dev.json_of(&["node", "remove", "4"])["life"], "gone");
+    let certs = issue_to_fourth_machine(&dev);
+    assert_eq!(dev.json_of(&["node", "remove", "4", "--keep-router", "--dir", &certs])["life"], "gone");
+    dev.text_of(&["certs", "sync", "--dir", &certs]);
+    assert_eq!(revoked_names(&dev), ["metadata.evenkeel"]);
     assert_eq!(dev.stop().status.code(), Some(0));
     let dev = start();
     // The supervisor removes this file when it will not restart the process.
@@ -155,8 +177,13 @@ async fn a_node_joins_through_any_peer_and_is_locked_out_once_it_is_removed() {
     let items = native::connect(&path).await.items("berths");
     items.put(&json!({ "k": "a" })).await.expect("a member's certificate writes");
 
+    dev.text_of(&["certs", "sync", "--dir", &issue_to_fourth_machine(&dev)]);
+    assert!(revoked_names(&dev).is_empty());
+
     signal("STOP", fourth.id());
+    // The command does not find that directory, so the control plane revokes them.
     assert_eq!(dev.json_of(&["node", "remove", "4"])["life"], "gone");
+    assert_eq!(revoked_names(&dev), ["metadata.evenkeel", "router.evenkeel"]);
     let is_denied =
         |error: &Option<Error>| error.as_ref().is_some_and(|error| error.cause() == Some(Cause::NodeRemoved));
     until!(error = items.put(&json!({ "k": "a" })).await.err(), is_denied(&error));

@@ -2,8 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
-use crate::access::client_file;
 use crate::access::peer::{Peer, request};
+use crate::access::{ONE_SHARD, client_file};
 use evenkeel_client_core::{Client, ClientConfig};
 use evenkeel_cluster_tests::processes::KeptDown;
 use evenkeel_cluster_tests::{Dev, Http, binary, data_directory, free_port, until};
@@ -130,6 +130,34 @@ async fn requests_fail_over_from_dead_gateways_on_both_sides() {
         until!(client.ping_region("eu").await.is_ok_and(|ping| ping.is_ok()));
     }
     assert!(dev.stop().status.success());
+}
+
+#[tokio::test]
+async fn a_paired_region_denies_removed_nodes_and_revoked_keys() {
+    let us = Dev::temporary(&["--nodes", "2", "--zones", "1", "--cores-per-node", "1"]);
+    let eu = Dev::temporary(&ONE_SHARD);
+    let (us_file, eu_file) = (export(&us, "us"), export(&eu, "eu"));
+    us.text_of(&["region", "pair", "--export", &us_file, "--gateway", "1"]);
+    us.text_of(&["region", "pair", &eu_file, "--tables", "*"]);
+    eu.text_of(&["region", "pair", &us_file, "--tables", "*"]);
+    let port = connect(&eu.client_file()).await.pairings().await.unwrap().gateways()[0].port;
+    let identity =
+        |node: u32| us.client_file().with_file_name(format!("certs/node-{node}")).display().to_string();
+    let is_trusted = async |node: u32| {
+        let (file, own) = (eu.client_file().with_file_name("gateway.toml"), identity(node));
+        let tls = format!("{{ ca = 'certs/ca.pem', certificate = '{own}.pem', key = '{own}.key' }}");
+        fs::write(&file, format!("seeds = ['127.0.0.1:{port}']\ntls = {tls}")).unwrap();
+        Peer::gets_response(&file, &request(&PingRegion { region: String::new() })).await
+    };
+    until!(is_trusted(2).await && is_trusted(3).await);
+
+    us.text_of(&["node", "drain", "2", "--wait"]);
+    us.text_of(&["node", "remove", "2"]);
+    until!(!is_trusted(2).await);
+    assert!(is_trusted(3).await);
+    us.text_of(&["certs", "revoke", &(identity(3) + ".pem")]);
+    until!(!is_trusted(3).await);
+    assert!(is_trusted(1).await && !is_trusted(2).await);
 }
 
 #[tokio::test]

@@ -3,17 +3,23 @@
 //! The output directory has one subdirectory per machine, to be copied there. The CA key is not distributed.
 
 mod clients;
+pub mod machines;
 
+pub use clients::make_admin;
+
+use crate::cluster::{OPTIONAL_TIMEOUT, ask_if_reachable, file_of_ca};
 use crate::error::CommandError;
 use crate::output::{Output, columns, eprint, print, print_json, span};
 use crate::secrets;
 use clap::{Args, Subcommand};
+use evenkeel_client_core::Client;
 use evenkeel_local::bundles::{self, Bundles};
 use evenkeel_local::ca::{CA_DAYS, CERTIFICATE_DAYS, Owner, Validity};
 use evenkeel_local::certificates::IdentityFiles;
 use evenkeel_model::NodeId;
 use evenkeel_process::Certificate;
 use evenkeel_process::certificate::{day, now_s};
+use machines::{Known, Machines};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -89,7 +95,7 @@ enum CertsCommand {
     },
     /// Issue a certificate for an application with the native client: client.pem and client.key.
     Client {
-        /// The user whose permissions the application gets. Without one, the certificate has full access while
+        /// The user whose permissions the application gets; never a later user of that name. Without one, the certificate has full access while
         /// enforcement is off, and none otherwise (`evenkeel security`).
         #[arg(long, value_name = "NAME", value_parser = clients::parse_user)]
         user: Option<String>,
@@ -102,7 +108,7 @@ enum CertsCommand {
     },
     /// Renew certificates, keeping their private keys. Copy them to the machines; running processes reload them.
     ///
-    /// Skips the certificates of removed nodes, if the cluster of this directory can be reached.
+    /// Skips revoked certificates, and those of machines whose node was removed or replaced.
     Renew {
         /// Machines to renew [default: all].
         #[arg(value_name = "MACHINE")]
@@ -139,7 +145,21 @@ struct CertificateOptions {
 
 pub fn run(arguments: &CertsArguments) -> Result<(), CommandError> {
     let directory = arguments.directory.as_path();
+    execute(&arguments.command, directory)?;
     match &arguments.command {
+        CertsCommand::Router { wanted, .. }
+        | CertsCommand::Metadata { wanted }
+        | CertsCommand::Console { wanted }
+        | CertsCommand::Admin { wanted }
+        | CertsCommand::Client { wanted, .. } => {
+            wanted.machine.iter().try_for_each(|machine| machines::bind_new(directory, machine))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn execute(command: &CertsCommand, directory: &Path) -> Result<(), CommandError> {
+    match command {
         CertsCommand::Init { days } => {
             Bundles::create(directory, Validity::Days(*days))?;
             Ok(print(&format!("{}\n", directory.display()))?)
@@ -221,15 +241,29 @@ fn warn_of_expiry(bundles: &Bundles, days: u32) {
 fn renew(directory: &Path, machines: &[String], days: u32) -> Result<(), CommandError> {
     let bundles = Bundles::open(directory)?;
     let machines = if machines.is_empty() { bundles.machines()? } else { machines.to_vec() };
-    let removed = crate::cluster::removed_nodes(directory);
-    for machine in &machines {
-        if let Some(node) = bundles.node_of(machine, &removed)? {
+    let mut issued = Machines::read(directory, None)?;
+    let survey = async |client: &Client| {
+        let client = client.within(OPTIONAL_TIMEOUT);
+        let known = Known::read(&client).await.ok()?;
+        issued.find_departures(&client, &known).await.ok().map(|()| known)
+    };
+    let known = file_of_ca(directory).map(|file| ask_if_reachable(&file, survey).flatten());
+    if matches!(known, Some(None)) {
+        eprint("the cluster does not respond, so only the removals in this directory's records count");
+    }
+    let known = known.flatten().unwrap_or_default();
+    let has_ended = |path: &Path, certificate: &Certificate| {
+        let has_ended = issued.has_ended(&known, path, certificate);
+        if has_ended {
             eprint(format_args!(
-                "skipping the certificate of node {node} on {machine}: that node was removed. If the machine has left too, \
-                 see \"A machine that has left\" in docs/security.md"
+                "skipping {}: it is revoked, or its node was removed or replaced",
+                path.display()
             ));
         }
-        let renewed = bundles.renew(machine, Validity::Days(days), &removed)?;
+        has_ended
+    };
+    for machine in &machines {
+        let renewed = bundles.renew(machine, Validity::Days(days), has_ended)?;
         print(&renewed.iter().map(|path| format!("{}\n", path.display())).collect::<String>())?;
     }
     eprint(if machines.is_empty() {

@@ -6,7 +6,7 @@ use crate::signals::waiting_runtime;
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use evenkeel_client_core::{Client, ClientConfig};
-use evenkeel_model::{ClusterId, NodeId, NodeStatus};
+use evenkeel_model::ClusterId;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The file that `evenkeel dev` writes in its data directory.
 pub const FILE: &str = "client.toml";
 /// How long a command that also works without a running cluster waits for it.
-const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(5);
+pub const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads the path of a client's configuration, or of the directory in which `evenkeel dev` has written one.
 pub fn client_file() -> impl TypedValueParser<Value = PathBuf> {
@@ -88,19 +88,6 @@ pub fn ask_if_reachable<T>(file: &Path, question: impl AsyncFnOnce(&Client) -> T
         client.close().await;
         Some(answer)
     })
-}
-
-/// The removed and replaced nodes of this CA directory's cluster; none if it cannot be reached.
-pub fn removed_nodes(directory: &Path) -> Vec<NodeId> {
-    let read = async |client: &Client| client.within(OPTIONAL_TIMEOUT).cluster_state().await;
-    let Some(file) = file_of_ca(directory) else { return Vec::new() };
-    let Some(Ok(state)) = ask_if_reachable(&file, read) else {
-        crate::output::eprint(
-            "the cluster does not respond, so nodes that it has removed are treated as members",
-        );
-        return Vec::new();
-    };
-    state.nodes.iter().filter(|node| node.life == NodeStatus::Gone).map(|node| node.address.id).collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! ```text
 //! DIR/cluster.toml       what the cluster is made of; `init --add` reads it
 //! DIR/machines.toml      how commands run on its machines, for `evenkeel rollout` and `evenkeel gameday`
+//! DIR/departed.toml      the certificates of machines that have left
 //! DIR/ca.pem, ca.key     the authority, as `evenkeel certs --dir DIR` uses it
 //! DIR/HOST/              all files of a machine: node.toml, router.toml, canary.toml, metadata.toml, certificates and keys
 //! DIR/operator/          client.toml, with which `evenkeel status` and other commands reach the cluster
@@ -10,16 +11,19 @@
 
 mod canaries;
 mod cluster;
+mod departures;
 mod encryption;
 mod settings;
 mod single_replica;
 mod steps;
 
-use crate::cluster::removed_nodes;
+pub use departures::{keep_router, stays_without};
+
+use crate::certs::machines::{Machines, sync_if_reachable};
 use crate::encryption::RootKeyOptions;
 use crate::error::{CommandError, failure};
-use crate::output::print;
-use clap::Args;
+use crate::output::{eprint, print};
+use clap::{ArgGroup, Args};
 use cluster::{Cluster, Machine};
 use evenkeel_authentication::SealingKey;
 use evenkeel_local::bundles::{BundleError, Bundles};
@@ -44,12 +48,13 @@ const KEY_FILE: &str = "users.key";
 const RESERVED_NAME: &str = "names ending in .evenkeel are reserved for cluster roles";
 
 #[derive(Args, Clone, Debug)]
+#[command(group(ArgGroup::new("additions").multiple(true).args(["machines", "routers", "metadata", "canaries"])))]
 pub struct InitArguments {
     /// Host names or IP addresses of the machines that each run a node and a router.
     ///
     /// Append the availability zone, as in db1=a. By default each machine is its own zone.
     #[arg(value_name = "HOST[=ZONE]", value_parser = parse_host)]
-    #[arg(required_unless_present_all = ["add", "metadata"], required_unless_present = "canaries")]
+    #[arg(required_unless_present = "add")]
     machines: Vec<(String, String)>,
     /// A dedicated router machine; may be repeated. Node machines then run no router.
     #[arg(long = "router", value_name = "HOST[=ZONE]", value_parser = parse_host)]
@@ -66,12 +71,14 @@ pub struct InitArguments {
     #[arg(long = "dir", value_name = "DIR", default_value = "./evenkeel-cluster")]
     directory: PathBuf,
     /// Add the machines to the existing cluster in the directory. They inherit the settings in its files.
-    #[arg(long)]
+    #[arg(long, requires = "additions")]
     add: bool,
     /// Accept several nodes in fewer than three zones. Each item then has one replica, and is lost with its machine.
     #[arg(long, conflicts_with = "canaries")]
     single_replica: bool,
     /// Id of the node that lost its disk; the new node takes over its replicas.
+    ///
+    /// The certificates of the lost node's machine are then revoked, unless it stays: name it with --router or --metadata.
     #[arg(long, value_name = "ID", requires = "add")]
     replaces: Option<u32>,
     /// Add the files that earlier versions did not generate: a canary configuration per router, and the machine list.
@@ -123,8 +130,16 @@ fn parse_http_name(text: &str) -> Result<String, &'static str> {
 }
 
 pub fn run(arguments: &InitArguments) -> Result<(), CommandError> {
-    let removed = if arguments.add { removed_nodes(&arguments.directory) } else { Vec::new() };
-    generate(arguments, &removed)
+    if !arguments.add {
+        return generate(arguments, &[]);
+    }
+    let Some(removed) = sync_if_reachable(&arguments.directory) else {
+        eprint("the cluster does not respond, so nodes that it has removed are treated as members");
+        return generate(arguments, &[]);
+    };
+    generate(arguments, &removed)?;
+    sync_if_reachable(&arguments.directory);
+    Ok(())
 }
 
 /// Writes the files. They omit the `removed` nodes, for which every new process would otherwise wait.
@@ -160,7 +175,7 @@ fn generate(arguments: &InitArguments, removed: &[NodeId]) -> Result<(), Command
     if !arguments.single_replica && !arguments.machines.is_empty() {
         single_replica::check(directory, &before, &cluster)?;
     }
-    let added = cluster.since(&before);
+    let added = cluster.since(&departures::remaining(&before, arguments, removed));
     let root_key = arguments.root_key.requested(arguments.encrypt);
     root_key.iter().try_for_each(|requested| encryption::check(requested, directory))?;
     let bundles = match Bundles::open(directory) {
@@ -176,7 +191,8 @@ fn generate(arguments: &InitArguments, removed: &[NodeId]) -> Result<(), Command
     if accepts_single_replica && !arguments.add {
         settings.accept_single_replica();
     }
-    let files = Files { directory, bundles, cluster: &cluster, settings: &settings };
+    let issued = departures::record(&before, arguments)?;
+    let files = Files { directory, bundles, issued, cluster: &cluster, settings: &settings };
     files.write_operator(!arguments.add)?;
     for machine in &added {
         files.write_machine(machine, arguments.add.then_some(arguments.replaces))?;
@@ -198,8 +214,8 @@ fn departure_notes(before: &Cluster, cluster: &Cluster) -> String {
     let has_left = |machine: &&Machine| cluster.machines.iter().all(|other| other.host != machine.host);
     let note = |Machine { host, .. }: &Machine| {
         format!(
-            "# The new files omit {host}, whose node has left. If it stays as a router or metadata server, add it \
-             again.\n"
+            "# The new files omit {host}, which leaves with its node and loses its certificates. To use it as a router or \
+             metadata server, add it again.\n"
         )
     };
     before.machines.iter().filter(has_left).map(note).collect()
@@ -211,7 +227,7 @@ fn extended(
     arguments: &InitArguments,
     removed: &[NodeId],
 ) -> Result<Cluster, CommandError> {
-    let mut cluster = before.clone();
+    let mut cluster = departures::remaining(before, arguments, removed);
     let is_first = before.machines.is_empty();
     let are_together = arguments.routers.is_empty() && (is_first || before.has_routers_beside_nodes());
     if let Some(lost) = arguments.replaces {
@@ -222,10 +238,6 @@ fn extended(
             return Err(failure!("the cluster has no node {lost}"));
         }
     }
-    let named = arguments.machines.iter().chain(&arguments.routers).chain(&arguments.metadata);
-    let reused: Vec<&str> = named.map(|(host, _)| host.as_str()).collect();
-    cluster.forget_nodes(removed, &reused);
-    cluster.forget_nodes(arguments.replaces.map(NodeId).as_slice(), &reused);
     let model = before.nodes().max_by_key(|(_, node)| (Some(node.id) == arguments.replaces, node.id));
     let cores = arguments.cores_per_node.or(model.and_then(|(_, node)| node.shards));
     for (host, zone) in &arguments.machines {
@@ -248,6 +260,7 @@ fn extended(
 struct Files<'a> {
     directory: &'a Path,
     bundles: Bundles,
+    issued: Machines,
     cluster: &'a Cluster,
     settings: &'a Settings,
 }
@@ -268,11 +281,27 @@ impl Files<'_> {
         write(&directory.join("client.toml"), CLIENT_KEYS, &config)
     }
 
+    /// Gives a machine that returns, or has a new disk, new keys in place of those that end with its former node.
+    fn replace_departed(&self, host: &str) -> Result<(), CommandError> {
+        let roles = [
+            (Owner::Router, self.cluster.has_router(host)),
+            (Owner::Metadata, self.cluster.has_metadata(host)),
+        ];
+        for (owner, _) in roles.iter().filter(|(_, has_role)| *has_role) {
+            if self.bundles.certificate(host, owner)?.is_some_and(|old| self.issued.has_departed(&old)) {
+                self.bundles.remove(host, owner)?;
+                self.bundles.add(host, owner, Validity::Days(CERTIFICATE_DAYS))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Writes the files of a machine's new roles; `joins` as for [`Cluster::node_file`].
     fn write_machine(&self, machine: &Machine, joins: Option<Option<u32>>) -> Result<(), CommandError> {
         let (host, term) = (machine.host.as_str(), Validity::Days(CERTIFICATE_DAYS));
         let directory = self.directory.join(host);
-        // A machine that has left with its node may return, and still has its other certificates.
+        self.replace_departed(host)?;
+        // A machine may stay without its node, and then keeps its certificates.
         let add_unless_kept = |owner: &Owner| {
             if joins.is_some() && self.bundles.has(host, owner)? {
                 return Ok(());
@@ -281,15 +310,9 @@ impl Files<'_> {
         };
         if let Some(node) = machine.node {
             // Discard the identity of a lost node that ran here.
-            for former in ["node.pem", "node.key"].map(|name| directory.join(name)) {
-                match fs::remove_file(&former) {
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                        return Err(file_error(&former)(error));
-                    }
-                    _ => {}
-                }
-            }
-            self.bundles.add(host, &Owner::Node(NodeId(node.id)), term)?;
+            let owner = Owner::Node(NodeId(node.id));
+            self.bundles.remove(host, &owner)?;
+            self.bundles.add(host, &owner, term)?;
             let config = self.cluster.node_file(node, joins);
             self.settings.write(&directory.join("node.toml"), evenkeel_node::KEYS, config)?;
         }
@@ -364,7 +387,7 @@ mod tests {
         arguments: InitArguments,
     }
 
-    fn init(directory: &Path, words: &[&str]) -> Result<(), String> {
+    pub(super) fn init(directory: &Path, words: &[&str]) -> Result<(), String> {
         init_without(&[], directory, words)
     }
 

@@ -1,5 +1,6 @@
 //! `evenkeel node list`, `drain` and `remove`: the nodes of a cluster, and how they leave it.
 
+use crate::certs::machines::{Machines, remove_node};
 use crate::cluster::ClusterArguments;
 use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, eprint, print, print_json, size, span};
@@ -13,6 +14,7 @@ use evenkeel_model::{NodeId, NodeStatus};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,10 +59,18 @@ pub enum NodesCommand {
     },
     /// Permanently remove a node. Its replicas are rebuilt elsewhere at once, and its id is never reused.
     ///
-    /// A running node that still holds replicas must be drained first.
+    /// A running node that still holds replicas must be drained first. The other certificates of its machine, such as
+    /// router.pem, are revoked.
     Remove {
         /// Node id or name.
         node: String,
+        /// The machine stays as a router: keep its router.pem valid.
+        #[arg(long)]
+        keep_router: bool,
+        /// CA directory, with the machine's certificates [default: the one with the client's certificate, else
+        /// ./evenkeel-cluster].
+        #[arg(long = "dir", value_name = "DIR")]
+        directory: Option<PathBuf>,
         #[command(flatten)]
         cluster: ClusterArguments,
     },
@@ -95,9 +105,10 @@ pub fn run(command: &NodesCommand) -> Result<(), CommandError> {
             print_changed(&state, &ids, cluster.output)?;
             if *wait { require_drained(&state, &ids) } else { Ok(()) }
         }),
-        NodesCommand::Remove { node, cluster } => cluster.ask(async |client| {
+        NodesCommand::Remove { node, keep_router, directory, cluster } => cluster.ask(async |client| {
             let node = resolve(client, node).await?;
-            client.change_node(node, NodeChange::Remove).await?;
+            let machines = Machines::of_cluster(cluster.file(), directory.as_deref())?;
+            remove_node(client, machines, node, *keep_router).await?;
             print_changed(&client.cluster_state().await?, &[node], cluster.output)
         }),
     }

@@ -35,7 +35,7 @@ enum RoleCommand {
     Show(Target),
     /// List the roles.
     List(ClusterArguments),
-    /// Delete a role, and end its sessions.
+    /// Delete a role, and end its sessions and the grants that name it in resource policies.
     Delete(Target),
     /// Delete the roles that `role put --owner` has declared, except those to keep. Other roles are left alone.
     Prune {

@@ -87,7 +87,9 @@ pub struct RolloutArguments {
     dry_run: bool,
     /// Finalize the upgrade: switch all nodes to the latest WAL format. Rollback is then impossible.
     ///
-    /// Changes nothing unless every node responds, and all nodes and connected routers support the format.
+    /// Changes nothing unless every node responds, and all nodes and connected routers support the format. It
+    /// also lists the certificates without a user that are in use and switches security enforcement on, and runs `evenkeel
+    /// certs sync`.
     #[arg(long, conflicts_with_all = ["next", "former", "dry_run", "from"])]
     finish: bool,
     /// Confirm --finish: nodes cannot be downgraded afterwards. Required only in a terminal.

@@ -10,6 +10,7 @@ mod revocation;
 
 pub use key_file::rotate_key_file;
 
+use crate::certs::machines::{Machines, until_revoked};
 use crate::cluster::client_file;
 use crate::error::{CommandError, Context, SETUP, failure};
 use crate::machines::members;
@@ -50,6 +51,11 @@ pub enum RetireCommand {
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
         output: Output,
     },
+    /// Tell the cluster which certificates are on each node's machine, and revoke those of machines that have left.
+    ///
+    /// The cluster then revokes them when the node is removed or replaced. The steps that `evenkeel init` prints include
+    /// this command.
+    Sync(Target),
     /// Replace the CA and all its certificates and keys, without downtime.
     ///
     /// The old CA stays trusted, so that applications keep working. Give them their new files, then repeat the command
@@ -94,6 +100,14 @@ pub fn run(command: &RetireCommand, directory: &Path) -> Result<(), CommandError
         RetireCommand::Revoke(arguments) => revocation::run(arguments, directory),
         RetireCommand::Revoked { target, output } => {
             with_client(&target.file(directory), async |client| revocation::list(client, *output).await)
+        }
+        RetireCommand::Sync(target) => {
+            let cluster = target.file(directory);
+            let machines = Machines::of_cluster(&cluster, Some(directory))?;
+            with_client(&cluster, async |client| {
+                machines.expect("the directory is given").sync(client).await?;
+                until_revoked(client).await
+            })
         }
         RetireCommand::ReplaceCa { finish, target, delivery } => {
             authority::run(directory, &target.file(directory), *finish, delivery)

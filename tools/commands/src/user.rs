@@ -93,6 +93,8 @@ enum UserCommand {
         name: String,
     },
     /// Delete a user, its access keys and its sessions.
+    ///
+    /// Its certificates end, and so do the grants that name it in resource policies. A later user of that name gets neither.
     Delete {
         /// User name.
         name: String,

@@ -27,9 +27,13 @@ use evenkeel_model::catalogue::{
     user_security_name,
 };
 use evenkeel_model::limits::PAGE_BYTES_MAX;
-use evenkeel_model::{Attributes, Generation, ItemView, NodeId, PartitionId, TableId, encode_item, key};
+use evenkeel_model::{
+    Attributes, Generation, ItemView, NodeId, NodeStatus, PartitionId, TableId, encode_item, key,
+};
 use evenkeel_partition::{Change, RangeRequest, ReadError, WriteOptions};
-use evenkeel_wire::message::{DELETED_USER_PREFIX, SESSION_MINUTES_MAX};
+use evenkeel_policy::{DELETED_ROLE_PREFIX, ROLE_PREFIX};
+use evenkeel_trust::{MACHINE_PREFIX, REVOKED_PREFIX, split_machine_setting};
+use evenkeel_wire::message::DELETED_USER_PREFIX;
 use evenkeel_wire::refusal::phrase::DURING_UPGRADE;
 use locks::{CatalogueGuard, CatalogueLocks};
 use std::cell::{Cell, RefCell};
@@ -306,8 +310,24 @@ impl Catalogue {
         self.rows(nodes_prefix(), NodeRow::from_attributes).await
     }
 
+    /// Writes a node's row. If that removes or replaces a node, the same entry revokes the keys of its machine.
     pub async fn put_node(&self, tenure: Tenure, row: &NodeRow) -> Result<(), ControlError> {
-        self.put(tenure, &node_key(row.id), &row.to_attributes()).await.map(drop)
+        let mut changes = Vec::new();
+        for node in row.replaces.into_iter().chain((row.life == NodeStatus::Gone).then_some(row.id)) {
+            for bound in self.security_rows(&format!("{MACHINE_PREFIX}{node}/")).await? {
+                let Some((_, key)) = split_machine_setting(&bound.name) else { continue };
+                let (name, revision) = (format!("{REVOKED_PREFIX}{key}"), self.shard.wall_ns() / 1_000_000);
+                if self.security(&name).await?.is_none() {
+                    changes.push(put_setting(&SecurityRow { name, revision, value: bound.value }));
+                }
+                changes.push((security_key(&bound.name), None));
+            }
+        }
+        if changes.is_empty() {
+            return self.put(tenure, &node_key(row.id), &row.to_attributes()).await.map(drop);
+        }
+        changes.push((node_key(row.id), Some(encode_item(&row.to_attributes()))));
+        self.write_all(tenure, &changes).await
     }
 
     /// Atomically writes the rows of several nodes.
@@ -334,28 +354,38 @@ impl Catalogue {
         self.put(tenure, &user_key(&row.name), &row.to_attributes()).await.map(drop)
     }
 
+    /// Atomically writes the row of a new user and its generation.
+    pub async fn put_user_with(
+        &self,
+        tenure: Tenure,
+        row: &UserRow,
+        generation: &SecurityRow,
+    ) -> Result<(), ControlError> {
+        let user = (user_key(&row.name), Some(encode_item(&row.to_attributes())));
+        self.write_all(tenure, &[put_setting(generation), user]).await
+    }
+
     /// Atomically deletes a user and its security settings, and ends its sessions.
     pub async fn delete_user(&self, tenure: Tenure, name: &str, now_ms: u64) -> Result<(), ControlError> {
-        /// Twice the longest session allows for wrong clocks.
-        const MARKER_MS: u64 = 2 * SESSION_MINUTES_MAX as u64 * 60_000;
-        const SWEPT_MAX: usize = 16;
         if !self.partition.has_version_5() {
             return self.delete(tenure, user_key(name)).await;
         }
         let marker = format!("{DELETED_USER_PREFIX}{name}");
-        let markers = self.security_rows(DELETED_USER_PREFIX).await?;
-        let revision =
-            markers.iter().find(|row| row.name == marker).map_or(now_ms, |row| now_ms.max(row.revision + 1));
+        let revision = self.security(&marker).await?.map_or(now_ms, |row| now_ms.max(row.revision + 1));
         let marker = SecurityRow { name: marker, revision, value: revision.to_string().into() };
-        let expired =
-            markers.iter().filter(|row| row.name != marker.name && row.revision + MARKER_MS < now_ms);
         let settings = self.security_rows(&user_security_name(name, "")).await?;
-        let mut changes = vec![
-            (security_key(&marker.name), Some(encode_item(&marker.to_attributes()))),
-            (user_key(name), None),
-        ];
-        changes.extend(expired.take(SWEPT_MAX).chain(&settings).map(|row| (security_key(&row.name), None)));
+        let mut changes = vec![put_setting(&marker)];
+        changes.extend(settings.iter().map(|row| (security_key(&row.name), None)));
+        changes.push((user_key(name), None));
         self.write_all(tenure, &changes).await
+    }
+
+    /// Atomically deletes a role, and records when.
+    pub async fn delete_role(&self, tenure: Tenure, name: &str, now_ms: u64) -> Result<(), ControlError> {
+        let marker =
+            SecurityRow { name: format!("{DELETED_ROLE_PREFIX}{name}"), revision: now_ms, value: Vec::new() };
+        let role = security_key(&format!("{ROLE_PREFIX}{name}"));
+        self.write_all(tenure, &[put_setting(&marker), (role, None)]).await
     }
 
     pub async fn security(&self, name: &str) -> Result<Option<SecurityRow>, ControlError> {
@@ -466,6 +496,11 @@ impl Catalogue {
         let view = ItemView::parse(stored).map_err(|error| malformed(error.to_string()))?;
         parse(&view.to_attributes()).map_err(|error| malformed(error.to_string()))
     }
+}
+
+/// The change that writes a security setting.
+pub(crate) fn put_setting(row: &SecurityRow) -> RowChange {
+    (security_key(&row.name), Some(encode_item(&row.to_attributes())))
 }
 
 /// The smallest key after all keys with this prefix.

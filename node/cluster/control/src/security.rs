@@ -3,11 +3,14 @@
 use crate::catalogue::Tenure;
 use crate::control::controller;
 use crate::error::ControlError;
+use evenkeel_audit::{Event, Identity, Source};
+use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{
     ENFORCEMENT, SINGLE_REPLICA, SecurityRow, TableStatus, security_key, split_table_security_name,
     split_user_security_name,
 };
 use evenkeel_model::encode_item;
+use evenkeel_policy::{Deletion, ROLE_PREFIX};
 use evenkeel_wire::message::{ArchivedChangeSecurity, SecurityChanged};
 
 const NAME_BYTES_MAX: usize = 512;
@@ -45,6 +48,13 @@ impl SecurityController<'_> {
         if request.expected_revision.as_ref().is_some_and(|expected| u64::from(expected) != revision) {
             return Ok(SecurityChanged { is_applied: false, revision });
         }
+        if let (Some(role), None) = (name.strip_prefix(ROLE_PREFIX), value) {
+            let at_ms = self.control.now_ms();
+            self.end_grants(lock.tenure, Deletion { principal: name, at_ms }, u64::MAX).await?;
+            self.catalogue.commit_with_next_write();
+            self.catalogue.delete_role(lock.tenure, role, at_ms).await?;
+            return Ok(SecurityChanged { is_applied: true, revision: 0 });
+        }
         self.catalogue.commit_with_next_write();
         let Some(value) = value else {
             self.catalogue.delete(lock.tenure, security_key(name)).await?;
@@ -79,6 +89,33 @@ impl SecurityController<'_> {
             && self.catalogue.partition().has_version_5()
         {
             self.put(lock.tenure, name, &[], 0).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the grants to a principal in the resource policies whose revision is below `before`.
+    ///
+    /// Each policy is an entry of its own, because together they may exceed one. A deletion therefore calls this first:
+    /// if it is interrupted, the principal still exists, and the deletion is repeated.
+    pub(crate) async fn end_grants(
+        self,
+        tenure: Tenure,
+        deletion: Deletion<'_>,
+        before: u64,
+    ) -> Result<(), ControlError> {
+        for row in self.catalogue.security_rows("table/").await?.iter().filter(|row| row.revision < before) {
+            self.runtime.yield_if_due().await;
+            let Some(policy) = deletion.rewrite(row) else { continue };
+            let sender = self.catalogue.sender().unwrap_or_else(|| Identity::certificate("node"));
+            let mut event =
+                Event::new(self.control.now_ms(), Source::Native, "PutResourcePolicy", sender, None);
+            event.add_resource("setting", &row.name);
+            event.add_parameter("deletedPrincipal", deletion.principal);
+            event.add_parameter("policy", policy.document.as_str());
+            self.control
+                .audited(event, self.put(tenure, &row.name, &policy.encode(), row.revision))
+                .await
+                .0?;
         }
         Ok(())
     }

@@ -2,14 +2,17 @@
 //!
 //! It stores only sealed secrets, and has no means to open them.
 
+use crate::catalogue::Tenure;
 use crate::control::controller;
 use crate::error::ControlError;
 use evenkeel_model::catalogue::{
-    ACCESS_KEY_ID_BYTES_MAX, ACCESS_KEYS_MAX, AccessKeyRow, Permissions, SEALED_SECRET_BYTES_MAX, UserRow,
-    is_user_name,
+    ACCESS_KEY_ID_BYTES_MAX, ACCESS_KEYS_MAX, AccessKeyRow, Permissions, SEALED_SECRET_BYTES_MAX,
+    SecurityRow, UserRow, is_user_name,
 };
+use evenkeel_policy::{Deletion, generation_setting};
 use evenkeel_wire::message::{
     ArchivedChangeUser, ArchivedNewAccessKey, ArchivedResealSecret, ArchivedSetUser, ArchivedUserAction,
+    DELETED_USER_PREFIX,
 };
 
 controller! {
@@ -29,7 +32,7 @@ impl UserController<'_> {
                 if present.is_some() {
                     return Err(ControlError::UserExists(name.to_owned()));
                 }
-                self.catalogue.put_user(lock.tenure, &new_user(name, key, now_ms)?).await
+                self.create(lock.tenure, &new_user(name, key, now_ms)?).await
             }
             ArchivedUserAction::Rotate(key) => {
                 let mut user = present.ok_or_else(|| ControlError::UserNotFound(name.to_owned()))?;
@@ -42,11 +45,28 @@ impl UserController<'_> {
                 user.keys = vec![access_key(key, now_ms)?];
                 self.catalogue.put_user(lock.tenure, &user).await
             }
-            ArchivedUserAction::Delete => match present {
-                Some(_) => self.catalogue.delete_user(lock.tenure, name, now_ms).await,
-                None => Err(ControlError::UserNotFound(name.to_owned())),
-            },
+            ArchivedUserAction::Delete => {
+                present.ok_or_else(|| ControlError::UserNotFound(name.to_owned()))?;
+                let deletion = Deletion { principal: name, at_ms: now_ms };
+                self.control.security().end_grants(lock.tenure, deletion, u64::MAX).await?;
+                self.catalogue.delete_user(lock.tenure, name, now_ms).await
+            }
         }
+    }
+
+    /// Stores a new user. If its name was used before, it gets a generation, which the earlier certificates lack.
+    async fn create(self, tenure: Tenure, user: &UserRow) -> Result<(), ControlError> {
+        let name = generation_setting(&user.name);
+        let marker = self.catalogue.security(&format!("{DELETED_USER_PREFIX}{}", user.name)).await?;
+        // A restore stores the generation before the user.
+        let (Some(marker), None) = (marker, self.catalogue.security(&name).await?) else {
+            return self.catalogue.put_user(tenure, user).await;
+        };
+        // Release 0.4.0 left the grants of a user that it deleted.
+        let at_ms = String::from_utf8_lossy(&marker.value).parse().unwrap_or(marker.revision);
+        self.control.security().end_grants(tenure, Deletion { principal: &user.name, at_ms }, at_ms).await?;
+        let generation = SecurityRow { name, revision: self.control.now_ms(), value: marker.value };
+        self.catalogue.put_user_with(tenure, user, &generation).await
     }
 
     /// See [`crate::Control::reseal_secret`].
@@ -78,6 +98,9 @@ impl UserController<'_> {
         }
         if let Some(pass) = request.pass.as_ref() {
             user.pass = Some(*pass);
+        }
+        if request.create.is_some() {
+            return self.create(lock.tenure, &user).await;
         }
         self.catalogue.put_user(lock.tenure, &user).await
     }

@@ -140,7 +140,7 @@ impl Connection {
         self.state.key.get().map(|key| key.0)
     }
 
-    /// The user named in the peer's certificate.
+    /// The user named in the peer's certificate: `NAME`, or `NAME/GENERATION`.
     pub fn user(&self) -> Option<String> {
         crate::tls::user_of_peer(self.state.quic.borrow().crypto_session().peer_identity()?)
     }

@@ -40,4 +40,4 @@ pub use tls::{
     node_name, server_tls,
 };
 pub use transport::{BindError, CloseCode, LossCause};
-pub use user_name::user_name;
+pub use user_name::{generation_name, user_name};

@@ -2,8 +2,11 @@
 //!
 //! Lower-case letters, digits and inner hyphens stand for themselves. Any other byte is `_` and two hexadecimal digits.
 //! A name too long for one label gets a label per 21 bytes.
+//!
+//! If earlier users had the same name, a second DNS name says which one is meant: `GENERATION.generation.evenkeel`.
 
 const SUFFIX: &str = ".user.evenkeel";
+const GENERATION_SUFFIX: &str = ".generation.evenkeel";
 const LABEL_BYTES_MAX: usize = 63;
 
 /// The name in the certificates of this user.
@@ -15,6 +18,11 @@ pub fn user_name(user: &str) -> String {
     user.as_bytes().chunks(LABEL_BYTES_MAX / 3).map(label).collect::<Vec<_>>().join(".") + SUFFIX
 }
 
+/// The further name in the certificates of a user that has this generation.
+pub fn generation_name(generation: &str) -> String {
+    format!("{generation}{GENERATION_SUFFIX}")
+}
+
 fn label(bytes: &[u8]) -> String {
     let encode = |(at, &byte): (usize, &u8)| match byte {
         b'a'..=b'z' | b'0'..=b'9' => char::from(byte).to_string(),
@@ -24,11 +32,19 @@ fn label(bytes: &[u8]) -> String {
     bytes.iter().enumerate().map(encode).collect()
 }
 
-/// The user among a certificate's names. An ambiguous or malformed one is the empty name, which has no permissions.
+/// The user among a certificate's names, as `NAME` or `NAME/GENERATION`. An ambiguous or malformed one is the empty name,
+/// which has no permissions.
 pub(crate) fn user_in<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
-    let mut names = names.filter(|name| name.to_ascii_lowercase().ends_with(SUFFIX));
-    let name = names.next()?;
-    Some(decode(name).filter(|user| user_name(user) == name && names.next().is_none()).unwrap_or_default())
+    let (users, others): (Vec<&str>, Vec<&str>) =
+        names.partition(|name| name.to_ascii_lowercase().ends_with(SUFFIX));
+    let user = decode(users.first()?).filter(|user| users == [user_name(user)]);
+    let generations: Vec<&str> =
+        others.iter().filter_map(|name| name.strip_suffix(GENERATION_SUFFIX)).collect();
+    Some(match (user, &generations[..]) {
+        (Some(user), []) => user,
+        (Some(user), [generation]) => format!("{user}/{generation}"),
+        _ => String::new(),
+    })
 }
 
 fn decode(name: &str) -> Option<String> {
@@ -56,6 +72,13 @@ mod tests {
             DnsName::try_from(name.as_str()).unwrap();
             assert_eq!(user_in(["client.evenkeel", &name].into_iter()).as_deref(), Some(user));
         }
+    }
+
+    #[test]
+    fn a_generation_is_part_of_the_user() {
+        let (user, [first, second]) = (user_name("dan"), ["17", "18"].map(generation_name));
+        assert_eq!(user_in([&*first, &user].into_iter()).as_deref(), Some("dan/17"));
+        assert_eq!(user_in([&*first, &second, &user].into_iter()).as_deref(), Some(""));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The dates of conditions.
 
-use crate::json::{Object, list};
+use crate::json::{Object, list, members};
 use crate::policy::statements;
 use evenkeel_model::text::date;
 
@@ -43,11 +43,6 @@ fn date_values(statement: &str) -> Vec<&str> {
         }
     }
     values
-}
-
-/// The members of an object; none if the text is something else.
-fn members(json: &str) -> impl Iterator<Item = (String, &str)> {
-    Object::parse(json).into_iter().flat_map(|object| object.0)
 }
 
 /// Parses the forms that every release reads.

@@ -45,6 +45,11 @@ impl<'a> Object<'a> {
     }
 }
 
+/// The members of an object; none if the text is something else.
+pub(crate) fn members(json: &str) -> impl Iterator<Item = (String, &str)> {
+    Object::parse(json).into_iter().flat_map(|object| object.0)
+}
+
 /// The elements of a non-empty array, or a single value.
 pub(crate) fn list<'a>(name: &str, json: &'a str) -> Result<Vec<&'a str>, String> {
     match serde_json::from_str::<Vec<&RawValue>>(json) {

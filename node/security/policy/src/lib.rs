@@ -8,6 +8,7 @@
 mod action;
 mod condition;
 mod date;
+mod deletion;
 mod file;
 mod home;
 mod json;
@@ -24,6 +25,7 @@ mod stored;
 mod tests;
 
 pub use condition::{Context, Origin};
+pub use deletion::{DELETED_ROLE_PREFIX, Deletion, generation_setting};
 pub use file::document_in_file;
 pub use home::{HOME_SETTING, Home, is_account};
 pub use policies::Policies;

@@ -2,7 +2,8 @@
 
 use crate::{Fingerprint, lock};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Mutex;
 
 /// A process that has not reported for this long is presumed to have exited.
@@ -37,8 +38,20 @@ pub struct Credentials {
     pub authorities: Vec<Fingerprint>,
     /// The ids of the keys in its `users.key`.
     pub sealing_keys: Vec<u32>,
+    /// On a node: the certificates that it has served only because enforcement is off.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unenforced: Vec<UnenforcedUse>,
     #[serde(skip)]
     pub(crate) authority_keys: Vec<Fingerprint>,
+}
+
+/// The use of a certificate from one address.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct UnenforcedUse {
+    pub key: Fingerprint,
+    /// The certificate's role.
+    pub caller: String,
+    pub address: IpAddr,
 }
 
 impl Credentials {
@@ -57,6 +70,7 @@ impl Credentials {
 pub struct Registry {
     servers: Mutex<Reports>,
     applications: Mutex<Reports>,
+    unenforced: Mutex<BTreeSet<UnenforcedUse>>,
 }
 
 #[derive(Default)]
@@ -78,6 +92,21 @@ impl Registry {
         if reports.latest.len() < REPORTS_MAX && (1..=REPORT_BYTES_MAX).contains(&report.len()) {
             reports.latest.insert(process, (now_ms, report.to_vec()));
         }
+    }
+
+    /// Keeps a use that enforcement would deny. In a long list, only a new certificate gets another entry.
+    pub fn record_unenforced(&self, used: UnenforcedUse) {
+        let mut all = lock(&self.unenforced);
+        let has_room = all.len() < REPORTS_MAX / 2
+            || all.len() < REPORTS_MAX && all.iter().all(|known| known.key != used.key);
+        if has_room {
+            all.insert(used);
+        }
+    }
+
+    /// Those uses, since the node started.
+    pub fn unenforced(&self) -> Vec<UnenforcedUse> {
+        lock(&self.unenforced).iter().cloned().collect()
     }
 
     /// The id, the age in milliseconds and the report of each running process.

@@ -7,11 +7,13 @@
 //! [`plain_http`] says when a network may be trusted without TLS.
 
 mod credentials;
+mod departures;
 mod file;
 mod fingerprint;
 pub mod plain_http;
 
-pub use credentials::{Credentials, Registry};
+pub use credentials::{Credentials, Registry, UnenforcedUse};
+pub use departures::{DEPARTURES_PREFIX, Departures, MACHINE_PREFIX, machine_setting, split_machine_setting};
 pub use file::default_path;
 pub use fingerprint::Fingerprint;
 

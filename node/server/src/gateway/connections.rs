@@ -15,6 +15,7 @@ use evenkeel_quic::{
     CloseCode, ConnectError, Connection, ConnectionId, Endpoint, Handler, Lane, LossCause, NodeVerifier,
     SERVER_NAME,
 };
+use evenkeel_trust::{Departures, Fingerprint};
 use evenkeel_wire::Frame;
 use evenkeel_wire::message::{RegionError, TrafficClass};
 use std::cell::{Cell, RefCell};
@@ -89,6 +90,8 @@ pub struct Connections {
     core: Core,
     names: Arc<DnsCache>,
     verifiers: RefCell<BTreeMap<String, NodeVerifier>>,
+    /// The certificates that each region has ended.
+    departures: RefCell<BTreeMap<String, Departures>>,
     /// The authenticated region of each connection, in either direction.
     regions: RefCell<BTreeMap<ConnectionId, String>>,
     outbound: RefCell<BTreeMap<Destination, Outbound>>,
@@ -98,14 +101,29 @@ pub struct Connections {
 
 impl Connections {
     pub fn new(core: Core, endpoint: Endpoint, names: Arc<DnsCache>) -> Rc<Connections> {
-        let (verifiers, regions, outbound, waiting, next_request) = Default::default();
-        Rc::new(Connections { endpoint, core, names, verifiers, regions, outbound, waiting, next_request })
+        let (verifiers, departures, regions, outbound, waiting, next_request) = Default::default();
+        Rc::new(Connections {
+            endpoint,
+            core,
+            names,
+            verifiers,
+            departures,
+            regions,
+            outbound,
+            waiting,
+            next_request,
+        })
     }
 
-    /// Replaces the trusted regions, and closes the connections of all others.
-    pub fn trust_only(&self, verifiers: BTreeMap<String, NodeVerifier>) {
+    /// Replaces the trusted regions, and closes the connections of all others and of departed nodes.
+    pub fn trust_only(
+        &self,
+        verifiers: BTreeMap<String, NodeVerifier>,
+        departures: BTreeMap<String, Departures>,
+    ) {
         self.outbound.borrow_mut().retain(|(region, ..), _| verifiers.contains_key(region));
         self.verifiers.replace(verifiers);
+        self.departures.replace(departures);
         for connection in self.endpoint.list_connections().into_iter().filter(Connection::is_open) {
             self.authenticate(&connection);
         }
@@ -118,7 +136,15 @@ impl Connections {
         let (removed, paired): (Vec<_>, Vec<_>) = matching.partition(|(region, _)| *region == REMOVED);
         let mut matching = if paired.is_empty() { removed } else { paired }.into_iter();
         let before = regions.remove(&connection.id());
+        let has_departed = |region: &String| {
+            let (node, key) = (connection.node(), connection.fingerprint().map(Fingerprint));
+            self.departures.borrow().get(region).is_some_and(|departures| departures.contains(node, key))
+        };
         match (matching.next(), matching.next()) {
+            (Some((region, _)), None) if has_departed(region) => {
+                connection
+                    .close(CloseCode::Refused, "the certificate's region has removed its node or revoked it");
+            }
             (Some((region, _)), None) if before.is_none_or(|before| before == *region) => {
                 regions.insert(connection.id(), region.clone());
             }

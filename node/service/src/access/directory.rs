@@ -10,7 +10,7 @@ use evenkeel_model::catalogue::{
     users_prefix,
 };
 use evenkeel_model::{ItemView, KeySchema, NodeId, TableId};
-use evenkeel_policy::Policies;
+use evenkeel_policy::{Policies, generation_setting};
 use rustc_hash::FxHashMap;
 use std::cell::{Ref, RefCell};
 use std::collections::BTreeSet;
@@ -28,6 +28,7 @@ pub struct Snapshot {
     pub(crate) is_enforced: bool,
     pub(crate) audited: Selection,
     pub(crate) policies: Arc<Policies>,
+    /// By their [ids](crate::session::Session::user_id).
     pub(crate) users: FxHashMap<String, Permissions>,
     pub(crate) tables: FxHashMap<TableId, Arc<KnownTable>>,
     pub(crate) ledger: Option<TableId>,
@@ -73,17 +74,17 @@ impl Snapshot {
             }
             runtime.yield_if_due().await;
         }
-        for (_, row) in map.rows(&users_prefix()) {
-            let user =
-                ItemView::parse(row).ok().and_then(|row| UserRow::from_attributes(&row.to_attributes()).ok());
-            next.users.extend(user.map(|user| (user.name, user.rights)));
-            runtime.yield_if_due().await;
-        }
         for (_, row) in map.rows(&security_prefix()) {
             settings.extend(SecurityRow::from_item(row));
             runtime.yield_if_due().await;
         }
         let security = SecurityRows::from_iter(settings);
+        for (_, row) in map.rows(&users_prefix()) {
+            let user =
+                ItemView::parse(row).ok().and_then(|row| UserRow::from_attributes(&row.to_attributes()).ok());
+            next.users.extend(user.map(|user| (user_id(&security, user.name), user.rights)));
+            runtime.yield_if_due().await;
+        }
         next.removed_nodes = removed_nodes(map.nodes());
         next.audited = Selection::new(&security);
         next.pairings = security.pairings().clone();
@@ -94,6 +95,14 @@ impl Snapshot {
             (Arc::new(self.policies.updated(&security)), Arc::new(security))
         };
         next
+    }
+}
+
+/// What the certificates of a user must name.
+fn user_id(security: &SecurityRows, name: String) -> String {
+    match security.get(&generation_setting(&name)).filter(|row| !row.value.is_empty()) {
+        Some(generation) => format!("{name}/{}", String::from_utf8_lossy(&generation.value)),
+        None => name,
     }
 }
 

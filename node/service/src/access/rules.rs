@@ -5,6 +5,7 @@ use crate::session::{Principal, Session};
 use evenkeel_model::PartitionId;
 use evenkeel_model::catalogue::split_table_security_name;
 use evenkeel_policy::ISSUER_PREFIX;
+use evenkeel_trust::DEPARTURES_PREFIX;
 use evenkeel_wire::message::{ChangeSecurity, Range, SetUser};
 use evenkeel_wire::{Frame, Kind, Rule, decode};
 
@@ -55,6 +56,8 @@ pub(super) fn is_exception(principal: Principal, kind: Kind, frame: &Frame) -> b
         Kind::ChangeSecurity if principal.is_router => decode::<ChangeSecurity>(frame).is_ok_and(|change| {
             split_table_security_name(&change.name).is_some() || change.name.starts_with(ISSUER_PREFIX)
         }),
+        Kind::ChangeSecurity if principal.is_node => decode::<ChangeSecurity>(frame)
+            .is_ok_and(|change| change.name.starts_with(DEPARTURES_PREFIX) && change.value.is_some()),
         Kind::SetUser if principal.is_router => decode::<SetUser>(frame).is_ok_and(|user| {
             user.name == CANARY.0
                 && user.create.is_some()

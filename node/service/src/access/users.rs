@@ -3,6 +3,7 @@
 
 use super::decision::{Denial, Grant};
 use super::directory::{KnownTable, Snapshot};
+use crate::session::name_of_user;
 use evenkeel_model::catalogue::Permission::{self, Manage, Read, Write};
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::features::ledger::LedgerRow;
@@ -47,12 +48,16 @@ pub(super) struct User<'a> {
 }
 
 impl<'a> User<'a> {
-    pub(super) fn find(snapshot: &'a Snapshot, name: &'a str) -> Result<User<'a>, Denial> {
-        let permissions = snapshot.users.get(name).ok_or_else(|| Denial::Permission {
-            table: None,
-            message: format!(
-                "access denied: the certificate's user {name:?} does not exist; see `evenkeel user create`"
-            ),
+    /// The user with this [id](crate::session::Session::user_id).
+    pub(super) fn find(snapshot: &'a Snapshot, id: &'a str) -> Result<User<'a>, Denial> {
+        let name = name_of_user(id);
+        let permissions = snapshot.users.get(id).ok_or_else(|| {
+            let reason = if snapshot.users.keys().any(|other| name_of_user(other) == name) {
+                "was deleted; the present user of that name needs a new certificate from `evenkeel certs client`"
+            } else {
+                "does not exist; see `evenkeel user create`"
+            };
+            Denial::Permission { table: None, message: format!("access denied: the certificate's user {name:?} {reason}") }
         })?;
         Ok(User { snapshot, name, permissions })
     }

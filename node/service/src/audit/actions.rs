@@ -358,6 +358,12 @@ fn setting(name: &str) -> ([&'static str; 2], &'static str, &str) {
         (["EnableDataEvents", "DisableDataEvents"], "table", table)
     } else if let Some(key) = name.strip_prefix("revoked/") {
         (["RevokeCertificate", "DeleteRevocation"], "certificate", key)
+    } else if let Some(binding) = name.strip_prefix(evenkeel_trust::MACHINE_PREFIX) {
+        (
+            ["BindCertificate", "UnbindCertificate"],
+            "certificate",
+            binding.rsplit('/').next().unwrap_or(binding),
+        )
     } else if let Some((user, _)) =
         split_user_security_name(name).filter(|(_, part)| part.starts_with("policy/"))
     {

@@ -6,7 +6,9 @@ use crate::response::reply;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ClusterId;
-use evenkeel_wire::message::{AskPeerTrust, Done, REGION_REMOVED, RegionError, RegionRequest};
+use evenkeel_wire::message::{
+    AskPeerTrust, ChangeSecurity, Done, REGION_REMOVED, RegionError, RegionRequest,
+};
 use evenkeel_wire::{Frame, decode, frame};
 use std::rc::Rc;
 
@@ -53,6 +55,9 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
             frame::open_exact(call.request).map_err(|error| RegionError::Denied(error.to_string()))?;
         if let Ok(theirs) = decode::<AskPeerTrust>(&inner) {
             return Ok(reply(&inner.header, &self.compare_trust(peer, theirs)));
+        }
+        if let (Ok(report), None) = (decode::<ChangeSecurity>(&inner), &call.table) {
+            return self.store_departures(from, &inner.header, report).await;
         }
         // Without a table it is a ping, and reaches no handler.
         let Some(table) = call.table else { return Ok(reply(&inner.header, &Done {})) };

@@ -24,7 +24,7 @@ const CLAIM_BYTES_MAX: u32 = 256;
 
 /// The name under which a request is stored. The upper half of an application's token identifies its user.
 pub(super) fn owned_name(session: &Session, name: RequestName) -> RequestName {
-    let Some(user) = session.user() else { return name };
+    let Some(user) = session.user_id() else { return name };
     RequestName { token: tag(user) << 64 | u128::from(xxh3_64(&name.token.to_le_bytes())), ..name }
 }
 
@@ -34,7 +34,7 @@ fn tag(user: &str) -> u128 {
 
 fn is_own(session: &Session, row: &Item<'_>) -> bool {
     let owner = row.get(USER).map(|value| value.decode());
-    matches!(owner, Some(Decoded::S(user)) if session.user().map(str::as_bytes) == Some(user))
+    matches!(owner, Some(Decoded::S(user)) if session.user_id().map(str::as_bytes) == Some(user))
 }
 
 /// Whether a row is the caller's, and a transaction or a claim.
@@ -59,7 +59,7 @@ pub(super) fn is_user_in_ledger<D: Disk, R: Runtime>(
     session: &Session,
     partition: &Partition<D, R>,
 ) -> bool {
-    session.user().is_some()
+    session.user_id().is_some()
         && context.directory.get().is_some_and(|snapshot| snapshot.ledger == Some(partition.row().table))
 }
 
@@ -92,7 +92,8 @@ pub(super) async fn check_ledger_write<D: Disk, R: Runtime>(
     }
     match request.change {
         Change::Put(item) => {
-            let new = session.user().and_then(|user| stamp(user, item)).filter(|new| is_valid(session, new));
+            let new =
+                session.user_id().and_then(|user| stamp(user, item)).filter(|new| is_valid(session, new));
             Ok(Some(new.ok_or_else(denied)?))
         }
         Change::Update { program, .. } => {
@@ -117,7 +118,7 @@ pub(super) async fn check_prepared<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     transaction: u128,
 ) -> Result<(), Rejection> {
-    let Some(user) = session.user() else { return Ok(()) };
+    let Some(user) = session.user_id() else { return Ok(()) };
     match partition.transactions().token_of(transaction).await? {
         Some(token) if token >> 64 != tag(user) => Err(not_owner(context, session, Some(kind))),
         _ => Ok(()),

@@ -32,6 +32,7 @@ pub(super) fn list_credentials<D: Disk, R: Runtime>(
     let mut reports = context.node.reports.list(context.runtime.wall_ns() / 1_000_000);
     let mut own = context.node.trust.credentials();
     own.has_old_routers = old_routers.are_connected();
+    own.unenforced = context.node.reports.unenforced();
     reports.push((context.node.trust.id(), 0, own.encode()));
     Ok(reply(&frame.header, &CredentialReports { reports }))
 }

@@ -63,7 +63,11 @@ impl Client {
 
     /// Removes a pairing, if it exists. The gateways close their connections with that region.
     pub async fn unpair_region(&self, region: &str) -> Result<(), Error> {
-        self.change_region_setting(RegionSetting::Unpair(region)).await
+        let peer = self.pairings().await?.peers.remove(region);
+        self.change_region_setting(RegionSetting::Unpair(region)).await?;
+        // A compromised node may have reported false departures. The region repeats the true ones when it is paired again.
+        let Some(peer) = peer else { return Ok(()) };
+        self.change_security(&evenkeel_trust::Departures::setting(peer.cluster), None, None).await.map(drop)
     }
 
     async fn change_region_setting(&self, setting: RegionSetting<'_>) -> Result<(), Error> {

@@ -104,8 +104,19 @@ fn the_runbooks_keep_every_item() {
     );
     site.write_items();
     site.kill("db3");
+    site.run(
+        r#"cp -r evenkeel-cluster/db3 lost
+           sed 's/"client\./"router./' evenkeel-cluster/operator/client.toml > lost/client.toml
+           evenkeel scan voyages --cluster lost"#,
+    );
     site.follow("One machine is lost");
     site.check("voyages");
+    let denied = site.try_run("evenkeel scan voyages --cluster lost");
+    assert!(String::from_utf8_lossy(&denied.stderr).contains("is revoked"), "{denied:?}");
+    site.run(
+        "evenkeel certs renew --dir evenkeel-cluster | grep db4/router.pem
+         for file in node router http; do cmp lost/$file.pem evenkeel-cluster/db3/$file.pem; done",
+    );
 
     // With only two nodes left, db1 has every acknowledged write.
     site.kill("db4");

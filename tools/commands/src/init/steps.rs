@@ -43,6 +43,11 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
     prepare(&mut list, cluster, added, &at);
     let with_node: Vec<&str> =
         added.iter().filter(|machine| machine.node.is_some()).map(|machine| machine.host.as_str()).collect();
+    let sync = format!("evenkeel certs sync --dir {at}");
+    if !is_new && !with_node.is_empty() {
+        list.step("Tell the cluster which certificates end with a node");
+        list.line(&sync);
+    }
     if !with_node.is_empty() {
         start_nodes(&mut list, &with_node, &cluster.data.to_string());
     }
@@ -78,6 +83,8 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
             list.line(&format!("ssh -n root@{host} \"{formed} {ON_MACHINE}/node.toml\""));
         }
     }
+    list.step("Bind each machine's certificates to its node, and revoke those of machines that have left");
+    list.line(&sync);
     list.step("Check the cluster's status");
     list.line(&format!("evenkeel status --cluster {at}/{OPERATOR}"));
     if is_new {

@@ -1,8 +1,10 @@
 //! `evenkeel rollout --finish`: switches all nodes to the latest WAL format, which rules out a rollback.
 
 use super::refused;
+use crate::certs::machines::Machines;
 use crate::error::CommandError;
 use crate::output::announce;
+use crate::security::enforce_after_upgrade;
 use crate::versions;
 use evenkeel_client_core::{Adoption, Client, ClientConfig, Error};
 use std::collections::BTreeSet;
@@ -15,7 +17,15 @@ pub async fn run(cluster: &Path, is_sure: bool) -> Result<(), CommandError> {
         return Err(reason.into());
     }
     let client = Client::connect(ClientConfig::from_file(cluster)?.for_operator()).await?;
-    let done = finish(&client).await;
+    let done = async {
+        finish(&client).await?;
+        // Before enforcement, which may deny this client's certificate.
+        if let Some(mut machines) = Machines::of_cluster(cluster, None)? {
+            machines.sync(&client).await?;
+        }
+        enforce_after_upgrade(&client, cluster).await
+    }
+    .await;
     client.close().await;
     done
 }

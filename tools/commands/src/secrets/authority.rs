@@ -5,6 +5,7 @@
 
 use super::revocation::revoked;
 use super::{CA_REPLACEMENT, Delivery, file_error, with_client};
+use crate::certs::machines::Machines;
 use crate::error::{CommandError, failure};
 use crate::output::{eprint, print};
 use crate::region::status::trusts_old_ca;
@@ -22,6 +23,7 @@ const HTTPS_RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 struct Replacement<'a> {
     client: &'a Client,
     directory: &'a Path,
+    cluster: &'a Path,
     bundles: Bundles,
     delivery: &'a Delivery,
     fleet: Option<Fleet>,
@@ -49,7 +51,7 @@ pub(super) fn run(
     }
     with_client(cluster, async |client| {
         let fleet = delivery.prepare(client, true).await?;
-        let replacement = Replacement { client, directory, bundles, delivery, fleet };
+        let replacement = Replacement { client, directory, cluster, bundles, delivery, fleet };
         if finish { replacement.finish().await } else { replacement.begin().await }
     })
 }
@@ -112,15 +114,16 @@ impl Replacement<'_> {
 
     /// Reissues the old CA's certificates, except revoked ones, and prints their paths.
     async fn reissue(&self, with_https: bool) -> Result<(), CommandError> {
-        let revoked = revoked(self.client).await?;
+        let (revoked, machines) = (revoked(self.client).await?, Machines::read(self.directory, None)?);
         for (path, certificate) in self.bundles.signed_by_old()? {
-            let is_revoked = revoked.contains_key(&Fingerprint::of(&certificate.public_key));
+            let is_revoked = revoked.contains_key(&Fingerprint::of(&certificate.public_key))
+                || machines.has_departed(&certificate);
             if !is_revoked && (with_https || has_role(&certificate)) {
                 self.bundles.reissue(&path, &certificate)?;
                 print(&format!("{}\n", path.display()))?;
             }
         }
-        Ok(())
+        Machines::read(self.directory, Some(self.cluster))?.bind(self.client).await
     }
 
     async fn install(&self, changed: &str) -> Result<(), CommandError> {

@@ -1,6 +1,7 @@
 //! `evenkeel certs revoke` and `certs revoked`. A revocation is a security row; its value lists the certificate's names.
 
 use super::{Delivery, POLL_INTERVAL, Target, file_error, names, with_client};
+use crate::certs::machines::Machines;
 use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, eprint, print, print_json, span};
 use clap::Args;
@@ -59,6 +60,7 @@ pub(super) fn run(arguments: &RevokeArguments, directory: &Path) -> Result<(), C
                 overwrite(&marker, &key.to_string())?;
                 bundles.reissue(file, certificate)?;
             }
+            Machines::read(directory, Some(&cluster))?.bind(client).await?;
             let pair = [file.with_extension("key"), file.clone()];
             let owner = std::path::absolute(file).map_err(file_error(file))?.with_file_name("");
             let is_owner = |machine: &Machine| owner.ends_with(&machine.host);

@@ -3,6 +3,7 @@
 use crate::error::{CommandError, failure};
 use evenkeel_client_core::Client;
 use evenkeel_model::catalogue::{Grant, Permission, Permissions, Transfer, user_security_name};
+use evenkeel_policy::generation_setting;
 use serde_json::{Value, json};
 
 const ON_TABLES: [Permission; 3] = [Permission::Read, Permission::Write, Permission::Manage];
@@ -29,8 +30,10 @@ pub async fn effective(client: &Client, name: &str) -> Result<Value, CommandErro
     let rights = user.ok_or_else(|| failure!("user {name} does not exist"))?.rights;
     let (security, prefix) = (client.security_rows().await?, user_security_name(name, "policy/"));
     let policies: Vec<&str> = security.with_prefix(&prefix).map(|row| &row.name[prefix.len()..]).collect();
+    let generation = security.get(&generation_setting(name)).filter(|row| !row.value.is_empty());
     Ok(json!({
         "UserName": name,
+        "Generation": generation.map(|row| String::from_utf8_lossy(&row.value)),
         "Rights": rights.words(),
         "Effective": patterns(&rights, security.is_enforced()),
         "AllBucketsUntilEnforced": !security.is_enforced() && !rights.names_buckets(),

@@ -4,8 +4,8 @@
 //! is not dropped. Its partitions stop serving items, and one write then renames it to its remnant, which frees the name.
 //! The remnant is repaired like any table, and deleted when its last stream expires, or earlier to bound resources.
 
-use crate::catalogue::Tenure;
 use crate::catalogue::view::Subset;
+use crate::catalogue::{Tenure, put_setting};
 use crate::control::{Control, controller};
 use crate::error::{ControlError, StepError};
 use crate::limits::RETRY_PAUSE;
@@ -43,10 +43,6 @@ const PARTITIONS_PER_SHARD_MAX: usize = 256;
 
 /// A key, and its new row unless it is deleted.
 type RowChange = (Vec<u8>, Option<Vec<u8>>);
-
-fn put_setting(row: &SecurityRow) -> RowChange {
-    (security_key(&row.name), Some(encode_item(&row.to_attributes())))
-}
 
 fn put_table(row: &TableRow) -> RowChange {
     (table_key(&row.name), Some(encode_item(&row.to_attributes())))

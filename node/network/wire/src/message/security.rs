@@ -22,7 +22,7 @@ pub struct SecurityChanged {
 }
 
 /// With a user's name appended, the setting that holds the time of its last deletion, in decimal milliseconds. Sessions
-/// carry that value, so none outlives a deletion.
+/// carry that value, so none outlives a deletion, and the next user of that name gets it as its generation.
 pub const DELETED_USER_PREFIX: &str = "deleted-user/";
-/// The longest session, after which that setting is no longer needed.
+/// The longest session.
 pub const SESSION_MINUTES_MAX: u32 = 2160;
