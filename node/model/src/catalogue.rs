@@ -294,6 +294,7 @@ mod tests {
                 on_demand_max: rates(None),
                 warm: rates(Some(2)),
                 restored: Some(Restored { source: TableId(5), at_ms: 4 }),
+                import: Some(ImportStage::Complete),
             },
             is_split: true,
             features: features::tests::all(),

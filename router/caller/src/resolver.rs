@@ -73,15 +73,15 @@ impl<T: Transport> Caller<'_, T> {
             let LookupOutcome { table, route } = found?;
             match table.filter(|table| table.status != TableStatus::Deleting) {
                 // Indexes would miss what is written before all partitions of the table know of them.
-                Some(table) if table.status != TableStatus::Creating || table.features.is_none() => {
+                Some(table)
+                    if !table.awaits_items()
+                        && (table.status != TableStatus::Creating || table.features.is_none()) =>
+                {
                     return Ok((table, route.map(|route| PrefetchedRoute { route, is_taken: false.into() })));
                 }
                 // The server may lag behind a table that was just created.
                 _ if !is_consistent => is_consistent = true,
-                Some(_) => {
-                    let message = format!("table {} is still being created", query.table);
-                    return Err(Error::TableInUse { cause: Cause::TableInUse, message });
-                }
+                Some(table) => return Err(still_creating(&table)),
                 None => return Err(Error::TableNotFound { table: query.table.to_owned() }),
             }
         }
@@ -98,6 +98,9 @@ impl<T: Transport> Caller<'_, T> {
             options.now = None;
             return self.0.catalogue_route(None).await.map(Resolution::known);
         }
+        if to.table.status == TableStatus::Creating {
+            Box::pin(self.check_loaded(to, options, call)).await?;
+        }
         if let Some(route) = options.prefetched.and_then(|prefetched| prefetched.take(to)) {
             return Ok(Resolution::known(route));
         }
@@ -109,6 +112,25 @@ impl<T: Transport> Caller<'_, T> {
         options.now = None;
         // Rare paths are boxed to keep the futures of requests small.
         Box::pin(self.fetch_route(to, options.deadline, call)).await.map(Resolution::known)
+    }
+
+    /// Rejects a request to a table that still awaits its items. Its row may come from a description, which
+    /// [`Self::find_table`] has not checked.
+    async fn check_loaded(
+        self,
+        to: &Destination<'_>,
+        options: &mut Options<'_, T>,
+        call: &mut Call,
+    ) -> Result<(), Error> {
+        let cached = lock(self.0.cache()).table(&to.table.name);
+        if cached.is_some_and(|table| table.id == to.table.id && !table.awaits_items()) {
+            return Ok(());
+        }
+        options.now = None;
+        match self.look_up(LookupMode::Consistent, to.query(), options.deadline, call).await?.table {
+            Some(table) if table.awaits_items() => Err(still_creating(&table)),
+            _ => Ok(()),
+        }
     }
 
     /// The route for a request whose content depends on it.
@@ -303,4 +325,10 @@ impl<T: Transport> Caller<'_, T> {
             mode = LookupMode::Consistent;
         }
     }
+}
+
+fn still_creating(table: &TableRow) -> Error {
+    let reason = if table.is_importing() { ": its import is running, or has failed" } else { "" };
+    let message = format!("table {} is still being created{reason}", table.name);
+    Error::TableInUse { cause: Cause::TableInUse, message }
 }

@@ -5,6 +5,7 @@ pub(crate) mod availability;
 pub(crate) mod control;
 pub(crate) mod data_loss;
 pub(crate) mod heat;
+mod imports;
 pub(crate) mod listing;
 pub(crate) mod local_index_counts;
 pub(crate) mod metadata;

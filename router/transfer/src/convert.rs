@@ -142,6 +142,8 @@ pub struct Change {
     pub key: Vec<u8>,
     /// The attributes of the item, key attributes included; `None` if it is deleted.
     pub item: Option<Attributes>,
+    /// It comes from an incremental export, so it is meant to replace an earlier item.
+    pub is_incremental: bool,
 }
 
 impl Change {
@@ -191,8 +193,8 @@ pub fn change(text: &str, format: Format, schema: &KeySchema) -> Result<Change, 
         typed_attributes(members)
     };
     match exported_change(&members) {
-        Some(Exported { new_image: Some(image), .. }) => put(typed(image)?, schema),
-        Some(Exported { keys, .. }) => Ok(Change { key: checked_key(&typed(keys)?, schema)?, item: None }),
+        Some(Exported { new_image: Some(image), .. }) => replace(typed(image)?, schema),
+        Some(Exported { keys, .. }) => delete(&typed(keys)?, schema),
         None => put(typed_attributes(exported_item(&members).unwrap_or(members))?, schema),
     }
 }
@@ -231,7 +233,15 @@ fn put(attributes: Attributes, schema: &KeySchema) -> Result<Change, LineError> 
     if bytes > limits::ITEM_BYTES_MAX {
         return Err(LineError::ItemSize { bytes });
     }
-    Ok(Change { key, item: Some(attributes) })
+    Ok(Change { key, item: Some(attributes), is_incremental: false })
+}
+
+fn replace(new_image: Attributes, schema: &KeySchema) -> Result<Change, LineError> {
+    Ok(Change { is_incremental: true, ..put(new_image, schema)? })
+}
+
+fn delete(keys: &Attributes, schema: &KeySchema) -> Result<Change, LineError> {
+    Ok(Change { key: checked_key(keys, schema)?, item: None, is_incremental: true })
 }
 
 /// Names and unread values of a JSON object in their order.

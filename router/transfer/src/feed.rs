@@ -1,17 +1,20 @@
 //! Reads sources one after the other.
 
+mod conflicts;
 mod look_ahead;
 
 pub use look_ahead::LookAhead;
 
 use crate::convert::Change;
-use crate::convert::cells::Column;
+use crate::convert::cells::{self, CellType, Column};
 use crate::convert::decimal_mark::DecimalMark;
 use crate::input::{self, Pipe, Source, Text, manifest};
 use crate::records::{Notation, Records};
+use conflicts::Conflicts;
 use encoding_rs::Encoding;
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::{KeyAttribute, KeySchema};
+use evenkeel_model::{Attribute, Attributes, KeyAttribute, KeySchema, KeyType};
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::ops::ControlFlow;
 
@@ -26,6 +29,11 @@ const UNLISTED: &str = "this item is listed under no table, unlike the others in
 pub trait Sink {
     /// Receives a record's change or error. Breaks to stop reading.
     fn record(&mut self, origin: Origin, change: Result<Change, String>) -> ControlFlow<()>;
+
+    /// Receives an error that is about no single record: data is missing or contradictory, so the import must fail.
+    fn fault(&mut self, origin: Origin, reason: String) -> ControlFlow<()> {
+        self.record(origin, Err(reason))
+    }
 
     /// Takes a warning about the source of this name.
     fn warning(&mut self, name: &str, text: &str);
@@ -43,11 +51,14 @@ pub struct Feed {
     pub decimal_mark: Option<DecimalMark>,
     /// Accept items that nodes can store but the API rejects, as an export may contain them.
     pub allows_invalid_items: bool,
-    /// The sources are `batch-write-item` files, and other feeds read their requests for other tables.
-    pub shares_batches: bool,
+    /// Records with the same key may differ. Otherwise [`Feed::read`] reports them at the end.
+    pub last_wins: bool,
+    /// The indexes of the `batch-write-item` files whose requests for other tables are read by other feeds.
+    pub shared_batches: BTreeSet<usize>,
     pub table: String,
     pub schema: KeySchema,
     pub index_keys: Vec<KeyAttribute>,
+    pub ttl_attribute: Option<String>,
 }
 
 /// Where a record of one of the sources begins.
@@ -80,10 +91,12 @@ impl Feed {
             columns: Vec::new(),
             decimal_mark: None,
             allows_invalid_items: false,
-            shares_batches: false,
+            last_wins: false,
+            shared_batches: BTreeSet::new(),
             table: table.name.clone(),
             schema: table.schema.clone(),
             index_keys: local.chain(global).cloned().collect(),
+            ttl_attribute: table.features.expiry.as_ref().map(|expiry| expiry.attribute.clone()),
         }
     }
 
@@ -92,6 +105,35 @@ impl Feed {
     /// # Errors
     /// A source cannot be read further, or contradicts its manifest. Later ones are not read.
     pub fn read(
+        &self,
+        count: impl Fn(u64) + Clone + Send + 'static,
+        sink: &mut impl Sink,
+    ) -> Result<ControlFlow<()>, ReadFault> {
+        if self.last_wins {
+            return self.read_sources(count, sink);
+        }
+        let failed = |source| {
+            let name = format!("cannot check for repeated keys in {}", std::env::temp_dir().display());
+            ReadFault { name, line: None, source }
+        };
+        let mut tracking = TrackingSink { sink, conflicts: Ok(Conflicts::new()) };
+        let flow = self.read_sources(count, &mut tracking)?;
+        let conflicts = tracking.conflicts.map_err(failed)?;
+        if flow.is_break() {
+            return Ok(flow);
+        }
+        let report = |earlier: Origin, later| {
+            let place = format!("{}:{}", self.sources[earlier.source].name(), earlier.line);
+            let reason = format!(
+                "this item has the same key as {place} but different content, and replaces it; remove one of them, or \
+                 pass --last-wins"
+            );
+            sink.fault(later, reason)
+        };
+        conflicts.report(report).map_err(failed)
+    }
+
+    fn read_sources(
         &self,
         count: impl Fn(u64) + Clone + Send + 'static,
         sink: &mut impl Sink,
@@ -114,7 +156,7 @@ impl Feed {
                 return Ok(ControlFlow::Break(()));
             }
         }
-        Ok(ControlFlow::Continue(()))
+        Ok(ahead.report_missing_pages(sink))
     }
 
     /// Reads a text as the source with this index in `ahead`. `item_count` is what its manifest states.
@@ -144,7 +186,10 @@ impl Feed {
             records.next_record(&self.schema).map_err(|error| failed(Some(records.line()), error))?
         {
             found += 1;
-            if self.shares_batches {
+            if let Some(Source::Partition(_, values)) = self.sources.get(index) {
+                record.change = record.change.and_then(|change| self.with_partition(change, values));
+            }
+            if self.shared_batches.contains(&index) {
                 match records.table() {
                     Some(table) if !table.is_empty() && table != self.table => continue,
                     Some(_) => {}
@@ -172,6 +217,12 @@ impl Feed {
             }
         }
         records.warnings().iter().for_each(|warning| sink.warning(&name, warning));
+        if let Some(skipped) = records.skipped()
+            && sink.fault(Origin { source: index, line: 1 }, skipped.to_owned()).is_break()
+        {
+            return Ok(ControlFlow::Break(()));
+        }
+        ahead.pages.extend(records.has_next_page().map(|has_next| (index, has_next)));
         // Exports often have empty data files. The caller warns if the whole input is empty.
         if found == 0 && item_count.is_none() && ahead.names.len() > 1 {
             sink.warning(&name, "it holds no items");
@@ -181,13 +232,60 @@ impl Feed {
             .map_err(|error| failed(None, error))
     }
 
+    /// The attributes besides its keys whose types the table defines. TTL ignores anything but a number.
+    fn declared(&self) -> Vec<KeyAttribute> {
+        let ttl = self.ttl_attribute.clone().map(|name| KeyAttribute { name, key_type: KeyType::N });
+        self.index_keys.iter().cloned().chain(ttl).collect()
+    }
+
+    /// Adds the attributes that a file's folders name, unless the item has them.
+    fn with_partition(&self, mut change: Change, values: &[(String, String)]) -> Result<Change, String> {
+        let Some(item) = change.item.take() else { return Ok(change) };
+        let (mut attributes, declared) = (item.into_vec(), self.declared());
+        for (name, text) in values {
+            if attributes.iter().all(|attribute| attribute.name != *name) {
+                let key = declared.iter().find(|key| key.name == *name);
+                let value = cells::value(text, key.map_or(CellType::S, |key| key.key_type.into()));
+                let value = value.map_err(|reason| format!("folder {name}={text}: {reason}"))?;
+                attributes.push(Attribute { name: name.clone(), value });
+            }
+        }
+        Ok(Change { item: Some(Attributes::new(attributes)), ..change })
+    }
+
     fn records(&self, text: Text) -> io::Result<Records> {
         let mut records =
-            Records::new(text, self.notation.clone(), &self.schema, &self.index_keys, &self.columns)?;
+            Records::new(text, self.notation.clone(), &self.schema, &self.declared(), &self.columns)?;
         if let Records::Csv { decimal_mark, .. } = &mut records {
             *decimal_mark = self.decimal_mark;
         }
         Ok(records)
+    }
+}
+
+/// Passes everything on, and remembers the keys.
+struct TrackingSink<'a, S> {
+    sink: &'a mut S,
+    conflicts: io::Result<Conflicts>,
+}
+
+impl<S: Sink> Sink for TrackingSink<'_, S> {
+    fn record(&mut self, origin: Origin, change: Result<Change, String>) -> ControlFlow<()> {
+        if let (Ok(conflicts), Ok(change)) = (&mut self.conflicts, &change)
+            && let Err(error) = conflicts.add(origin, change)
+        {
+            self.conflicts = Err(error);
+            return ControlFlow::Break(());
+        }
+        self.sink.record(origin, change)
+    }
+
+    fn fault(&mut self, origin: Origin, reason: String) -> ControlFlow<()> {
+        self.sink.fault(origin, reason)
+    }
+
+    fn warning(&mut self, name: &str, text: &str) {
+        self.sink.warning(name, text);
     }
 }
 

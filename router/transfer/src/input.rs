@@ -4,6 +4,7 @@ mod compression;
 mod encoding;
 mod folder;
 pub mod manifest;
+pub mod names;
 mod pipe;
 pub mod selection;
 mod text;
@@ -26,9 +27,35 @@ pub enum Source {
     File(PathBuf),
     /// A data file of an export, and its number of records if a manifest states that.
     Exported(PathBuf, Option<u64>),
+    /// A file below folders such as `day=1`, with the attributes that they name.
+    Partition(PathBuf, Vec<(String, String)>),
+    /// A file in a folder that must be neither loaded nor skipped. Opening it fails with this reason.
+    Rejected(PathBuf, String),
 }
 
 impl Source {
+    /// Resolves all arguments like [`Source::named`]. A backup is skipped if its original is named too, as by `data/*`.
+    ///
+    /// # Errors
+    /// What is wrong with a file or folder.
+    pub fn all_named(arguments: &[String], warn: &mut dyn FnMut(String)) -> Result<Vec<Source>, FolderError> {
+        let mut sources = Vec::new();
+        for argument in arguments {
+            if is_backup_among(Path::new(argument), arguments) {
+                warn(format!("skipped {argument}: it is a backup"));
+            } else {
+                sources.extend(Source::named(argument, warn)?);
+            }
+        }
+        Ok(sources)
+    }
+
+    /// A data file that was found at the `relative` path below a folder.
+    pub fn found(path: PathBuf, relative: &str) -> Source {
+        let values = names::partition_values(relative);
+        if values.is_empty() { Source::File(path) } else { Source::Partition(path, values) }
+    }
+
     /// Resolves a command-line argument, expanding a folder to its files. Verifies an export's checksums before
     /// anything is written. `warn` is told what is skipped.
     ///
@@ -48,27 +75,29 @@ impl Source {
     }
 
     pub fn name(&self) -> String {
+        self.path().map_or_else(|| "-".to_owned(), |path| path.display().to_string())
+    }
+
+    fn path(&self) -> Option<&Path> {
         match self {
-            Source::StandardInput => "-".to_owned(),
-            Source::File(path) | Source::Exported(path, _) => path.display().to_string(),
+            Source::StandardInput => None,
+            Source::File(path)
+            | Source::Exported(path, _)
+            | Source::Partition(path, _)
+            | Source::Rejected(path, _) => Some(path),
         }
     }
 
     /// Whether `path` refers to the same file, under any name.
     pub fn is_at(&self, path: &Path) -> bool {
         let id = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
-        match self {
-            Source::StandardInput => false,
-            Source::File(file) | Source::Exported(file, _) => {
-                id(path).is_some_and(|found| id(file) == Some(found))
-            }
-        }
+        id(path).is_some_and(|found| self.path().and_then(id) == Some(found))
     }
 
     pub fn bytes(&self) -> Option<u64> {
         match self {
-            Source::StandardInput => None,
-            Source::File(path) | Source::Exported(path, _) => file_bytes(path),
+            Source::Rejected(..) => Some(0),
+            _ => self.path().and_then(file_bytes),
         }
     }
 
@@ -83,7 +112,17 @@ impl Source {
     pub(crate) fn open(&self) -> io::Result<Box<dyn Read + Send>> {
         Ok(match self {
             Source::StandardInput => Box::new(io::stdin()),
-            Source::File(path) | Source::Exported(path, _) => Box::new(File::open(path)?),
+            Source::File(path) | Source::Exported(path, _) | Source::Partition(path, _) => {
+                Box::new(File::open(path)?)
+            }
+            Source::Rejected(path, reason) => {
+                // Its type, such as a workbook, says more than its name.
+                let opened = File::open(path).and_then(|file| open(file, None, |_| ()));
+                let of_type = opened.err().filter(|error| error.kind() == io::ErrorKind::InvalidData);
+                return Err(
+                    of_type.unwrap_or_else(|| io::Error::new(io::ErrorKind::InvalidData, reason.clone()))
+                );
+            }
         })
     }
 }
@@ -99,6 +138,16 @@ pub fn open(
 ) -> io::Result<Text> {
     let bytes = compression::decompress(CountingReader { inner: raw, count })?;
     Ok(Text::new(encoding::to_utf8(bytes, encoding)?))
+}
+
+fn is_backup_among(file: &Path, arguments: &[String]) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    let is_original = |other: &Path| {
+        let other_name = other.file_name().map(|name| name.to_string_lossy());
+        other.parent() == file.parent()
+            && other_name.is_some_and(|other| !names::is_backup(&other) && name.contains(names::stem(&other)))
+    };
+    names::is_backup(&name) && arguments.iter().map(Path::new).any(is_original)
 }
 
 fn file_bytes(path: &Path) -> Option<u64> {

@@ -10,7 +10,7 @@ use crate::convert::cells::{self, CellType, Column};
 use crate::convert::decimal_mark::DecimalMark;
 use crate::convert::{self, Format, LineError};
 use crate::input::Text;
-use csv::{Header, Rows};
+use csv::{AmbiguousHeader, Header, Rows, Suffixes};
 use evenkeel_model::{KeyAttribute, KeySchema};
 use ion::{BinaryStream, TextStream, begins_ion};
 use json::Values;
@@ -57,6 +57,8 @@ enum NotationError {
     Archive,
     #[error("this is the table or text output of `aws`; run it again with --output json")]
     PrintedByAws,
+    #[error(transparent)]
+    Ambiguous(#[from] AmbiguousHeader),
     #[error("column {0:?} appears twice in the header")]
     DuplicateColumn(String),
     #[error("--column {0}: the header has no such column")]
@@ -80,6 +82,8 @@ pub enum Records {
         columns: Vec<Column>,
         /// A skipped row label was more than a row number.
         has_lost_labels: bool,
+        /// A skipped line above the header looks like a row.
+        follows_row: bool,
         warnings: Vec<String>,
         /// Why the header cannot be used, until a row has been rejected for it.
         header_error: Option<String>,
@@ -96,7 +100,7 @@ fn keys(schema: &KeySchema) -> impl Iterator<Item = &KeyAttribute> {
 
 impl Records {
     /// Reads records in the given or detected format. `typed` gives the types of CSV columns other than table keys and
-    /// `index_keys`.
+    /// those in `declared`, whose types the table defines.
     ///
     /// # Errors
     /// An I/O error; a header that is missing or cannot be used.
@@ -104,7 +108,7 @@ impl Records {
         mut text: Text,
         notation: Option<Notation>,
         schema: &KeySchema,
-        index_keys: &[KeyAttribute],
+        declared: &[KeyAttribute],
         typed: &[Column],
     ) -> io::Result<Records> {
         let names: Vec<&str> = keys(schema).map(|key| key.name.as_str()).collect();
@@ -117,12 +121,14 @@ impl Records {
         };
         match header {
             Some(header) => {
-                let declared: Vec<&KeyAttribute> = keys(schema).chain(index_keys).collect();
-                let (spelled, mut warnings) = with_given_spelling(&header, &names, &declared, typed);
-                if header.follows_row {
-                    warnings.push("the line above the header was skipped as a title".to_owned());
+                let declared: Vec<&KeyAttribute> = keys(schema).chain(declared).collect();
+                let (spelled, warnings) = with_given_spelling(&header, &names, &declared, typed);
+                let suffixes = Suffixes::new(&spelled, &declared, typed);
+                // For ImportTable, DynamoDB defines that the header has only names.
+                if !matches!(notation, Some(Notation::CsvAs(_))) {
+                    suffixes.check(header.delimiter()).or_else(|error| invalid(error.into()))?;
                 }
-                let columns = columns(&spelled, &declared, typed).or_else(invalid)?;
+                let columns = columns(&spelled, &suffixes, typed).or_else(invalid)?;
                 let header_error = (!header.names.is_empty() && !header.has_keys(&names))
                     .then(|| format!("the header {:?} lacks the key {}", header.names, names.join(" or ")));
                 let rows = Box::new(Rows::new(text, &header));
@@ -130,6 +136,7 @@ impl Records {
                     rows,
                     columns,
                     has_lost_labels: false,
+                    follows_row: header.follows_row,
                     warnings,
                     header_error,
                     decimal_mark: None,
@@ -191,23 +198,32 @@ impl Records {
         }
     }
 
-    /// What the user should know about the source, once all of it has been read.
-    pub fn warnings(&self) -> Vec<&str> {
-        let of_header = if let Records::Csv { warnings, .. } = self { warnings.as_slice() } else { &[] };
-        let of_records = match self {
-            Records::Json { values, .. } if values.has_next_page => Some(
-                "this scan or query output is incomplete: its last page has a LastEvaluatedKey or NextToken; import the \
-                 following pages too, or scan again without --max-items, --limit and --no-paginate",
-            ),
+    /// What the user should know about the source.
+    pub fn warnings(&self) -> &[String] {
+        if let Records::Csv { warnings, .. } = self { warnings } else { &[] }
+    }
+
+    /// What was skipped although it may be data, once all of the source has been read.
+    pub fn skipped(&self) -> Option<&'static str> {
+        match self {
             Records::Csv { has_lost_labels: true, .. } => {
-                Some("leading columns without a name were skipped as row labels; name them to import them")
+                Some("leading columns without a name were skipped; name them in the header, or remove them")
             }
+            Records::Csv { follows_row: true, .. } => Some(
+                "the line above the header was skipped, but looks like a row; move it below the header, or remove it",
+            ),
             Records::Json { values, .. } if values.has_lost_members => Some(
-                "an object without the key was read as a list of its Items, and its other members were skipped",
+                "an object without the key was read as a list of items, and its other members were skipped; add the \
+                 key, or remove those members",
             ),
             _ => None,
-        };
-        of_header.iter().map(String::as_str).chain(of_records).collect()
+        }
+    }
+
+    /// For scan or query output that has been read, whether its last page has a pagination token.
+    pub fn has_next_page(&self) -> Option<bool> {
+        let Records::Json { values, .. } = self else { return None };
+        values.has_pages.then_some(values.has_next_page)
     }
 
     pub fn next_record(&mut self, schema: &KeySchema) -> io::Result<Option<Record>> {
@@ -392,23 +408,17 @@ fn with_given_spelling(
 
 fn columns(
     header: &[String],
-    keys: &[&KeyAttribute],
+    suffixes: &Suffixes<'_>,
     typed: &[Column],
 ) -> Result<Vec<Column>, NotationError> {
-    let key_type = |name: &str| keys.iter().find(|key| key.name == name).map(|key| key.key_type.into());
-    // Only a key with a type shows that the header has types. Otherwise `Force (N)` is just a name.
-    let mut suffixed = header.iter().filter_map(|name| CellType::split_header(name));
-    let has_types =
-        suffixed.any(|(name, _)| key_type(name).is_some() && !header.iter().any(|other| other == name));
     let (mut columns, mut names) = (Vec::with_capacity(header.len()), HashSet::new());
     for name in header {
-        let split = CellType::split_header(name).filter(|_| has_types && key_type(name).is_none());
-        let (name, stated) = split.map_or((name.as_str(), None), |(name, stated)| (name, Some(stated)));
+        let (name, stated) = suffixes.split(name);
         if !name.is_empty() && !names.insert(name) {
             return Err(NotationError::DuplicateColumn(name.to_owned()));
         }
         let asked = typed.iter().find(|column| column.name == name).map(|column| column.cell_type);
-        let cell_type = asked.or(stated).or(key_type(name)).unwrap_or(CellType::S);
+        let cell_type = asked.or(stated).or(suffixes.declared_type(name)).unwrap_or(CellType::S);
         columns.push(Column { name: name.to_owned(), cell_type });
     }
     match typed.iter().find(|column| !names.contains(column.name.as_str())) {

@@ -153,7 +153,7 @@ async fn bad_lines_are_named_one_by_one_and_the_others_are_written() {
 }
 
 #[tokio::test]
-async fn the_last_line_with_a_key_wins() {
+async fn the_last_line_with_a_key_wins_only_on_request() {
     let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     let mut input = String::new();
@@ -162,7 +162,11 @@ async fn the_last_line_with_a_key_wins() {
             input += &format!("{{\"pk\":\"p\",\"sk\":\"{n}\",\"version\":{version}}}\n");
         }
     }
-    let output = import(&dev, "versions", &[&CREATE[..], &["-"]].concat(), input.as_bytes());
+    let two = b"pk,sk,version\np,0,a\np,0,b\n";
+    let output = import(&dev, "versions", &[&CREATE[..], &["-"]].concat(), two);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(output.stderr.starts_with(b"-:3: this item has the same key as -:2"), "{output:?}");
+    let output = import(&dev, "versions", &["--last-wins", "-"], input.as_bytes());
     assert_imported(&output, 2_000);
     let items = scan(http, "versions").await;
     assert_eq!(items.len(), 40);

@@ -11,7 +11,8 @@ const B: &str = r#"{"Item":{"p":{"S":"b"}}}"#;
 const PAGE: &str = r#"{"Items":[{"p":{"S":"a"}}],"Count":1}"#;
 const MANIFEST: &str = r#"{"itemCount":1,"dataFileS3Key":"AWSDynamoDB/1/data/x.json"}"#;
 
-/// The files; the keys that the command and the API load; and a part of the command's warning or of both errors.
+/// The files; the keys that the command and the API load, of which the API loads none if it fails; and a part of the
+/// command's warning or of the errors.
 type Case<'a> = (&'a [(&'a str, &'a str)], [&'a str; 2], Result<&'a str, &'a str>);
 
 /// In contents, `OWN` is the table's name, `PUT(x)` a request, and `LARGE` more whitespace than the longest record.
@@ -26,17 +27,20 @@ const CASES: &[Case<'_>] = &[
         ("_temporary/0/part-1.csv", "p\nc")], ["ab"; 2], Ok("day=...")),
     (&[("t/schema.json", r#"{"Table":{}}"#), ("t/data/0001.json", PAGE)], ["a"; 2], Ok("schema.json")),
     (&[("t/schema.json", "{}"), ("t/data/1.json", A), ("u/schema.json", "{}"), ("u/data/1.json", B)], [""; 2], Err("several")),
-    (&[("a.csv", "p\na"), ("_old.csv", "p\nb")], ["a", "ab"], Ok("_old.csv")),
-    (&[("a.csv", "p\na"), ("more/b.csv", "p\nb")], ["a", "ab"], Ok("more/b.csv")),
+    (&[("a.csv", "p\na"), ("_old.csv", "p\nb")], ["a", "ab"], Err("_old.csv")),
+    (&[("a.csv", "p\na"), ("more/b.csv", "p\nb")], ["a", "ab"], Err("more/b.csv")),
+    (&[("a.csv", "p\na"), ("a.csv.bak", "p\nb")], ["a"; 2], Ok("a.csv.bak")),
+    (&[("a.csv", "p,v\na,1\na,2")], ["a"; 2], Err("--last-wins")),
+    (&[("a.csv", "p,price (N)\na,1")], ["", "a"], Err("`p (S),price (N)`")),
     (&[("a.csv", "id,v\n")], [""; 2], Err("the key p")),
     (&[("a.csv", "id,v\n1,x\n2,p\n3,y\n")], [""; 2], Err("key")),
     (&[("a.csv", "P,v\na,p\np,2\n")], ["ap"; 2], Ok("letter case")),
     (&[("a.csv", "Sorted by,p\np,v\na,1\n")], ["a"; 2], Ok("")),
-    (&[("a.json", A), ("b.json", r#"{"P":"b","Items":[]}"#)], ["a"; 2], Err("b.json:1")),
-    (&[("a.json", r#"{"OWN":[PUT(a)],"other":[PUT(b)]}"#)], ["a"; 2], Err("another table")),
-    (&[("a.json", r#"{"other":[PUT(b) LARGE],"OWN":[PUT(a)]}"#)], ["a"; 2], Err("another table")),
-    (&[("a.json", r#"{"OWN":[PUT(a)]}"#), ("b.json", r#"{"other":[PUT(b)]}"#)], ["a"; 2], Err("another table")),
-    (&[("a.json", r#"{"other":[PUT(b)]}"#), ("b.json", r#"{"OWN":[PUT(a)]}"#)], ["a"; 2], Err("another table")),
+    (&[("a.json", A), ("b.json", r#"{"P":"b","Items":[]}"#)], ["a", ""], Err("b.json:1")),
+    (&[("a.json", r#"{"OWN":[PUT(a)],"other":[PUT(b)]}"#)], ["a", ""], Err("another table")),
+    (&[("a.json", r#"{"other":[PUT(b) LARGE],"OWN":[PUT(a)]}"#)], ["a", ""], Err("another table")),
+    (&[("a.json", r#"{"OWN":[PUT(a)]}"#), ("b.json", r#"{"other":[PUT(b)]}"#)], ["a", ""], Err("another table")),
+    (&[("a.json", r#"{"other":[PUT(b)]}"#), ("b.json", r#"{"OWN":[PUT(a)]}"#)], ["a", ""], Err("another table")),
     (&[("a.json", r#"{"other":[PUT(a)]}"#), ("b.json", r#"{"other":[PUT(b)]}"#)], ["ab"; 2], Ok("")),
     (&[("a.csv", "p,v\n")], [""; 2], Ok("no items")),
     (&[("a.json", r#"{"other":[PUT(a), LARGE PUT(b)]}"#)], ["ab"; 2], Ok("")),
@@ -76,8 +80,10 @@ async fn the_command_and_the_api_choose_and_check_files_alike() {
         let format = if files[0].0.ends_with(".csv") { "CSV" } else { "DYNAMODB_JSON" };
         let done =
             import_table(http, create_table(&by_api, &[("p", "S")]), format, &format!("{by_api}/")).await;
-        assert_eq!(done["ImportStatus"] == "COMPLETED", outcome.is_ok(), "{files:?}: {done}");
-        assert!(outcome.is_ok() || done["FailureMessage"].to_string().contains(part), "{files:?}: {done}");
-        assert_eq!([keys(http, &by_command).await, keys(http, &by_api).await], *expected, "{files:?}");
+        let is_complete = outcome.is_ok() || !expected[1].is_empty();
+        assert_eq!(done["ImportStatus"] == "COMPLETED", is_complete, "{files:?}: {done}");
+        assert!(is_complete || done["FailureMessage"].to_string().contains(part), "{files:?}: {done}");
+        let loaded = if is_complete { keys(http, &by_api).await } else { String::new() };
+        assert_eq!([keys(http, &by_command).await, loaded], *expected, "{files:?}");
     }
 }

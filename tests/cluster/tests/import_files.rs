@@ -3,7 +3,7 @@
 use evenkeel_cluster_tests::archive::poll_until;
 use evenkeel_cluster_tests::http::create_table;
 use evenkeel_cluster_tests::import::{CREATE, assert_imported, import};
-use evenkeel_cluster_tests::{Dev, Http, data_directory};
+use evenkeel_cluster_tests::{Dev, Http, data_directory, native};
 use flate2::Compression;
 use serde_json::{Value, json};
 use std::io::Write;
@@ -240,7 +240,7 @@ fn assert_failed(description: &Value, reason: &str) {
 }
 
 #[tokio::test]
-async fn rejected_rows_fail_the_import_and_all_good_rows_are_loaded() {
+async fn rejected_rows_fail_an_import_whose_table_then_stays_closed_until_it_is_deleted() {
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let http = &mut dev.http().await;
@@ -256,20 +256,35 @@ async fn rejected_rows_fail_the_import_and_all_good_rows_are_loaded() {
         "KeySchema": [{ "AttributeName": "g", "KeyType": "HASH" }],
         "Projection": { "ProjectionType": "ALL" },
     }]);
-    let done = import_table(http, table, "CSV", "rows").await;
+    let done = import_table(http, table.clone(), "CSV", "rows").await;
     assert_failed(&done, "rows.csv:3: this is not UTF-8");
     assert_eq!(
         ["ProcessedItemCount", "ImportedItemCount", "ErrorCount"].map(|name| &done[name]),
         [10_003, 2, 10_001]
     );
-    assert_eq!(scan(http, "rows").await[1]["g"], json!({ "N": "8" }));
+    let name = json!({ "TableName": "rows" });
+    assert_eq!(http.call("DescribeTable", name.clone()).await["Table"]["TableStatus"], "CREATING");
+    let put = json!({ "TableName": "rows", "Item": { "sk": { "S": "a" } } });
+    assert_eq!(http.refused("PutItem", put).await.0, "ResourceNotFoundException");
+    assert_eq!(http.refused("Scan", name.clone()).await.0, "ResourceNotFoundException");
+    let client = native::connect(&dev.client_file()).await;
+    let row = client.describe_table("rows").await.unwrap();
+    // The second request finds the route in the cache.
+    for _ in 0..2 {
+        let errors = [client.table("rows").await.err(), client.delete_encoded(&row, b"a", false).await.err()];
+        assert!(errors.iter().all(|error| format!("{error:?}").contains("its import")), "{errors:?}");
+    }
+    http.call("DeleteTable", name).await;
+    write(&bucket, "good.csv", b"sk,g\nz,9\n");
+    assert_eq!(import_table(http, table, "CSV", "good").await["ImportStatus"], "COMPLETED");
     let output = import(&dev, "rows", &["-"], &rows);
+    assert_eq!(scan(http, "rows").await[1]["g"], json!({ "N": "8" }));
     assert_eq!(output.status.code(), Some(1));
     assert!(
         String::from_utf8_lossy(&output.stderr).contains("10001 bad lines were not imported, 2 items were")
     );
     let output = import(&dev, "rows", &["-"], br#"{"Items":[{"sk":{"S":"d"}}],"NextToken":"x"}"#);
-    assert!(output.status.success() && output.stderr.starts_with(b"warning: "), "{output:?}");
+    assert!(output.status.code() == Some(1) && output.stderr.starts_with(b"-:1: this scan"), "{output:?}");
 }
 
 #[tokio::test]

@@ -41,13 +41,16 @@ fn key(id: &str) -> Value {
 #[tokio::test]
 async fn a_seed_is_complete_when_dev_is_ready_and_a_restart_keeps_changes() {
     let seed = data_directory();
-    write(seed.path(), "tables.json", json!([orders(), create_table("users", &[("id", "S")])]));
+    let mut users = create_table("users", &[("id", "S")]);
+    users["TimeToLiveSpecification"] = json!({ "AttributeName": "until", "Enabled": true });
+    write(seed.path(), "tables.json", json!([orders(), users]));
+    write(seed.path(), "users.csv", "id,until\nann,4000000000\n");
     let rows: String = (0..ITEMS).map(|number| format!("o{number},{number}\r\n")).collect();
     write(seed.path(), "orders.csv", format!("\u{feff}id,total\r\n{rows}"));
     let put = |id| json!([{ "PutRequest": { "Item": key(id) } }]);
     write(seed.path(), "both.json", json!({ "orders": put("batch"), "users": put("ann") }));
     let data = data_directory();
-    let flags = ["--nodes", "1", "--seed", seed.path().to_str().unwrap()];
+    let flags = ["--nodes", "1", "--seed", seed.path().to_str().unwrap(), "--last-wins"];
 
     let hindrances = ["--throttle", "--index-lag", "--inject", "500=1,CreateTable,PutItem,BatchWriteItem"];
     let dev = Dev::start_with(data.path(), &[&flags[..], &hindrances].concat());
@@ -55,6 +58,9 @@ async fn a_seed_is_complete_when_dev_is_ready_and_a_restart_keeps_changes() {
     let indexed = http.call("Scan", json!({ "TableName": "orders", "IndexName": "byTotal" })).await;
     assert_eq!(indexed["Count"], ITEMS);
     assert_eq!([http.count("orders").await, http.count("users").await], [ITEMS + 1, 1]);
+    assert_eq!(http.get("users", key("ann")).await["until"], json!({ "N": "4000000000" }));
+    let ttl = http.call("DescribeTimeToLive", json!({ "TableName": "users" })).await;
+    assert_eq!(ttl["TimeToLiveDescription"]["AttributeName"], "until");
     dev.kill();
 
     let dev = Dev::start_with(data.path(), &flags);

@@ -6,6 +6,7 @@ mod features;
 mod healing;
 mod health;
 mod heartbeat;
+mod imports;
 mod indexes;
 mod leader_zone;
 mod liveness;

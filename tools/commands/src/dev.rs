@@ -65,6 +65,9 @@ pub struct DevArguments {
     /// item file or its folder after the table, as in orders.csv, or give TABLE=PATH.
     #[arg(long, value_name = "[TABLE=]PATH", conflicts_with = "demo")]
     seed: Vec<PathBuf>,
+    /// With --seed: keep the last of several items with the same key. Otherwise it is an error if they differ.
+    #[arg(long, requires = "seed")]
+    last_wins: bool,
     /// Fail a share of requests, as in throttle=10%,PutItem,seed=7; may be repeated. KIND is throttle, 500, conflict or
     /// unprocessed. Without operations, it applies to all on items. The same seed and requests give the same errors.
     #[arg(
@@ -248,7 +251,11 @@ pub fn run(arguments: &DevArguments) -> Result<(), CommandError> {
     let authentication = config.authentication;
     let (runtime, region_index) = (waiting_runtime().context(SETUP)?, arguments.regions.select(&mut config));
     let is_supervised = region_index.is_some();
-    let seed = Seed::read(&arguments.seed, arguments.data.as_deref().unwrap_or(DATA_DEFAULT.as_ref()))?;
+    let seed = Seed::read(
+        &arguments.seed,
+        arguments.data.as_deref().unwrap_or(DATA_DEFAULT.as_ref()),
+        arguments.last_wins,
+    )?;
     if !is_supervised {
         seed.warnings.iter().for_each(|text| eprint(format_args!("warning: {text}")));
         crate::build_info::warn_if_unoptimised();

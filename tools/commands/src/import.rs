@@ -4,7 +4,8 @@
 //! are concurrent but ordered per key, and a rerun gives the same table. Memory is bounded by the in-flight bytes and
 //! the longest record.
 //!
-//! Invalid lines are reported and skipped. Losing the cluster or the table aborts the import. Only durably acknowledged
+//! Invalid lines are reported and skipped, and fail the import, as do doubtful files and conflicting items.
+//! Losing the cluster or the table aborts the import. Only durably acknowledged
 //! items are reported as imported.
 
 pub mod lanes;
@@ -67,6 +68,9 @@ pub struct ImportArguments {
     /// levels of nesting.
     #[arg(long)]
     pub allow_invalid_items: bool,
+    /// Keep the last of several items with the same key. Otherwise it is an error if they differ.
+    #[arg(long)]
+    pub last_wins: bool,
     /// Write FILE:LINE of each acknowledged item to this file.
     #[arg(long, value_name = "FILE")]
     pub acknowledged: Option<PathBuf>,
@@ -140,9 +144,7 @@ impl ImportArguments {
     }
 
     fn sources(&self) -> Result<Vec<Source>, FolderError> {
-        let mut warn = |text| eprint(format_args!("warning: {text}"));
-        let named: Result<Vec<_>, _> = self.files.iter().map(|file| Source::named(file, &mut warn)).collect();
-        Ok(named?.concat())
+        Source::all_named(&self.files, &mut |text| eprint(format_args!("warning: {text}")))
     }
 }
 
@@ -183,6 +185,7 @@ async fn import(arguments: ImportArguments) -> Result<(), CommandError> {
         columns: arguments.columns.clone(),
         decimal_mark: arguments.decimal_mark,
         allows_invalid_items: arguments.allow_invalid_items,
+        last_wins: arguments.last_wins,
         ..Feed::new(&table)
     };
     let mut events = lanes::start(client, feed, table, arguments.concurrency, report.bar.clone())
@@ -230,6 +233,12 @@ async fn open_table(client: &Client, arguments: &ImportArguments) -> Result<Tabl
         }
         if row.status == TableStatus::Active {
             return Ok(row);
+        }
+        if row.is_importing() && row.status == TableStatus::Creating {
+            return Err(failure!(
+                "table {} belongs to an ImportTable that is running or has failed; wait for that, or delete the table",
+                row.name
+            ));
         }
         let seconds = started.elapsed().as_secs();
         if row.status == TableStatus::Deleting || seconds >= TABLE_ACTIVE_SECONDS_MAX {

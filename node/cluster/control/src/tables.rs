@@ -6,6 +6,7 @@
 pub(crate) mod deletion;
 pub(crate) mod features;
 mod full_shards;
+mod imports;
 pub(crate) mod indexes;
 pub(crate) mod layout;
 pub(crate) mod ledger;
@@ -27,8 +28,8 @@ use evenkeel_model::catalogue::features::{IndexStatus, index_table};
 use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::catalogue::stretched::RegionRole;
 use evenkeel_model::catalogue::{
-    PartitionRow, SecurityRow, SettingsAckRow, SettingsChange, TableRow, TableSettings, TableStatus,
-    table_security_name,
+    ImportStage, PartitionRow, SecurityRow, SettingsAckRow, SettingsChange, TableRow, TableSettings,
+    TableStatus, table_security_name,
 };
 use evenkeel_model::{Generation, NodeStatus, TableId, encode_item};
 use evenkeel_policy::StoredPolicy;
@@ -70,6 +71,9 @@ impl TableController<'_> {
         match command.action {
             TableAction::Create(table, features) => {
                 self.create_table(command, table, features, max_wait).await
+            }
+            TableAction::Update(change, _) if command.is_import() => {
+                self.complete_import(command, &change.name).await
             }
             TableAction::Update(change, features) => {
                 self.update_table(command, change, features, max_wait).await
@@ -116,7 +120,7 @@ impl TableController<'_> {
         if content.is_none() {
             self.check_leader_zone(&table).await?;
         }
-        match self.catalogue.table(&table.name).await? {
+        match self.catalogue.table(&table.name).await?.map(TableRow::for_clients) {
             None => {}
             Some(TableRow { status: TableStatus::Active, .. }) => {
                 return Err(ControlError::Exists(table.name));
@@ -247,7 +251,7 @@ impl TableController<'_> {
 
     /// The row of a table that is open to requests and changes.
     pub(crate) async fn active_table(self, name: String) -> Result<TableRow, ControlError> {
-        match self.catalogue.table(&name).await? {
+        match self.catalogue.table(&name).await?.map(TableRow::for_clients) {
             None => Err(ControlError::NotFound(name)),
             Some(table) if table.status == TableStatus::Active => Ok(table),
             Some(table) => Err(ControlError::InUse { name, status: table.status }),
@@ -261,7 +265,10 @@ impl TableController<'_> {
         let name = name.to_owned();
         let began_ns = self.runtime.now_ns();
         let lock = self.catalogue.lock_table(&name).await?;
-        let table = self.active_table(name).await?;
+        let table = match self.loading_table(&name).await? {
+            Some(table) => table,
+            None => self.active_table(name).await?,
+        };
         if table.deletion_protection {
             return Err(ControlError::Protected(table.name));
         }
@@ -428,6 +435,7 @@ impl TableController<'_> {
 /// Marks a table and its indexes as created. The indexes of a restored table still need a backfill.
 fn activated(mut table: TableRow) -> TableRow {
     table.status = TableStatus::Active;
+    table.settings.import = table.settings.import.map(|_| ImportStage::Loading);
     table.features.told = table.features.version;
     let empty = table.features.global.iter_mut().filter(|index| index.status == IndexStatus::Creating);
     empty.for_each(|index| index.status = IndexStatus::Active);

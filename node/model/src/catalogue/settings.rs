@@ -1,6 +1,6 @@
 //! Table settings that clients set and read back. The table class is only stored and reported.
 
-use super::{TableRow, Throughput};
+use super::{TableRow, TableStatus, Throughput};
 use crate::ids::TableId;
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -60,6 +60,33 @@ pub struct TableSettings {
     pub warm: Rates,
     /// Its restore source, if any.
     pub restored: Option<Restored>,
+    /// How far its import has come, if ImportTable has created it.
+    pub import: Option<ImportStage>,
+}
+
+/// The stages of a table that ImportTable creates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImportStage {
+    /// Its partitions are being created.
+    Pending,
+    /// A router writes its items, or has failed to. For servers the table is active, so that they repair and split its
+    /// partitions. For [clients](TableRow::for_clients) it is still being created.
+    Loading,
+    /// It has all items.
+    Complete,
+}
+
+impl ImportStage {
+    pub(super) const ALL: [ImportStage; 3] =
+        [ImportStage::Pending, ImportStage::Loading, ImportStage::Complete];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            ImportStage::Pending => "PENDING",
+            ImportStage::Loading => "LOADING",
+            ImportStage::Complete => "COMPLETE",
+        }
+    }
 }
 
 /// The source of a restored table.
@@ -110,6 +137,32 @@ impl TableSettings {
 }
 
 impl TableRow {
+    /// Whether its import is running or has failed.
+    #[inline]
+    pub fn is_importing(&self) -> bool {
+        matches!(self.settings.import, Some(ImportStage::Pending | ImportStage::Loading))
+    }
+
+    /// Whether an import or a restore has yet to load its items. Either could undo a write, and a read would miss items.
+    #[inline]
+    pub fn awaits_items(&self) -> bool {
+        self.is_importing() || (self.status == TableStatus::Creating && self.settings.restored.is_some())
+    }
+
+    /// The row with the status that clients see.
+    #[must_use]
+    pub fn for_clients(self) -> TableRow {
+        TableRow { status: self.client_status(), ..self }
+    }
+
+    pub(super) fn client_status(&self) -> TableStatus {
+        if self.status == TableStatus::Active && self.is_importing() {
+            TableStatus::Creating
+        } else {
+            self.status
+        }
+    }
+
     /// The preferred zone for the leaders of this table and its indexes.
     pub fn leader_zone(&self) -> Option<&str> {
         self.tags.get(LEADER_ZONE_TAG).map(String::as_str)

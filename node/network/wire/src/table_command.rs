@@ -13,6 +13,8 @@ use crate::{DecodeError, Frame, Kind, decode};
 use evenkeel_model::catalogue::SettingsChange;
 use rkyv::Archived;
 
+const TAGS: [Tag; 3] = [Tag::VectorIndexes, Tag::Import, Tag::ImportComplete];
+
 /// A request to create, restore or update a table, borrowed from its frame.
 #[non_exhaustive]
 pub struct TableCommand<'a> {
@@ -51,7 +53,7 @@ impl<'a> TableCommand<'a> {
     pub fn decode(frame: &'a Frame) -> Result<Option<Self>, DecodeError> {
         macro_rules! tagged {
             ($message:ident, $convert:ident) => {{
-                let (request, fields) = decode_tagged::<message::$message>(frame, &[Tag::VectorIndexes])?;
+                let (request, fields) = decode_tagged::<message::$message>(frame, &TAGS)?;
                 Self { fields, ..Self::$convert(request) }
             }};
         }
@@ -80,6 +82,11 @@ impl<'a> TableCommand<'a> {
             CommandKind::RestoreTable => tagged!(RestoreTable, restore),
             CommandKind::WithIndexSettings => tagged!(WithIndexSettings, with_index_settings),
         }))
+    }
+
+    /// Whether it begins or completes an import.
+    pub fn is_import(&self) -> bool {
+        [Tag::Import, Tag::ImportComplete].into_iter().any(|tag| self.fields.values(tag).next().is_some())
     }
 
     fn new(action: TableAction<'a>, settings: SettingsChange) -> Self {

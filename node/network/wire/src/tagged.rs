@@ -24,6 +24,10 @@ pub const TAGGED_BIT: u16 = 0x4000;
 pub enum Tag {
     /// The request's index definitions include a vector index, which release 0.2.0 would skip. The value is empty.
     VectorIndexes = 1,
+    /// The new table stays closed to clients until its import is complete. The value is empty.
+    Import = 2,
+    /// The update opens an imported table and changes nothing else. The value is the table's id, 8 bytes little-endian.
+    ImportComplete = 3,
 }
 
 /// A request with fields. Send one without fields as the plain message, which earlier releases read.

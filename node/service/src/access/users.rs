@@ -190,6 +190,7 @@ impl<'a> User<'a> {
     /// Policies, SSE keys and index settings do not get here: the rule of their kinds admits no user.
     fn check_table_command(&self, kind: CommandKind, command: &TableCommand<'_>) -> Decision {
         match command.action {
+            _ if command.is_import() => Err(Denial::Role),
             TableAction::Create(table, _) => self.on_name("CreateTable", &[Manage], &table.name),
             TableAction::Restore(_) => Err(Denial::Role),
             TableAction::Update(change, features) => {

@@ -235,7 +235,8 @@ impl Client {
 
     /// All tables, by name, whatever their status.
     pub async fn tables(&self) -> Result<Vec<TableRow>, Error> {
-        self.catalogue_rows(tables_prefix(), TableRow::from_attributes).await
+        self.catalogue_rows(tables_prefix(), |row| TableRow::from_attributes(row).map(TableRow::for_clients))
+            .await
     }
 
     /// The catalogue rows with this key prefix, in order.
@@ -304,7 +305,7 @@ impl Client {
 
 pub(crate) fn table_row(item: &[u8]) -> Result<TableRow, Error> {
     let view = ItemView::parse(item).map_err(Error::internal)?;
-    TableRow::from_attributes(&view.to_attributes()).map_err(Error::internal)
+    TableRow::from_attributes(&view.to_attributes()).map(TableRow::for_clients).map_err(Error::internal)
 }
 
 fn table_name(key: &[u8]) -> Result<String, Error> {

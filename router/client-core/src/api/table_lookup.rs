@@ -78,7 +78,11 @@ impl Client {
     }
 
     fn cached_table(&self, name: &str) -> Option<Arc<TableRow>> {
-        if self.is_strong { None } else { lock(&self.inner().lookups.cache).table(name) }
+        if self.is_strong {
+            return None;
+        }
+        // An importing table is cached for the sake of the router that loads it.
+        lock(&self.inner().lookups.cache).table(name).filter(|table| !table.is_importing())
     }
 
     /// A clone that bypasses cached tables, for retrying a request whose table may have been recreated.

@@ -42,10 +42,14 @@ impl Details {
 
 pub async fn create(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::CreateTable::parse).await?;
-    created(call, &create_row(call, request).await?, RestoreSource::default()).await
+    created(call, &create_row(call, request, false).await?, RestoreSource::default()).await
 }
 
-pub(super) async fn create_row(call: &Call<'_>, request: request::CreateTable) -> Result<TableRow, ApiError> {
+pub(super) async fn create_row(
+    call: &Call<'_>,
+    request: request::CreateTable,
+    is_import: bool,
+) -> Result<TableRow, ApiError> {
     if let Some(row) = written_table(call, Step::TABLE)? {
         return Ok(row);
     }
@@ -71,9 +75,13 @@ pub(super) async fn create_row(call: &Call<'_>, request: request::CreateTable) -
     };
     let sse = request.encryption.filter(|sse| sse.key.is_some());
     let capacity = IndexCapacity::new(request.throughputs, request.index_settings);
+    let key = sse.as_ref().and_then(|sse| sse.key.clone());
+    if is_import {
+        let row = call.client.create_table_for_import(table, settings, &features, capacity, policy, key);
+        return row.await.map_err(failure);
+    }
     if !policy.is_empty() || sse.is_some() {
         let (table, capacity) = (table.clone(), capacity.clone());
-        let key = sse.as_ref().and_then(|sse| sse.key.clone());
         match call.client.create_table_with_policy(table, settings, &features, capacity, policy, key).await {
             Err(error) if policies::is_discarded(call, &error) => {}
             result => return result.map_err(failure),

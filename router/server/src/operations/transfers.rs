@@ -6,10 +6,11 @@ use super::restores::require_pitr;
 use super::{Call, respond, tables};
 use crate::archive::{Archive, new_id};
 use crate::buckets::{ARCHIVE_DENIED, reaches_archive};
-use crate::response::ApiResponse;
+use crate::response::{ApiResponse, api_error};
 use crate::transfers::{ExportJob, ImportJob, Jobs, begin};
 use evenkeel_archive_format::gaps::Gap;
 use evenkeel_archive_format::names::JobKind;
+use evenkeel_client_core::Error;
 use evenkeel_dynamodb::reply::{
     self, ContinuousBackups, EpochMillis, ExportState, ImportState, JobStatus, table_arn, table_uuid,
     time_text,
@@ -18,7 +19,7 @@ use evenkeel_dynamodb::request::{
     DescribeJob, ExportTable, ImportTable, ListJobs, RequestFields, import_token, no_such_job,
 };
 use evenkeel_dynamodb::{ApiError, ArnKind, ErrorKind};
-use evenkeel_model::catalogue::Transfer;
+use evenkeel_model::catalogue::{ImportStage, Transfer};
 use evenkeel_model::{JobId, Timestamp};
 use evenkeel_objects::{Encryption, Protection};
 use evenkeel_process::system::now_ms;
@@ -255,11 +256,11 @@ pub async fn import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     authorize_bucket(call, archive, Transfer::Import, &bucket, &prefix).await?;
     if let Some(known) = earlier_job(call, Jobs::new(archive, JobKind::Import), &table.table, &params).await?
     {
-        return Ok(described(JobKind::Import, known));
+        return Ok(described(JobKind::Import, reconciled(call, known).await?));
     }
     let protection = check_bucket(call, archive, &bucket, &params)?;
     let permit = archive.job_permit()?;
-    let row = tables::create_row(call, table).await?;
+    let row = tables::create_row(call, table, true).await?;
     let id = new_id();
     claim_job(call, id).await?;
     let state = ImportState {
@@ -304,7 +305,24 @@ async fn describe(
 ) -> Result<ApiResponse, ApiError> {
     let DescribeJob { job } = call.read(parse).await?;
     let found = Jobs::new(call.mounted_archive().await?, kind).find(job.id, &job.table).await?;
-    Ok(described(kind, found.ok_or_else(|| no_such_job(arn, &job.full))?))
+    Ok(described(kind, reconciled(call, found.ok_or_else(|| no_such_job(arn, &job.full))?).await?))
+}
+
+/// An import commits in the catalogue. If its router was lost before it recorded that, the table decides.
+async fn reconciled(call: &Call<'_>, mut job: RequestFields) -> Result<RequestFields, ApiError> {
+    let text = |name: &str| job.get(name).and_then(Value::as_str).unwrap_or_default();
+    if text("ImportStatus") != "FAILED" || text("FailureCode") != "RouterGone" {
+        return Ok(job);
+    }
+    let row = match call.client.describe_table(text("TableArn")).await {
+        Err(Error::TableNotFound { .. }) => return Ok(job),
+        row => row.map_err(api_error)?,
+    };
+    if row.settings.import == Some(ImportStage::Complete) && table_uuid(&row) == text("TableId") {
+        job.retain(|name, _| !name.starts_with("Failure"));
+        job.insert("ImportStatus".to_owned(), "COMPLETED".into());
+    }
+    Ok(job)
 }
 
 /// ListExports, filtered by the caller's permissions.
@@ -319,7 +337,10 @@ pub async fn list_exports(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 pub async fn list_imports(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ListJobs::parse_imports).await?;
     let jobs = Jobs::new(call.mounted_archive().await?, JobKind::Import);
-    let (found, last) = jobs.list(&request, |table| call.can_see(table)).await?;
+    let (mut found, last) = jobs.list(&request, |table| call.can_see(table)).await?;
+    for job in &mut found {
+        *job = reconciled(call, std::mem::take(job)).await?;
+    }
     Ok(respond(|out| reply::write_imports(out, &found, last.map(import_token))))
 }
 

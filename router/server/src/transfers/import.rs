@@ -1,4 +1,6 @@
 //! An import: the files in a bucket, written to a new table as `evenkeel import` does.
+//!
+//! The table opens to clients only once every record is written. After a failure it stays CREATING.
 
 mod files;
 mod tally;
@@ -11,6 +13,7 @@ use evenkeel_client_core::{Client, Error, Lanes, TableRow, TableStatus};
 use evenkeel_dynamodb::reply::{Failure, ImportState};
 use evenkeel_dynamodb::request::ImportFormat;
 use evenkeel_host::ObjectError;
+use evenkeel_model::catalogue::ImportStage;
 use evenkeel_model::compact;
 use evenkeel_objects::{Protection, Store};
 use evenkeel_transfer::convert::{Change, Format};
@@ -28,9 +31,10 @@ use tokio::sync::{mpsc, oneshot};
 /// Items that are written at the same time.
 const LANES: u16 = 64;
 const EVENTS_MAX: usize = 1024;
-/// How long the new table may take to become ACTIVE.
-const ACTIVE_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long the new table's partitions may take to be created.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 pub struct ImportJob {
     pub client: Client,
@@ -53,12 +57,27 @@ fn notation(format: &ImportFormat) -> Notation {
 }
 
 impl ImportJob {
-    /// Reads all files, and writes what is in them.
+    /// Loads the table and opens it.
     ///
     /// # Errors
-    /// Why not every record was imported. What was written stays.
+    /// Why not every record was imported.
     pub async fn run(self, running: &RunningJob<ImportState>) -> Result<(), Failure> {
-        let table = self.until_active().await?;
+        let table = self.until_writable().await?;
+        self.load(running, table.clone()).await?;
+        running.confirm_running().await?;
+        loop {
+            match self.client.complete_import(&table).await {
+                Ok(()) => return Ok(()),
+                Err(Error::TableNotFound { .. }) => return Err(table_deleted()),
+                // An attempt may have opened the table, so the import can no longer fail.
+                Err(error) => tracing::warn!(table = table.name, "retrying to complete an import: {error}"),
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Reads all files, and writes what is in them.
+    async fn load(&self, running: &RunningJob<ImportState>, table: TableRow) -> Result<(), Failure> {
         let bucket = running.archive.bucket(&self.bucket, &self.protection);
         let bucket = bucket.map_err(|error| failure("BucketFailed", error.message))?;
         let (data, faults) = files::find(&retrying(bucket.clone(), running.runtime), &self.prefix).await?;
@@ -98,21 +117,31 @@ impl ImportJob {
         tally.finish()
     }
 
-    async fn until_active(&self) -> Result<TableRow, Failure> {
+    /// Waits for the table's partitions. Returns the row as servers have it, which lets writes pass.
+    async fn until_writable(&self) -> Result<TableRow, Failure> {
         let (name, began) = (&self.table.name, Instant::now());
         loop {
             match self.client.describe_table(name).await {
-                Ok(row) if row.id != self.table.id => break,
-                Ok(row) if row.status == TableStatus::Active => return Ok(row),
+                Ok(row) if row.id != self.table.id || row.status == TableStatus::Deleting => break,
+                Ok(row) if row.settings.import == Some(ImportStage::Loading) => {
+                    return Ok(TableRow { status: TableStatus::Active, ..row });
+                }
                 Err(Error::TableNotFound { .. }) => break,
-                _ if began.elapsed() > ACTIVE_TIMEOUT => {
-                    return Err(failure("TableNotActive", format!("Table {name} did not become ACTIVE")));
+                _ if began.elapsed() > CREATION_TIMEOUT => {
+                    return Err(failure(
+                        "TableNotActive",
+                        format!("The partitions of table {name} were not created"),
+                    ));
                 }
                 _ => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
-        Err(failure("TableNotFound", "The table was deleted"))
+        Err(table_deleted())
     }
+}
+
+fn table_deleted() -> Failure {
+    failure("TableNotFound", "The table was deleted")
 }
 
 /// What the reader shares with the task that counts.
@@ -158,7 +187,9 @@ impl Reader {
                 return;
             }
         }
-        self.send(Event::EndOfInput(self.records));
+        if ahead.report_missing_pages(&mut self).is_continue() {
+            self.send(Event::EndOfInput(self.records));
+        }
     }
 
     /// Returns false if the import is over.
@@ -172,12 +203,20 @@ impl Sink for Reader {
         self.records += 1;
         let is_taken = match change {
             _ if self.shared.is_stopped.load(Ordering::Relaxed) => false,
-            Ok(Change { key, item }) => {
+            Ok(Change { key, item, .. }) => {
                 self.lanes.deal(origin, key, item.as_ref().map(compact::encode)).is_ok()
             }
             Err(reason) => self.send(Event::Bad(origin, reason)),
         };
         if is_taken { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
+
+    fn fault(&mut self, origin: Origin, reason: String) -> ControlFlow<()> {
+        if self.send(Event::Incomplete(origin, reason)) {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
     }
 
     fn warning(&mut self, name: &str, text: &str) {

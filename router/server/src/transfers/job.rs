@@ -1,7 +1,7 @@
 //! The thread of an export or import, and its heartbeats to the archive.
 
 use super::export::failure;
-use super::record::{Jobs, Record};
+use super::record::{HEARTBEAT_TIMEOUT, Jobs, Record};
 use crate::archive::{Archive, store_error};
 use evenkeel_archive_format::names::JobKind;
 use evenkeel_archive_format::{RetryStore, StoreLimits};
@@ -14,7 +14,7 @@ use evenkeel_model::JobId;
 use evenkeel_objects::{Store, TokioRuntime, apart};
 use evenkeel_process::system::now_ms;
 use serde::Serialize;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
@@ -65,6 +65,8 @@ pub struct RunningJob<S> {
     pub helper: RefCell<Option<oneshot::Receiver<()>>>,
     id: JobId,
     params: RequestFields,
+    /// The time in the last stored heartbeat; `None` once there was a gap in which the job counted as failed.
+    heartbeat_ms: Cell<Option<u64>>,
 }
 
 /// Records and starts a job, and returns its description. `permit` is its concurrency permit.
@@ -86,9 +88,10 @@ pub async fn begin<S: State>(
     archive.store.put(&name, record.encode().into()).await.map_err(store_error)?;
     let table = description.get("TableArn").and_then(|arn| arn.as_str()?.rsplit('/').next());
     let label = archive.track_job(format!("{:?} of {}", S::KIND, table.unwrap_or("a table")));
+    let heartbeat_ms = Cell::new(Some(record.updated_ms));
     let run = move |runtime| async move {
         let (state, helper) = (RefCell::new(state), RefCell::default());
-        let running = RunningJob { archive: own, runtime, state, helper, id, params };
+        let running = RunningJob { archive: own, runtime, state, helper, id, params, heartbeat_ms };
         running.until_done(work).await;
         drop((permit, label));
     };
@@ -140,6 +143,18 @@ impl<S: State> RunningJob<S> {
         }
     }
 
+    /// Records the progress before a step that cannot be undone.
+    ///
+    /// # Errors
+    /// The job may have been reported as failed, because its heartbeats were missing.
+    pub async fn confirm_running(&self) -> Result<(), Failure> {
+        let name = Jobs::new(&self.archive, S::KIND).object(self.id);
+        let store = retrying(self.archive.store.clone(), self.runtime);
+        self.heartbeat(&store, &name).await.map_err(|error| failure("InternalError", error))?;
+        let text = "The router running the job was out of contact for too long; start the job again";
+        self.heartbeat_ms.get().map(drop).ok_or_else(|| failure("RouterGone", text))
+    }
+
     /// Ends when the router stops.
     async fn stopped(&self) {
         let mut stop = self.archive.shared.stop.clone();
@@ -150,7 +165,10 @@ impl<S: State> RunningJob<S> {
     async fn heartbeat(&self, store: &impl Objects, name: &str) -> Result<(), ObjectError> {
         let description = described(&self.params, &*self.state.borrow());
         let record = Record { params: self.params.clone(), description, updated_ms: now_ms() };
-        store.put(name, record.encode().into()).await
+        store.put(name, record.encode().into()).await?;
+        let is_recent = |last_ms: &u64| now_ms() <= last_ms + HEARTBEAT_TIMEOUT.as_millis() as u64;
+        self.heartbeat_ms.update(|last_ms| last_ms.filter(is_recent).map(|_| record.updated_ms));
+        Ok(())
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 /// A job without a heartbeat for this long has failed.
-const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(60);
 const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(8 * 3600);
 const RETENTION: Duration = Duration::from_secs(90 * 24 * 3600);
 

@@ -34,6 +34,17 @@ impl CellType {
         Some((name.trim_end(), CellType::from_name(type_name)?)).filter(|(name, _)| !name.is_empty())
     }
 
+    pub fn name(self) -> &'static str {
+        match self {
+            CellType::S => "S",
+            CellType::N => "N",
+            CellType::B => "B",
+            CellType::Bool => "BOOL",
+            CellType::Null => "NULL",
+            CellType::Collection(name) => name,
+        }
+    }
+
     pub fn from_name(name: &str) -> Option<CellType> {
         let collection = ["M", "L", "SS", "NS", "BS"].into_iter().find(|known| *known == name);
         match name {

@@ -8,7 +8,7 @@
 //! `ion-rs` parses each value separately, so the stream's symbol table is kept here. Integers, decimals and floats
 //! become numbers. Timestamps, symbols, clobs and S-expressions have no DynamoDB type and are rejected.
 
-use super::{Change, LineError, ValueError, checked_key, put, sorted_set};
+use super::{Change, LineError, ValueError, delete, put, replace, sorted_set};
 use evenkeel_model::value::sorted_by_name;
 use evenkeel_model::{Attribute, AttributeValue, Attributes, KeySchema, Number, NumberError, limits};
 use ion_rs::v1_0::{self, RawValueRef};
@@ -107,10 +107,8 @@ impl Parser {
         let change = match self.find::<D, 2>(value, ["Item", "Record"])? {
             ([Some(item), _], 1) => put(self.item::<D>(item)?, schema)?,
             ([_, Some(record)], 1) => match self.find::<D, 2>(record, ["NewImage", "Keys"])?.0 {
-                [Some(image), _] => put(self.item::<D>(image)?, schema)?,
-                [None, Some(keys)] => {
-                    Change { key: checked_key(&self.item::<D>(keys)?, schema)?, item: None }
-                }
+                [Some(image), _] => replace(self.item::<D>(image)?, schema)?,
+                [None, Some(keys)] => delete(&self.item::<D>(keys)?, schema)?,
                 [None, None] => return Err(LineError::NotExported),
             },
             _ => return Err(LineError::NotExported),

@@ -98,10 +98,12 @@ fn changes(folder: &Path) -> Vec<Change> {
         columns: Vec::new(),
         decimal_mark: None,
         allows_invalid_items: false,
-        shares_batches: false,
+        last_wins: false,
+        shared_batches: Default::default(),
         table: String::new(),
         schema: schema(),
         index_keys: Vec::new(),
+        ttl_attribute: None,
     };
     let mut changes = Vec::new();
     assert!(feed.read(|_| {}, &mut changes).unwrap().is_continue());

@@ -3,11 +3,12 @@
 //! Each question is asked only when a record raises it, and only once, so most imports read their input once. The
 //! answers do not depend on the order of files or rows.
 
-use super::Feed;
+use super::{Feed, Origin, Sink};
 use crate::convert::decimal_mark::DecimalMark;
 use crate::input::Text;
 use crate::records::{Notation, Records};
 use std::io;
+use std::ops::ControlFlow;
 
 /// How much of a CSV file is searched for its decimal mark.
 const SEARCHED_BYTES_MAX: u64 = 8 * 1024 * 1024;
@@ -20,12 +21,27 @@ pub struct LookAhead<'a> {
     open: Open<'a>,
     /// Whether all batches are for one table, or why that is not so.
     single_table: Option<Result<(), String>>,
+    /// The index of each source with scan or query output so far, and whether it ends with a pagination token.
+    pub(super) pages: Vec<(usize, bool)>,
 }
 
 impl<'a> LookAhead<'a> {
     /// For the sources with these names. `open` starts at the beginning of the source with the given index.
     pub fn new(names: Vec<String>, open: impl Fn(usize) -> io::Result<Text> + 'a) -> LookAhead<'a> {
-        LookAhead { names, open: Box::new(open), single_table: None }
+        LookAhead { names, open: Box::new(open), single_table: None, pages: Vec::new() }
+    }
+
+    /// Reports scan or query output that lacks its last page, once all sources have been read.
+    pub fn report_missing_pages(&self, sink: &mut impl Sink) -> ControlFlow<()> {
+        // A folder lists `10.json` before `9.json`.
+        let by_number =
+            self.pages.iter().max_by_key(|(index, _)| (self.names[*index].len(), &self.names[*index]));
+        let (Some((_, true)), Some(&(source, true))) = (self.pages.last(), by_number) else {
+            return ControlFlow::Continue(());
+        };
+        let reason = "this scan or query output is incomplete: it ends with a LastEvaluatedKey or NextToken; add the \
+                      following pages, or remove that member if these items are all you want";
+        sink.fault(Origin { source, line: 1 }, reason.to_owned())
     }
 
     /// Checks that a `batch-write-item` request listed under `table` belongs in the feed's table. Another name is

@@ -44,10 +44,12 @@ fn feed() -> Feed {
         columns: Vec::new(),
         decimal_mark: None,
         allows_invalid_items: false,
-        shares_batches: false,
+        last_wins: false,
+        shared_batches: BTreeSet::new(),
         table: "orders".to_owned(),
         schema: KeySchema { partition: key("pk", KeyType::S), sort: Some(key("n", KeyType::N)) },
         index_keys: Vec::new(),
+        ttl_attribute: None,
     }
 }
 
@@ -58,6 +60,7 @@ fn import(feed: &Feed, texts: &[impl AsRef<str>]) -> Outcomes {
     for index in 0..texts.len() {
         assert!(feed.read_text(index, open(index), &mut ahead, None, &mut outcomes).unwrap().is_continue());
     }
+    assert!(ahead.report_missing_pages(&mut outcomes).is_continue());
     outcomes
 }
 
@@ -163,4 +166,81 @@ fn items_that_the_api_rejects_load_only_with_the_option() {
         let lenient = Feed { allows_invalid_items: true, ..feed() };
         assert_eq!(import(&lenient, &[text]).summary("--allow-invalid-items"), "1", "{text}");
     }
+}
+
+#[test]
+fn scan_output_needs_its_last_page() {
+    let (more, last) = (r#"{"Items":[{"pk":"a","n":1}],"NextToken":"x"}"#, r#"{"Items":[{"pk":"a","n":2}]}"#);
+    for (texts, expected) in [
+        (&[more][..], "1 !"),
+        (&[more, last], "1 2"),
+        (&[last, more], "2 1 !"),
+        (&[more, "pk,n\na,3"], "1 3 !"),
+    ] {
+        assert_eq!(import(&feed(), texts).summary("output is incomplete"), expected, "{texts:?}");
+    }
+}
+
+#[test]
+fn what_is_skipped_although_it_may_be_data_is_an_error() {
+    for text in [",pk,n\nOslo,a,1", "b,2\npk,n\na,1", r#"{"order":7,"Items":[{"pk":"a","n":1}]}"#] {
+        assert_eq!(import(&feed(), &[text]).summary("skipped"), "1 !", "{text}");
+    }
+}
+
+/// The items and errors of a folder with these files.
+fn read_folder(feed: Feed, files: &[(&str, &str)]) -> (Vec<Attributes>, Vec<String>) {
+    #[derive(Default)]
+    struct Found(Vec<Attributes>, Vec<String>);
+    impl Sink for Found {
+        fn record(&mut self, origin: Origin, change: Result<Change, String>) -> ControlFlow<()> {
+            match change {
+                Ok(change) => self.0.extend(change.item),
+                Err(reason) => self.1.push(format!("{}:{}: {reason}", origin.source, origin.line)),
+            }
+            ControlFlow::Continue(())
+        }
+
+        fn warning(&mut self, _: &str, _: &str) {}
+    }
+    let root = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        std::fs::create_dir_all(root.path().join(name).parent().unwrap()).unwrap();
+        std::fs::write(root.path().join(name), text).unwrap();
+    }
+    let sources = Source::named(root.path().to_str().unwrap(), &mut drop).unwrap();
+    let mut found = Found::default();
+    assert!(Feed { sources, ..feed }.read(|_| (), &mut found).unwrap().is_continue());
+    (found.0, found.1)
+}
+
+#[test]
+fn a_repeated_key_is_an_error_unless_it_is_equal_incremental_or_allowed() {
+    let keys = r#""pk":{"S":"a"},"n":{"N":"1"}"#;
+    let deletion = format!(r#"{{"Metadata":{{}},"Keys":{{{keys}}}}}"#);
+    let change = format!(r#"{{"Metadata":{{}},"Keys":{{{keys}}},"NewImage":{{{keys}}}}}"#);
+    let errors = |last_wins, later: &str| {
+        read_folder(Feed { last_wins, ..feed() }, &[("a.csv", "pk,n,v\nb,1,x\na,1,x"), ("b.json", later)]).1
+    };
+    for later in [r#"{"v":"x","n":1.0,"pk":"a"}"#, &deletion, &change, r#"{Record:{NewImage:{pk:"a",n:1}}}"#]
+    {
+        assert_eq!(errors(false, later), [""; 0], "{later}");
+    }
+    let other = r#"{"pk":"a","n":1,"v":"y"}"#;
+    let found = errors(false, other);
+    assert!(
+        matches!(&found[..], [one] if one.starts_with("1:1: ") && one.contains("a.csv:3 but")),
+        "{found:?}"
+    );
+    assert_eq!(errors(true, other), [""; 0]);
+}
+
+#[test]
+fn the_ttl_column_is_a_number_and_partition_folders_are_attributes() {
+    let feed = Feed { ttl_attribute: Some("until".to_owned()), ..feed() };
+    let text = "pk,n,until\na,1,1700000000\nb,1,2027-01-05";
+    let (items, errors) = read_folder(feed, &[("at=10%3A30/a.csv", text)]);
+    assert_eq!(items[0].get("until"), Some(&AttributeValue::N(1_700_000_000_u64.into())));
+    assert_eq!(items[0].get("at"), Some(&AttributeValue::S("10:30".to_owned())));
+    assert!(matches!(&errors[..], [one] if one.contains("is not a number")), "{errors:?}");
 }

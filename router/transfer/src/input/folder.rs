@@ -15,8 +15,8 @@ const SHOWN_MAX: usize = 50;
 pub enum FolderError {
     #[error("{}: {source}", path.display())]
     Unreadable { path: PathBuf, source: io::Error },
-    #[error("{} holds no files to import; name a folder that does, or the files", .0.display())]
-    Empty(PathBuf),
+    #[error("{} holds no files to import; name a folder that does, or the files{}", .0.display(), .1)]
+    Empty(PathBuf, String),
     /// It holds several exports, or an incomplete one.
     #[error("{0}")]
     Export(String),
@@ -26,7 +26,8 @@ pub fn unreadable(path: &Path) -> impl Fn(io::Error) -> FolderError {
     move |source| FolderError::Unreadable { path: path.to_owned(), source }
 }
 
-/// Expands a folder to its files, in read order. `warn` is told what is skipped.
+/// Expands a folder to its files, in read order. `warn` is told what is skipped. A file that may hold items is never
+/// skipped: it is [`Source::Rejected`] if it is not loaded.
 pub fn files(folder: &Path, warn: &mut dyn FnMut(String)) -> Result<Vec<Source>, FolderError> {
     let canonical = folder.canonicalize().map_err(unreadable(folder))?;
     let prefix = format!("{}/", canonical.to_string_lossy().trim_end_matches('/'));
@@ -43,6 +44,12 @@ pub fn files(folder: &Path, warn: &mut dyn FnMut(String)) -> Result<Vec<Source>,
     selection.warnings.into_iter().for_each(&mut *warn);
     selection.files.sort_by_key(|file| file.kind);
     let (mut sources, mut skipped) = (Vec::new(), 0);
+    let rejected = |path, reason| {
+        Source::Rejected(
+            path,
+            format!("not loaded: {reason}; move it away, or name it separately to load it"),
+        )
+    };
     for File { name, kind, stated, .. } in selection.files {
         let path = storage.path(&name);
         let reason = match kind {
@@ -53,12 +60,20 @@ pub fn files(folder: &Path, warn: &mut dyn FnMut(String)) -> Result<Vec<Source>,
                 continue;
             }
             Kind::Data => {
-                sources.push(Source::File(path));
+                sources.push(Source::found(path, &name[prefix.len()..]));
                 continue;
             }
-            Kind::Other(reason) => format!("{reason}; to import it, pass it as an argument"),
-            Kind::Unlisted => "no manifest lists it".to_owned(),
-            Kind::Metadata => "it is not a data file".to_owned(),
+            Kind::Other(reason) => {
+                sources.push(rejected(path, reason));
+                continue;
+            }
+            Kind::Unlisted => {
+                sources.push(rejected(path, "no manifest of this export lists it"));
+                continue;
+            }
+            Kind::Hidden => "it is hidden",
+            Kind::Backup => "it is a backup",
+            Kind::Metadata => "it is not a data file",
         };
         skipped += 1;
         if skipped <= SHOWN_MAX {
@@ -68,10 +83,21 @@ pub fn files(folder: &Path, warn: &mut dyn FnMut(String)) -> Result<Vec<Source>,
     if skipped > SHOWN_MAX {
         warn(format!("skipped {} more files in {}", skipped - SHOWN_MAX, folder.display()));
     }
-    if sources.is_empty() && !selection.is_export {
-        Err(FolderError::Empty(folder.to_owned()))
-    } else {
-        Ok(sources)
+    let partitions = sources.iter().flat_map(|source| match source {
+        Source::Partition(_, values) => values.as_slice(),
+        _ => &[],
+    });
+    for name in partitions.map(|(name, _)| name).collect::<BTreeSet<_>>() {
+        warn(format!("the values in the folder names {name}=... are added to the items that lack {name}"));
+    }
+    // Data comes first.
+    match sources.first() {
+        _ if selection.is_export => Ok(sources),
+        None => Err(FolderError::Empty(folder.to_owned(), String::new())),
+        Some(Source::Rejected(path, reason)) => {
+            Err(FolderError::Empty(folder.to_owned(), format!("\n{}: {reason}", path.display())))
+        }
+        Some(_) => Ok(sources),
     }
 }
 
@@ -155,9 +181,13 @@ mod tests {
 
     fn names(root: &Path, folder: &str) -> Result<Vec<String>, String> {
         let files = files(&root.join(folder), &mut drop).map_err(|error| error.to_string())?;
-        let canonical = files.iter().map(|file| Path::new(&file.name()).canonicalize().unwrap());
         let root = root.canonicalize().unwrap();
-        Ok(canonical.map(|file| file.strip_prefix(&root).unwrap().display().to_string()).collect())
+        let shown = |file: &Source| {
+            let canonical = Path::new(&file.name()).canonicalize().unwrap();
+            let mark = if matches!(file, Source::Rejected(..)) { "!" } else { "" };
+            format!("{mark}{}", canonical.strip_prefix(&root).unwrap().display())
+        };
+        Ok(files.iter().map(shown).collect())
     }
 
     const MANIFEST_OF_A: &str = r#"{"itemCount":2,"dataFileS3Key":"p/AWSDynamoDB/01-a/data/2.json.gz"}
@@ -216,6 +246,25 @@ mod tests {
         assert_eq!(names(root.path(), "").unwrap(), ["a.csv", "b.json"]);
         let root = tree(&[("orders/a.json", ""), ("users/a.json", "")]);
         assert!(names(root.path(), "").unwrap_err().contains("holds no files"));
+    }
+
+    #[test]
+    fn backups_are_skipped_and_other_files_that_may_hold_items_are_rejected() {
+        let files =
+            ["a.json", "a.json.bak", "a.json.old", "a copy.json", "below/b.json", ".git/HEAD", "README.md"];
+        let root = tree(&files.map(|name| (name, "x")));
+        let mut found = names(root.path(), "").unwrap();
+        found.sort();
+        assert_eq!(found, ["!a copy.json", "!a.json.old", "!below/b.json", "a.json"]);
+
+        let named = |files: &[&str]| {
+            let paths = Vec::from_iter(files.iter().map(|name| root.path().join(name).display().to_string()));
+            Source::all_named(&paths, &mut drop).unwrap().len()
+        };
+        assert_eq!([named(&files[..2]), named(&files[1..2])], [1, 1], "a backup loads only on purpose");
+
+        let root = tree(&["AWSDynamoDB/1/data/a.json", "AWSDynamoDB/1/data/a.json~"].map(|name| (name, "x")));
+        assert_eq!(names(root.path(), "").unwrap(), ["AWSDynamoDB/1/data/a.json"]);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! share `AWSDynamoDB/data`. Any of these folders can be given. Folder names here end with a slash.
 
 use super::manifest::{self, DataFile, FILES, NAMES, STARTED, SUMMARY};
+use super::names::{Siblings, Verdict, judge_folder};
 use std::collections::{BTreeMap, BTreeSet};
 
 const EXPORTS: &str = "AWSDynamoDB";
@@ -33,14 +34,19 @@ pub struct File {
     pub stated: DataFile,
 }
 
+/// What a file is, from the most to the least likely to hold items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Data,
-    /// Possibly items, but it is outside the layout for this reason.
+    /// Possibly items, but its name or place makes that doubtful, for this reason.
     Other(&'static str),
     /// It is in an export's data folder, but not in its manifest.
     Unlisted,
-    /// No items: a marker, checksum, schema or uncommitted output.
+    /// Its path has a name that begins with a dot.
+    Hidden,
+    /// An editor's backup.
+    Backup,
+    /// No items: a marker, checksum, note, schema or uncommitted output.
     Metadata,
 }
 
@@ -214,23 +220,47 @@ impl Selection {
                 }
             }
         }
-        let is_data = |name: &str| name.strip_prefix(&data).is_some_and(|name| !is_metadata(name));
-        listing.extract_if(.., |name, _| is_data(name)).for_each(|file| self.add(file, rest));
+        let mut unlisted: Listing = listing.extract_if(.., |name, _| name.starts_with(&data)).collect();
+        self.add_by_name(&data, &mut unlisted, |kind| match kind {
+            Kind::Other(_) | Kind::Hidden if rest == Kind::Unlisted => rest,
+            kind => kind,
+        });
+        unlisted.into_iter().for_each(|file| self.add(file, rest));
         Ok(())
+    }
+
+    /// Moves the files below `root` whose names are not those of data out of the listing.
+    fn add_by_name(&mut self, root: &str, listing: &mut Listing, adjust: impl Fn(Kind) -> Kind) {
+        let mut folders: BTreeMap<String, Siblings> = BTreeMap::new();
+        for (folder, name) in listing.keys().map(|name| split(name)) {
+            folders.entry(folder.to_owned()).or_default().add(name);
+        }
+        listing.retain(|path, bytes| {
+            let (folder, name) = split(path);
+            let parts = folder[root.len()..].split_terminator('/').map(judge_folder);
+            let kinds = parts.chain([folders[folder].judge(name)]).map(|verdict| match verdict {
+                Verdict::Data => Kind::Data,
+                Verdict::Doubtful(reason) => Kind::Other(reason),
+                Verdict::Hidden => Kind::Hidden,
+                Verdict::Backup => Kind::Backup,
+                Verdict::Metadata => Kind::Metadata,
+            });
+            let kind = kinds.max().expect("a file has a name");
+            if kind != Kind::Data {
+                self.add((path.clone(), *bytes), adjust(kind));
+            }
+            kind == Kind::Data
+        });
     }
 
     /// Adds the files below `root` that belong to no export.
     fn add_others(&mut self, root: &str, mut listing: Listing, has_export: bool, dump: Option<&String>) {
         let is_schema = |name: &str| dump.is_some_and(|dump| split(name) == (dump, DUMP_SCHEMA));
-        for file in listing.extract_if(.., |name, _| is_metadata(&name[root.len()..]) || is_schema(name)) {
+        for file in listing.extract_if(.., |name, _| is_schema(name)) {
             self.add(file, Kind::Metadata);
         }
-        let is_hidden = |part: &str| part.starts_with('.') || (part.starts_with('_') && !part.contains('='));
-        for file in listing.extract_if(.., |name, _| name[root.len()..].split('/').any(is_hidden)) {
-            self.add(file, Kind::Other("its path has a name that begins with _ or a dot"));
-        }
+        self.add_by_name(root, &mut listing, |kind| kind);
         let top = dump.map_or_else(|| top_folder(&listing), |dump| format!("{dump}data/"));
-        let mut columns = BTreeSet::new();
         for (name, bytes) in listing {
             let folder = split(&name).0;
             let is_partition = |below: &str| below.split_terminator('/').all(|part| part.contains('='));
@@ -239,20 +269,11 @@ impl Selection {
             } else if has_export {
                 Kind::Other("it is not part of the export")
             } else if folder.strip_prefix(&top).is_some_and(is_partition) {
-                columns.extend(
-                    folder[root.len()..]
-                        .split('/')
-                        .filter_map(|part| Some(part.split_once('=')?.0.to_owned())),
-                );
                 Kind::Data
             } else {
-                Kind::Other("it is in another folder")
+                Kind::Other("it is in a subfolder, which may hold a backup or another table")
             };
             self.add((name, bytes), kind);
-        }
-        for column in columns {
-            self.warnings
-                .push(format!("the values in the folder names {column}=... are not added to the items"));
         }
     }
 }
@@ -268,14 +289,4 @@ fn top_folder(listing: &Listing) -> String {
     }
     let has_files = listing.keys().any(|name| split(name).0 == top);
     format!("{top}{}", if !has_files && has_data(listing, top) { "data/" } else { "" })
-}
-
-/// Whether a relative path is known to hold no items: Hadoop, Spark and file managers write these.
-pub fn is_metadata(path: &str) -> bool {
-    const NAMES: [&str; 6] =
-        ["_SUCCESS", "_temporary", "_spark_metadata", ".DS_Store", "__MACOSX", "Thumbs.db"];
-    const PREFIXES: [&str; 4] = ["._", "_committed_", "_started_", ".spark-staging"];
-    let is_known =
-        |part: &str| NAMES.contains(&part) || PREFIXES.iter().any(|prefix| part.starts_with(prefix));
-    path.split('/').any(is_known) || path.ends_with(".md5") || path.ends_with(".crc")
 }

@@ -2,6 +2,7 @@
 
 mod header;
 mod splitter;
+mod suffixes;
 
 use super::json::VALUE_BYTES_MAX;
 use super::record::Unreadable;
@@ -9,6 +10,7 @@ use crate::input::Text;
 pub use header::Header;
 use splitter::{Split, Splitter, is_line_break};
 use std::io;
+pub use suffixes::{AmbiguousHeader, Suffixes};
 
 const ROW_BYTES_MAX: usize = VALUE_BYTES_MAX;
 

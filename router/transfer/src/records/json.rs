@@ -57,6 +57,8 @@ pub struct Values {
     /// Set after a malformed value, when the open container is uncertain.
     unsure: bool,
     line_lost: bool,
+    /// It has a page of scan or query output.
+    pub has_pages: bool,
     /// The last page of scan or query output has a pagination token.
     pub has_next_page: bool,
     /// A list of `Items` had members beside it that Scan output does not.
@@ -81,6 +83,7 @@ impl Values {
             broken: None,
             unsure: false,
             line_lost: false,
+            has_pages: false,
             has_next_page: false,
             has_lost_members: false,
             table: None,
@@ -162,7 +165,7 @@ impl Values {
                         }
                         (Some(items), _) => {
                             self.has_lost_members |= scanner.has_other_members;
-                            self.has_next_page = scanner.has_next_page;
+                            (self.has_pages, self.has_next_page) = (true, scanner.has_next_page);
                             self.text.take(items);
                             self.open.push(List::Items);
                         }

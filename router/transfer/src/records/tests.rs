@@ -250,7 +250,27 @@ fn a_header_has_types_if_a_key_has_one() {
     let json = r#"{"pk":{"S":"a"},"n":{"N":"1"},"b":{"BOOL":true},"z":{"NULL":true},"l":{"L":[{"N":"2"}]},
         "m":{"M":{"k":{"N":"3"}}},"s":{"SS":["x"]},"t":{"NS":["4","5"]}}"#;
     assert_eq!(items(&format!("{header}\n{row}"), &[]), items(json, &[]));
-    assert_eq!(items("pk,n,Force (N)\na,1,7", &[]), [item("a", 1, &[("Force (N)", Value::S("7".into()))])]);
+}
+
+#[test]
+fn a_suffix_that_may_be_a_type_is_an_error_that_shows_two_headers_that_work() {
+    let (seven, text) = (Value::N(Number::from(7)), |text: &str| Value::S(text.into()));
+    let as_types = [item("a", 1, &[("price", seven.clone()), ("paid", Value::Bool(true))])];
+    let as_names = [item("a", 1, &[("price (N)", text("7")), ("paid (BOOL)", text("true"))])];
+    for delimiter in [",", ";", "\t"] {
+        let file = |header: &str| format!("{header}\na,1,7,true").replace(',', delimiter);
+        let error = read(&file("pk,n,price (N),paid (BOOL)"), None, &[]).err().unwrap();
+        let shown: Vec<&str> = error.split('`').collect();
+        assert_eq!(items(&file(shown[1]), &[]), as_types, "{error}");
+        assert_eq!(items(&file(shown[3]), &[]), as_names, "{error}");
+    }
+    let file = "pk,n,price (N),paid (BOOL)\na,1,7,true";
+    let column = |name: &str, cell_type| Column { name: name.into(), cell_type };
+    assert_eq!(items(file, &[column("price", CellType::N)]), as_types);
+    assert_eq!(items(file, &["price (N)", "paid (BOOL)"].map(|name| column(name, CellType::S))), as_names);
+    let by_api =
+        read(file, Some(Notation::CsvAs(CsvDialect { delimiter: b',', header: None })), &[]).unwrap();
+    assert_eq!(by_api[0].change.as_ref().unwrap().item.as_ref(), Some(&as_names[0]));
 }
 
 #[test]
@@ -267,7 +287,7 @@ fn columns_can_be_given_every_type_of_a_header() {
 }
 
 #[test]
-fn missing_pages_and_skipped_labels_give_warnings() {
+fn missing_pages_and_skipped_labels_are_noticed() {
     let cases = [
         (r#"{"Items":[],"LastEvaluatedKey":{"pk":{"S":"a"}}}"#, true),
         (r#"{"NextToken":"abc","Items":[]}"#, true),
@@ -279,7 +299,7 @@ fn missing_pages_and_skipped_labels_give_warnings() {
     for (text, expected) in cases {
         let mut records = Records::new(Text::in_chunks(text), None, &schema(), &[], &[]).unwrap();
         while records.next_record(&schema()).unwrap().is_some() {}
-        assert_eq!(!records.warnings().is_empty(), expected, "{text}");
+        assert_eq!(records.has_next_page() == Some(true) || records.skipped().is_some(), expected, "{text}");
     }
 }
 

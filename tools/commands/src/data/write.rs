@@ -42,7 +42,7 @@ pub fn put(arguments: &PutArguments) -> Result<(), CommandError> {
         let format = convert::detect(&text, &table.schema.partition.name).unwrap_or(Format::Plain);
         let change = convert::change(&text, format, &table.schema)
             .and_then(|change| change.validate().map(|()| change));
-        let Change { key, item } =
+        let Change { key, item, .. } =
             change.map_err(|reason| failure!("invalid item for table {}: {reason}", table.name))?;
         let item = compact::encode(&item.ok_or_else(|| {
             failure!(

@@ -17,14 +17,12 @@ use evenkeel_transfer::convert::Change;
 use evenkeel_transfer::input::Source;
 use evenkeel_transfer::records::batch_tables;
 use evenkeel_transfer::{Feed, Origin, READER_STACK_BYTES, Sink};
-use files::SeedFile;
+use files::{Folder, SeedFile};
 use flate2::Crc;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-const REPEATED_KEY: &str = "this item replaces an earlier one with the same key";
 
 #[derive(Default)]
 pub struct Seed {
@@ -43,11 +41,19 @@ struct ItemFile {
     source: Source,
     /// Whether it is input of `batch-write-item`, which may be for several tables.
     is_batch: bool,
+    folder: Folder,
 }
 
-impl ItemFile {
-    fn feed(&self, table: &TableRow) -> Feed {
-        Feed { sources: vec![self.source.clone()], shares_batches: self.is_batch, ..Feed::new(table) }
+impl Table {
+    fn feed(&self, row: &TableRow, last_wins: bool) -> Feed {
+        let sources = self.files.iter().map(|file| file.source.clone()).collect();
+        let shared_batches = (0..self.files.len()).filter(|index| self.files[*index].is_batch).collect();
+        Feed { sources, shared_batches, last_wins, ..Feed::new(row) }
+    }
+
+    /// `FILE:LINE`.
+    fn place(&self, origin: Origin) -> String {
+        format!("{}:{}", self.files[origin.source].source.name(), origin.line)
     }
 }
 
@@ -56,12 +62,12 @@ impl Seed {
     ///
     /// # Errors
     /// The first bad file, with the line and the reason.
-    pub fn read(arguments: &[PathBuf], data: &Path) -> Result<Seed, CommandError> {
+    pub fn read(arguments: &[PathBuf], data: &Path, last_wins: bool) -> Result<Seed, CommandError> {
         if arguments.is_empty() {
             return Ok(Seed::default());
         }
         std::thread::scope(|scope| {
-            let read = || Seed::read_files(arguments, data).map_err(|error| error.to_string());
+            let read = || Seed::read_files(arguments, data, last_wins).map_err(|error| error.to_string());
             let reader = std::thread::Builder::new().stack_size(READER_STACK_BYTES);
             let seed = reader.spawn_scoped(scope, read).context(SETUP)?.join();
             seed.expect("reading does not panic").context("--seed")
@@ -76,20 +82,24 @@ impl Seed {
         config.before_routers = Arc::new(move || earlier().and_then(|()| load::run(&self, &cluster)));
     }
 
-    fn read_files(arguments: &[PathBuf], data: &Path) -> Result<Seed, CommandError> {
+    fn read_files(arguments: &[PathBuf], data: &Path, last_wins: bool) -> Result<Seed, CommandError> {
         let mut seed = Seed::default();
         let mut item_files = Vec::new();
-        for file in files::list(arguments, data, &mut seed.warnings)? {
+        let (files, doubts) = files::list(arguments, data, &mut seed.warnings)?;
+        for file in files {
             match definitions::read(&file.source, &mut seed.warnings)? {
                 Some(definitions) => definitions.into_iter().try_for_each(|one| seed.define(one))?,
                 None => item_files.push(file),
             }
         }
+        for doubt in doubts {
+            doubt.check(|name| seed.tables.contains_key(name))?;
+        }
         for file in item_files {
             seed.assign(file)?;
         }
         for table in seed.tables.values_mut() {
-            table.checksum = check_items(table, &mut seed.warnings)?;
+            table.checksum = check_items(table, last_wins, &mut seed.warnings)?;
         }
         Ok(seed)
     }
@@ -121,82 +131,83 @@ impl Seed {
         for name in names {
             let undefined = || failure!("{path}: its items are for table {name}, which no file defines");
             let table = self.tables.get_mut(&name).ok_or_else(undefined)?;
-            table.files.push(ItemFile { source: file.source.clone(), is_batch });
+            let folder = file.folder(&name);
+            let is_elsewhere = |other: &&ItemFile| !other.is_batch && other.folder.conflicts_with(&folder);
+            if let Some(other) = table.files.iter().find(is_elsewhere).filter(|_| !is_batch) {
+                return Err(failure!(
+                    "{path}: table {name} also has items in another folder, in {}, so one of them may be a backup; \
+                     move it away, or pass each folder as a --seed of its own",
+                    other.source.name()
+                ));
+            }
+            table.files.push(ItemFile { source: file.source.clone(), is_batch, folder });
         }
         Ok(())
     }
 }
 
 /// Reads all items of a table, and returns its checksum.
-fn check_items(table: &Table, warnings: &mut Vec<String>) -> Result<u32, CommandError> {
+fn check_items(table: &Table, last_wins: bool, warnings: &mut Vec<String>) -> Result<u32, CommandError> {
     let row = &table.definition.row;
     let mut checksum = Crc::new();
     checksum.update(&table.definition.request);
-    let mut keys = HashSet::new();
-    for file in &table.files {
-        let name = file.source.name();
-        let feed = file.feed(row);
-        let mut check = ItemCheck {
-            row,
-            index_keys: &feed.index_keys,
-            checksum: &mut checksum,
-            keys: &mut keys,
-            warnings,
-            is_empty: true,
-            doubt: None,
-            fault: None,
-        };
-        // The sink stops only at a fault.
-        let _ = feed.read(|_| (), &mut check)?;
-        let ItemCheck { is_empty, doubt, fault, .. } = check;
-        if let Some((line, reason)) = fault {
-            return Err(failure!("{name}:{line}: {}", with_advice(reason)));
-        }
-        if let Some((line, text)) = doubt {
-            warnings.push(format!("{name}:{line}: {text}"));
-        }
-        // Exports often have empty data files.
-        if is_empty && matches!(file.source, Source::File(_)) {
-            warnings.push(format!("{name}: it holds no items"));
-        }
+    checksum.update(row.features.expiry.as_ref().map_or(&[], |expiry| expiry.attribute.as_bytes()));
+    let feed = table.feed(row, last_wins);
+    let mut check = ItemCheck {
+        row,
+        index_keys: &feed.index_keys,
+        checksum,
+        warnings,
+        is_empty: true,
+        doubt: None,
+        fault: None,
+    };
+    // The sink stops only at a fault.
+    let _ = feed.read(|_| (), &mut check)?;
+    let ItemCheck { checksum, is_empty, doubt, fault, .. } = check;
+    if let Some((origin, reason)) = fault {
+        return Err(failure!("{}: {}", table.place(origin), with_advice(reason)));
+    }
+    if let Some((origin, text)) = doubt {
+        warnings.push(format!("{}: {text}", table.place(origin)));
+    }
+    // The feed names an empty file among several.
+    if is_empty && let [only @ Source::File(_)] = &feed.sources[..] {
+        warnings.push(format!("{}: it holds no items", only.name()));
     }
     Ok(checksum.sum())
 }
 
 /// The readers' errors may recommend options that `dev` lacks.
 fn with_advice(reason: String) -> String {
-    if reason.contains(" --") {
+    if reason.contains(" --") && !reason.ends_with("--last-wins") {
         return format!("{reason} (only `evenkeel import` has such options; for --seed, change the file)");
     }
     reason
 }
 
-/// Checks the items of one file as the cluster would.
+/// Checks the items of one table as the cluster would.
 struct ItemCheck<'a> {
     row: &'a TableRow,
     index_keys: &'a [KeyAttribute],
-    checksum: &'a mut Crc,
-    /// The keys of the table so far.
-    keys: &'a mut HashSet<Vec<u8>>,
+    checksum: Crc,
     warnings: &'a mut Vec<String>,
     is_empty: bool,
-    /// The line of the first item that is valid but probably a mistake, and why.
-    doubt: Option<(u64, String)>,
-    fault: Option<(u64, String)>,
+    /// The first item that is valid but probably a mistake, and why.
+    doubt: Option<(Origin, String)>,
+    fault: Option<(Origin, String)>,
 }
 
 impl ItemCheck<'_> {
-    fn check(&mut self, line: u64, Change { key, item }: Change) -> Result<(), String> {
+    fn check(&mut self, origin: Origin, Change { key, item, .. }: Change) -> Result<(), String> {
         self.is_empty = false;
         self.checksum.update(&key);
         let Some(item) = item else { return Ok(()) };
         let encoded = compact::encode(&item);
         check_index_keys(self.row, &encoded).map_err(|error| error.message)?;
         self.checksum.update(&encoded);
-        let is_new = self.keys.insert(key);
         if self.doubt.is_none() {
-            let text = if is_new { self.misspelled_index_key(&item) } else { Some(REPEATED_KEY.to_owned()) };
-            self.doubt = text.map(|text| (line, text));
+            self.doubt = self.misspelled_index_key(&item).map(|text| (origin, text));
         }
         Ok(())
     }
@@ -214,10 +225,10 @@ impl ItemCheck<'_> {
 
 impl Sink for ItemCheck<'_> {
     fn record(&mut self, origin: Origin, change: Result<Change, String>) -> ControlFlow<()> {
-        let Err(reason) = change.and_then(|change| self.check(origin.line, change)) else {
+        let Err(reason) = change.and_then(|change| self.check(origin, change)) else {
             return ControlFlow::Continue(());
         };
-        self.fault = Some((origin.line, reason));
+        self.fault = Some((origin, reason));
         ControlFlow::Break(())
     }
 

@@ -27,6 +27,11 @@ pub enum Event {
         origin: Origin,
         reason: String,
     },
+    /// The input is incomplete or contradictory, although no record is invalid.
+    Fault {
+        origin: Origin,
+        reason: String,
+    },
     /// Something that the user should know about a source.
     Warning(String),
     /// End of input, with the number of records read.
@@ -107,13 +112,21 @@ impl Sink for Dispatcher {
     fn record(&mut self, origin: Origin, change: Result<Change, String>) -> ControlFlow<()> {
         self.records += 1;
         let is_taken = match change {
-            Ok(Change { key, item }) => {
+            Ok(Change { key, item, .. }) => {
                 let item_bytes = item.as_ref().map(|item| item.size_bytes() as u64);
                 self.lanes.deal((origin, item_bytes), key, item.as_ref().map(compact::encode)).is_ok()
             }
             Err(reason) => self.send(Event::Bad { origin, reason }),
         };
         if is_taken { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
+
+    fn fault(&mut self, origin: Origin, reason: String) -> ControlFlow<()> {
+        if self.send(Event::Fault { origin, reason }) {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
     }
 
     fn warning(&mut self, name: &str, text: &str) {

@@ -41,7 +41,9 @@ pub struct Report {
     items: u64,
     bytes: u64,
     deleted: u64,
+    /// Invalid records and faults.
     bad: u64,
+    faults: u64,
     /// The number of records, once the reader has reached the end of input.
     read: Option<u64>,
     /// Why not everything was imported.
@@ -60,6 +62,7 @@ impl Report {
             bytes: 0,
             deleted: 0,
             bad: 0,
+            faults: 0,
             read: None,
             stop: None,
         }
@@ -79,6 +82,10 @@ impl Report {
                 self.acknowledged.as_mut()?.write(|file| writeln!(file, "{location}")).err()
             }
             Event::Bad { origin, reason } => self.take_bad(&self.location(origin), &reason).err(),
+            Event::Fault { origin, reason } => {
+                self.faults += 1;
+                self.take_bad(&self.location(origin), &reason).err()
+            }
             Event::Warning(text) => {
                 self.bar.suspend(|| output::eprint(format_args!("warning: {text}")));
                 None
@@ -126,7 +133,7 @@ impl Report {
             }
         }
         let acknowledged = self.items + self.deleted;
-        let died = check_complete(self.read, acknowledged + self.bad).err();
+        let died = check_complete(self.read, acknowledged + self.bad - self.faults).err();
         if let Some(stop) = self.stop.or(died.map(Stop::from)) {
             return Err(failure!(
                 "stopped, {acknowledged} items were acknowledged: {stop}; running the import again is safe"
@@ -145,6 +152,11 @@ impl Report {
         output::print(&summary)?;
         match self.bad {
             0 => Ok(()),
+            bad if self.faults > 0 => Err(failure!(
+                "the table may lack data: the input has {bad} {}, and {acknowledged} items were imported; correct it \
+                 and import it again, which is safe",
+                if bad == 1 { "error" } else { "errors" }
+            )),
             bad => Err(failure!(
                 "{bad} bad {} not imported, {acknowledged} items were; correct {} and import the file \
                  again, which is safe",

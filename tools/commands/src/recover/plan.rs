@@ -87,6 +87,13 @@ impl Plan {
                 if row.status == TableStatus::Deleting || is_hidden(&row.name) {
                     continue;
                 }
+                if row.is_importing() {
+                    notes.push(format!(
+                        "table {} is left out: its import was not complete; repeat it",
+                        row.name
+                    ));
+                    continue;
+                }
             }
             let listed = catalogue.partitions_of(row.id);
             let mut archived = archived_sources(&scanner, &listed).await.map_err(unreadable_archive)?;

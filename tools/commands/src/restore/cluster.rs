@@ -320,7 +320,7 @@ impl ClusterRestore {
                 // Other errors recur in the table's own restore, where they stop no other table.
                 if matches!(is_unfinished_copy(archive, snapshot, table, self.at).await, Ok(true)) {
                     eprint(format_args!(
-                        "warning: table {} is skipped: it was still being restored; restore it from its source again",
+                        "warning: table {} is skipped: it was still being restored or imported; repeat that from its source",
                         table.name
                     ));
                 } else {
@@ -468,13 +468,23 @@ impl ClusterRestore {
     }
 }
 
-/// Whether the archive lacks a table because the lost cluster was still restoring it, so that it had no writes of its own.
+/// Whether the archive lacks a table's items because the lost cluster was still restoring or importing it, so that it had no writes of its own.
 async fn is_unfinished_copy(
     archive: &Archive,
     snapshot: &Snapshot,
     table: &TableRow,
     at: Option<Timestamp>,
 ) -> Result<bool, CommandError> {
+    if table.is_importing() {
+        return Ok(true);
+    }
+    let tables_then = async || -> Result<Vec<TableRow>, CommandError> {
+        let until = as_of(archive, TableId::CATALOGUE, PartitionId::CATALOGUE, snapshot.time).await?;
+        Ok(Catalogue::read(archive, until).await?.tables)
+    };
+    if table.settings.import.is_some() {
+        return Ok(tables_then().await?.iter().any(|row| row.id == table.id && row.is_importing()));
+    }
     if table.settings.restored.is_none() {
         return Ok(false);
     }
@@ -482,8 +492,7 @@ async fn is_unfinished_copy(
         if let Err(RebuildError::Missing(MissingData::Earlier { .. })) =
             source_of(archive, table, row, at).await
         {
-            let until = as_of(archive, TableId::CATALOGUE, PartitionId::CATALOGUE, snapshot.time).await?;
-            let then = Catalogue::read(archive, until).await?.tables;
+            let then = tables_then().await?;
             return Ok(then.iter().all(|row| row.id != table.id || row.status == TableStatus::Creating));
         }
     }

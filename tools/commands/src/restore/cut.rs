@@ -61,7 +61,8 @@ pub async fn tables_as_of(
 }
 
 fn merge(newer: &mut Catalogue, then: &Catalogue) -> Vec<String> {
-    let active = || live_tables(then).filter(|table| table.status == TableStatus::Active);
+    let active =
+        || live_tables(then).filter(|table| table.status == TableStatus::Active && !table.is_importing());
     let existed: BTreeSet<TableId> = active().map(|table| table.id).collect();
     let exists: BTreeSet<TableId> = live_tables(newer).map(|table| table.id).collect();
     let mut notes = Vec::new();

@@ -194,7 +194,7 @@ pub(super) fn of_table(table: &TableRow) -> TableRow {
     TableRow {
         throughput: table.throughput,
         on_demand_since_ms: table.on_demand_since_ms,
-        settings: TableSettings { restored: None, class_changed_ms: None, ..table.settings },
+        settings: TableSettings { restored: None, import: None, class_changed_ms: None, ..table.settings },
         features,
         ..TableRow::new(TableId::default(), table.name.clone(), table.schema.clone())
     }

@@ -58,6 +58,9 @@ impl TableController<'_> {
                 first_features(TableFeatures::decode(features).map_err(malformed)?, table.created_ms);
             check_features(&table)?;
         }
+        if command.is_import() {
+            self.begin_import(&mut table)?;
+        }
         let capacity = IndexCapacity::of(command);
         capacity.check(&table)?;
         if !table.features.is_none() {

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `features` | the map `duties`, absent if the table never had any |
 //! | a vector index | an entry of the list `vectors`. Release 0.2.0 would mistake one in `global` for a secondary index |
+//! | an unfinished import | the status CREATING, and `duties` even without features. Earlier clients then reject item requests |
 //! | `regions` | [internal tags](tags), which every release preserves |
 //!
 //! In return, attributes of later releases survive a rewrite by this one, as [`UnknownAttributes`].
@@ -17,8 +18,8 @@ mod tests;
 
 use super::{TableRow, TableStatus, Throughput};
 use crate::catalogue::{
-    FIRST_VERSION, Rates, Reader, Restored, RowError, TABLE, TableClass, TableFeatures, TableSettings,
-    integer, text,
+    FIRST_VERSION, ImportStage, Rates, Reader, Restored, RowError, TABLE, TableClass, TableFeatures,
+    TableSettings, integer, text,
 };
 use crate::ids::TableId;
 use crate::key::KeySchema;
@@ -26,6 +27,8 @@ use crate::value::{AttributeValue, Attributes};
 
 const FEATURES: &str = "duties";
 const TAGS: &str = "tags";
+/// The stored version of the features of a table that has none, while it is imported.
+const PLACEHOLDER_VERSION: u64 = u64::MAX;
 
 type Pairs = Vec<(&'static str, AttributeValue)>;
 
@@ -81,7 +84,7 @@ impl TableRow {
             ("id", integer(self.id.0)),
             ("partition_key", text(&self.schema.partition.name)),
             ("partition_key_type", text(self.schema.partition.key_type.name())),
-            ("status", text(self.status.name())),
+            ("status", text(self.client_status().name())),
             ("version", integer(self.version)),
             ("created_ms", integer(self.created_ms)),
             ("deletion_protection", AttributeValue::Bool(self.deletion_protection)),
@@ -91,6 +94,9 @@ impl TableRow {
         }
         if !self.features.is_none() {
             pairs.push((FEATURES, to_map(features::encode(&self.features, &self.unknown))));
+        } else if self.is_importing() {
+            let placeholder = TableFeatures { version: PLACEHOLDER_VERSION, ..TableFeatures::default() };
+            pairs.push((FEATURES, to_map(features::encode(&placeholder, &self.unknown))));
         }
         if let Some(sort) = &self.schema.sort {
             pairs.push(("sort_key", text(&sort.name)));
@@ -146,6 +152,12 @@ impl TableRow {
             Some(stored) => features::decode(&stored, &mut table.unknown)?,
             None => TableFeatures::default(),
         };
+        if table.features.version == PLACEHOLDER_VERSION {
+            table.features = TableFeatures::default();
+        }
+        if table.status == TableStatus::Creating && table.settings.import == Some(ImportStage::Loading) {
+            table.status = TableStatus::Active;
+        }
         row.skip("pk");
         table.unknown.set(Part::Table, row.unread());
         Ok(table)
@@ -153,7 +165,8 @@ impl TableRow {
 }
 
 fn encode_settings(settings: &TableSettings) -> impl Iterator<Item = (&'static str, AttributeValue)> {
-    let TableSettings { class, class_changed_ms, on_demand_max, warm, restored } = *settings;
+    let TableSettings { class, class_changed_ms, on_demand_max, warm, restored, import } = *settings;
+    let import = import.map(|stage| ("import", text(stage.name())));
     let class = class.map(|class| ("table_class", text(class.name())));
     let numbers = [
         ("table_class_changed_ms", class_changed_ms),
@@ -165,7 +178,7 @@ fn encode_settings(settings: &TableSettings) -> impl Iterator<Item = (&'static s
         ("restored_at_ms", restored.map(|restored| restored.at_ms)),
     ];
     let numbers = numbers.into_iter().filter_map(|(name, number)| Some((name, integer(number?))));
-    class.into_iter().chain(numbers)
+    class.into_iter().chain(import).chain(numbers)
 }
 
 fn decode_settings(row: &Reader<'_>) -> Result<TableSettings, RowError> {
@@ -177,11 +190,19 @@ fn decode_settings(row: &Reader<'_>) -> Result<TableSettings, RowError> {
     let restored = || -> Result<Restored, RowError> {
         Ok(Restored { source: TableId(row.integer("restored_from")?), at_ms: row.integer("restored_at_ms")? })
     };
+    let import = || {
+        let name = row.text("import")?;
+        ImportStage::ALL
+            .into_iter()
+            .find(|stage| stage.name() == name)
+            .ok_or(RowError { attribute: "import" })
+    };
     Ok(TableSettings {
         class: row.has("table_class").then(class).transpose()?,
         class_changed_ms: row.integer_if_any("table_class_changed_ms")?,
         on_demand_max: rates("on_demand_read_units_max", "on_demand_write_units_max")?,
         warm: rates("warm_read_units", "warm_write_units")?,
         restored: row.has("restored_from").then(restored).transpose()?,
+        import: row.has("import").then(import).transpose()?,
     })
 }

@@ -23,8 +23,10 @@ pub async fn find(objects: &impl Objects, prefix: &str) -> Result<(Vec<File>, Ve
             _ if !name.starts_with(prefix) => {
                 faults.push(format!("{name}: listed in {FILES}, but outside the prefix"))
             }
-            // The API has no warnings, so it skips nothing that may hold items. Neither does DynamoDB.
-            Kind::Data | Kind::Other(_) => return true,
+            // The API has no warnings, so it reads doubtful files too, as DynamoDB does.
+            Kind::Data | Kind::Other(_) | Kind::Hidden => return true,
+            Kind::Backup if name == prefix => return true,
+            Kind::Backup => tracing::warn!(prefix, "import: skipped {name}: it is a backup"),
             Kind::Unlisted => {
                 faults.push(format!("{name}: not listed in {FILES}; remove the file or the manifest"))
             }

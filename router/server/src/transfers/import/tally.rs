@@ -13,6 +13,8 @@ pub enum Event {
     /// A record is durable.
     Written,
     Bad(Origin, String),
+    /// Data is missing, although no record is bad.
+    Incomplete(Origin, String),
     /// A file is damaged or contradicts its manifest. The message names it.
     BadFile(Origin, String),
     /// The reader has reached the end of input, after so many records.
@@ -54,6 +56,9 @@ impl Tally {
             Event::Written => self.written += 1,
             Event::Bad(origin, reason) => {
                 self.rejected += 1;
+                self.add(Event::Incomplete(origin, reason));
+            }
+            Event::Incomplete(origin, reason) => {
                 self.add_error(origin, format!("{}:{}: {reason}", self.files[origin.source], origin.line));
             }
             Event::BadFile(origin, message) => self.add_error(origin, message),

@@ -126,6 +126,10 @@ impl Header {
         }))
     }
 
+    pub fn delimiter(&self) -> char {
+        self.separator.delimiter.into()
+    }
+
     fn has_label(&self) -> bool {
         let first = self.names.first().map(|name| name.to_lowercase()).unwrap_or_default();
         LABEL_ENDINGS.iter().any(|ending| first.ends_with(ending))

@@ -138,7 +138,7 @@ fn item(stanza: &Stanza) -> ((String, String), Value) {
 }
 
 fn import(dev: &Dev, table: &str, file: &Path, acknowledged: Option<&Path>) -> Child {
-    let mut command = dev.command(&["import", "--table", table, "--create"]);
+    let mut command = dev.command(&["import", "--table", table, "--create", "--last-wins"]);
     command.args(["--partition-key", "Package", "--sort-key", SORT_KEY]).arg(file);
     if let Some(list) = acknowledged {
         command.arg("--acknowledged").arg(list);

@@ -7,9 +7,10 @@ use super::with_advice;
 use crate::error::{CommandError, failure};
 use evenkeel_dynamodb::request::CreateTable;
 use evenkeel_model::TableId;
-use evenkeel_model::catalogue::features::IndexStatus;
+use evenkeel_model::catalogue::features::{Expiry, IndexStatus};
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_transfer::input::Source;
+use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Deserializer, Value};
 use std::collections::BTreeMap;
@@ -34,8 +35,18 @@ pub struct Definition {
     pub place: String,
     /// The body of CreateTable.
     pub request: Vec<u8>,
-    /// The name, keys and indexes that the table will have, against which items are checked.
+    /// The name, keys, indexes and TTL that the table will have, against which items are checked.
     pub row: TableRow,
+}
+
+/// CreateTable cannot enable TTL, so a definition may have this member of UpdateTimeToLive, as in CloudFormation.
+const TTL_MEMBER: &str = "TimeToLiveSpecification";
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+struct TtlSpecification {
+    attribute_name: String,
+    enabled: bool,
 }
 
 /// A file's name and content.
@@ -138,6 +149,9 @@ impl File<'_> {
         if is_description {
             convert_description(&mut table);
         }
+        let ttl = table.as_object_mut().and_then(|members| members.remove(TTL_MEMBER)).unwrap_or_default();
+        let ttl: Option<TtlSpecification> = serde_json::from_value(ttl)
+            .map_err(|error| failure!("{}: {TTL_MEMBER}: {error}", self.place_of(text, TTL_MEMBER)))?;
         let mut unknown = Vec::new();
         remove_unknown(&mut table, "", &mut unknown);
         for member in unknown {
@@ -150,7 +164,10 @@ impl File<'_> {
         let place = self.place(outer, 1);
         let request = table.to_string().into_bytes();
         let parsed = CreateTable::parse(&request).map_err(|error| failure!("{place}: {}", error.message))?;
-        Ok(Some(Definition { place, request, row: planned_row(parsed) }))
+        let mut row = planned_row(parsed);
+        row.features.expiry =
+            ttl.filter(|ttl| ttl.enabled).map(|ttl| Expiry { attribute: ttl.attribute_name });
+        Ok(Some(Definition { place, request, row }))
     }
 }
 

@@ -1,20 +1,54 @@
 //! Finds the files of a seed, and the table that a file's path names.
 //!
-//! Every file in a directory counts, at any depth, except hidden ones, markers such as `_SUCCESS`, notes and backups. That
-//! also skips the `..data` of a Kubernetes ConfigMap, whose files are reached through their links.
+//! Files are chosen by [their names](evenkeel_transfer::input::names), as for `import`. That also skips the `..data` of a
+//! Kubernetes ConfigMap, whose files are reached through their links. Unlike an import, a seed has subfolders for its
+//! tables, but the files of one table must share a folder too.
 
 use crate::error::{CommandError, Context, failure};
 use evenkeel_transfer::input::Source;
-use evenkeel_transfer::input::selection::{is_metadata, marks_export};
+use evenkeel_transfer::input::names::{Siblings, Verdict, judge_folder, stem};
+use evenkeel_transfer::input::selection::marks_export;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-/// An editor's backup would bring back deleted items.
-const SKIPPED_SUFFIXES: [&str; 4] = ["~", ".bak", ".orig", ".md"];
-const FORMAT_EXTENSIONS: [&str; 6] = ["json", "jsonl", "ndjson", "csv", "tsv", "ion"];
-/// What compression or an editor's save dialog appends to those.
-const OUTER_EXTENSIONS: [&str; 6] = ["gz", "gzip", "bz2", "zst", "zstd", "txt"];
+/// A file or folder with a doubtful name, such as `orders_old.json`.
+pub struct Doubt {
+    path: PathBuf,
+    reason: &'static str,
+}
+
+impl Doubt {
+    /// Fails unless that is the name of a table.
+    pub fn check(&self, is_table: impl Fn(&str) -> bool) -> Result<(), CommandError> {
+        let Doubt { path, reason } = self;
+        if is_table(stem(&path.file_name().unwrap_or_default().to_string_lossy())) {
+            return Ok(());
+        }
+        Err(failure!("{}: {reason}; move it away, or rename it", path.display()))
+    }
+}
+
+/// Where an item file is, apart from folders that name its table or an attribute.
+pub struct Folder {
+    root: PathBuf,
+    below: PathBuf,
+}
+
+impl Folder {
+    pub fn conflicts_with(&self, other: &Folder) -> bool {
+        self.root == other.root && self.below != other.below
+    }
+}
+
+/// The search of one value of `--seed`.
+struct Walk<'a> {
+    root: &'a Path,
+    data: Option<&'a Path>,
+    found: Vec<(PathBuf, Source)>,
+    doubts: &'a mut Vec<Doubt>,
+    warnings: &'a mut Vec<String>,
+}
 
 pub struct SeedFile {
     pub source: Source,
@@ -31,9 +65,9 @@ pub fn list(
     arguments: &[PathBuf],
     data: &Path,
     warnings: &mut Vec<String>,
-) -> Result<Vec<SeedFile>, CommandError> {
+) -> Result<(Vec<SeedFile>, Vec<Doubt>), CommandError> {
     let data = data.canonicalize().ok();
-    let mut files = Vec::new();
+    let (mut files, mut doubts) = (Vec::new(), Vec::new());
     for argument in arguments {
         let (given_table, root) = match argument.to_str().and_then(|text| text.split_once('=')) {
             Some((table, path)) if !table.contains('/') && !argument.exists() => {
@@ -41,8 +75,9 @@ pub fn list(
             }
             _ => (None, argument.as_path()),
         };
-        let mut found = Vec::new();
-        walk(root, data.as_deref(), &mut found, warnings)?;
+        let mut walk = Walk { root, data: data.as_deref(), found: Vec::new(), doubts: &mut doubts, warnings };
+        walk.visit(root)?;
+        let found = walk.found;
         if found.is_empty() {
             return Err(failure!("{}: it holds no files with tables or items", root.display()));
         }
@@ -53,77 +88,67 @@ pub fn list(
             path,
         }));
     }
-    Ok(files)
+    Ok((files, doubts))
 }
 
-fn walk(
-    path: &Path,
-    data: Option<&Path>,
-    found: &mut Vec<(PathBuf, Source)>,
-    warnings: &mut Vec<String>,
-) -> Result<(), CommandError> {
-    // This follows links, and fails in a cycle of them.
-    let metadata = path.metadata().context(path.display())?;
-    if metadata.is_file() {
-        found.push((path.to_owned(), Source::File(path.to_owned())));
-        return Ok(());
-    }
-    if !metadata.is_dir() {
-        return Err(failure!("{}: a pipe or device cannot be read twice; save it as a file", path.display()));
-    }
-    let entries = path.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
-    let entries: BTreeSet<_> = entries.context(path.display())?;
-    // Files beside `AWSDynamoDB`, such as the table's definition, are not part of the export.
-    let mut is_export = marks_export(&path.file_name().unwrap_or_default().to_string_lossy());
-    for entry in &entries {
-        let name = entry.to_string_lossy();
-        let entry = path.join(entry);
-        if marks_export(&name) && !entry.is_dir() {
-            is_export = true;
-        } else if name.contains('=') && entry.is_dir() {
-            warnings.push(format!(
-                "{}: the value in the folder's name is not added to the items",
-                entry.display()
-            ));
+impl Walk<'_> {
+    fn visit(&mut self, path: &Path) -> Result<(), CommandError> {
+        // This follows links, and fails in a cycle of them.
+        let metadata = path.metadata().context(path.display())?;
+        if metadata.is_file() {
+            let relative = path.strip_prefix(self.root).expect("it was found there").to_string_lossy();
+            self.found.push((path.to_owned(), Source::found(path.to_owned(), &relative)));
+            return Ok(());
         }
-    }
-    if is_export {
-        let sources = Source::named(&path.to_string_lossy(), &mut |text| warnings.push(text))?;
-        found.extend(sources.into_iter().map(|source| (path.to_owned(), source)));
-        return Ok(());
-    }
-    for entry in entries {
-        let name = entry.to_string_lossy();
-        let entry = path.join(&entry);
-        let is_data = || data.is_some_and(|data| entry.canonicalize().is_ok_and(|entry| entry == data));
-        if name.starts_with('.') || is_metadata(&name) || is_data() {
-            continue;
-        }
-        if SKIPPED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) && !entry.is_dir() {
-            warnings.push(format!("{}: skipped, as a backup or a note", entry.display()));
-            continue;
-        }
-        if has_unknown_suffix(&name) && !entry.is_dir() {
+        if !metadata.is_dir() {
             return Err(failure!(
-                "{}: this may be a backup; move it away, or end its name with its format, as in .json",
-                entry.display()
+                "{}: a pipe or device cannot be read twice; save it as a file",
+                path.display()
             ));
         }
-        walk(&entry, data, found, warnings)?;
+        let entries =
+            path.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
+        let entries: BTreeSet<_> = entries.context(path.display())?;
+        // Files beside `AWSDynamoDB`, such as the table's definition, are not part of the export.
+        let mut is_export = marks_export(&path.file_name().unwrap_or_default().to_string_lossy());
+        let mut siblings = Siblings::default();
+        for entry in &entries {
+            let name = entry.to_string_lossy();
+            is_export |= marks_export(&name) && !path.join(entry).is_dir();
+            siblings.add(&name);
+        }
+        if is_export {
+            let sources = Source::named(&path.to_string_lossy(), &mut |text| self.warnings.push(text))?;
+            self.found.extend(sources.into_iter().map(|source| (path.to_owned(), source)));
+            return Ok(());
+        }
+        for entry in entries {
+            let name = entry.to_string_lossy();
+            let entry = path.join(&entry);
+            if self.data.is_some_and(|data| entry.canonicalize().is_ok_and(|entry| entry == data)) {
+                continue;
+            }
+            match if entry.is_dir() { judge_folder(&name) } else { siblings.judge(&name) } {
+                Verdict::Metadata | Verdict::Hidden => {}
+                Verdict::Backup => self.warnings.push(format!("skipped {}: it is a backup", entry.display())),
+                Verdict::Data => self.visit(&entry)?,
+                Verdict::Doubtful(reason) => {
+                    self.visit(&entry)?;
+                    self.doubts.push(Doubt { path: entry, reason });
+                }
+            }
+        }
+        Ok(())
     }
-    Ok(())
-}
-
-/// Whether something unknown follows the format's extension, as in `orders.csv.1`. Such a file may be a backup or a part of
-/// the data, so neither loading nor skipping it is safe.
-fn has_unknown_suffix(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    let Some((stem, last)) = name.rsplit_once('.') else { return false };
-    let is_known = FORMAT_EXTENSIONS.contains(&last) || OUTER_EXTENSIONS.contains(&last);
-    !is_known && stem.split('.').skip(1).any(|extension| FORMAT_EXTENSIONS.contains(&extension))
 }
 
 impl SeedFile {
+    pub fn folder(&self, table: &str) -> Folder {
+        let below = self.path.strip_prefix(&self.root).expect("it was found there").parent();
+        let is_telling = |part: &&OsStr| *part != table && !part.to_string_lossy().contains('=');
+        Folder { root: self.root.clone(), below: below.into_iter().flatten().filter(is_telling).collect() }
+    }
+
     /// The table of an item file: the one that was given, or that its name or a folder names.
     pub fn table<'a>(&'a self, defined: &[&'a str]) -> Result<&'a str, String> {
         if let Some(given) = &self.given_table {

@@ -4,16 +4,16 @@
 //! lists a table as `loading` from before it is created until all tables are complete. No API client can have used such a
 //! table, so the next start deletes it and begins again. That also holds if the files have changed meanwhile.
 
-use super::{ItemFile, Seed, Table};
+use super::{Seed, Table};
 use crate::error::{CommandError, Context, SETUP, failure};
 use crate::import::lanes::{self, Event};
 use crate::output::eprint;
 use crate::signals::waiting_runtime;
-use evenkeel_client_core::{Client, ClientConfig, Error, TableChange, tls};
+use evenkeel_client_core::{Client, ClientConfig, Error, ExpiryChange, FeaturesChange, TableChange, tls};
 use evenkeel_dynamodb::{ErrorKind, Operation};
 use evenkeel_local::{LocalConfig, LocalError, router_file};
 use evenkeel_model::catalogue::features::IndexStatus;
-use evenkeel_model::catalogue::{TableRow, TableStatus};
+use evenkeel_model::catalogue::{SettingsChange, TableRow, TableStatus};
 use evenkeel_process::Pem;
 use evenkeel_router::{RouterConfig, embedded};
 use evenkeel_transfer::check_complete;
@@ -188,14 +188,24 @@ async fn create(client: &Client, table: &Table, accept_without_effect: bool) -> 
     Ok(poll("the table to be created", step).await??)
 }
 
-/// Writes a table's items, and waits until its indexes have them.
+/// Enables a table's TTL, writes its items, and waits until its indexes have them.
 async fn fill(client: &Client, table: &Table) -> Result<(), CommandError> {
     let place = &table.definition.place;
-    let usable = async || Ok(describe(client, &table.definition.row.name).await?.filter(is_usable));
+    let TableRow { name, features, .. } = &table.definition.row;
+    let usable = async || {
+        let Some(row) = describe(client, name).await?.filter(is_usable) else { return Ok(None) };
+        let Some(expiry) = features.expiry.as_ref().filter(|_| row.features.expiry.is_none()) else {
+            return Ok(Some(row));
+        };
+        let change = FeaturesChange {
+            expiry: Some(ExpiryChange::On(expiry.attribute.clone())),
+            ..FeaturesChange::default()
+        };
+        client.update_full_table(name, TableChange::default(), SettingsChange::default(), change).await?;
+        Ok(None)
+    };
     let row = poll("the table to become ACTIVE", usable).await.context(place)?;
-    for file in &table.files {
-        write_items(client, &row, file).await?;
-    }
+    write_items(client, &row, table).await?;
     for index in &row.features.global {
         retry(async || client.wait_for_index(&row, &index.name).await).await.context(place)?;
     }
@@ -209,10 +219,12 @@ fn is_usable(row: &TableRow) -> bool {
         && row.features.global.iter().all(|index| index.status == IndexStatus::Active)
 }
 
-async fn write_items(client: &Client, row: &TableRow, file: &ItemFile) -> Result<(), CommandError> {
-    let name = file.source.name();
-    let mut events = lanes::start(client.clone(), file.feed(row), row.clone(), LANES, ProgressBar::hidden())
-        .context(SETUP)?;
+async fn write_items(client: &Client, row: &TableRow, table: &Table) -> Result<(), CommandError> {
+    let name = format!("table {}", row.name);
+    // Repeated keys were checked before the cluster started.
+    let feed = table.feed(row, true);
+    let mut events =
+        lanes::start(client.clone(), feed, row.clone(), LANES, ProgressBar::hidden()).context(SETUP)?;
     let mut read = None;
     let mut written = 0;
     while let Some(event) = events.recv().await {
@@ -221,7 +233,9 @@ async fn write_items(client: &Client, row: &TableRow, file: &ItemFile) -> Result
             Event::EndOfInput(records) => read = Some(records),
             // It was shown when the file was checked.
             Event::Warning(_) => {}
-            Event::Bad { origin, reason } => return Err(failure!("{name}:{}: {reason}", origin.line)),
+            Event::Bad { origin, reason } | Event::Fault { origin, reason } => {
+                return Err(failure!("{}: {reason}", table.place(origin)));
+            }
             Event::Stopped(stop) => return Err(failure!("{name}: {stop}")),
         }
     }

@@ -38,7 +38,7 @@ fn directory(files: &[(&str, &str)]) -> TempDir {
 
 fn read(root: &TempDir) -> Result<Seed, String> {
     let prefix = format!("{}/", root.path().display());
-    Seed::read(&[root.path().to_owned()], &root.path().join("evenkeel-data"))
+    Seed::read(&[root.path().to_owned()], &root.path().join("evenkeel-data"), false)
         .map_err(|error| error.to_string().replace(&prefix, ""))
 }
 
@@ -83,7 +83,8 @@ fn an_item_file_belongs_to_the_table_that_its_path_or_its_batch_names() {
     }
     let root = directory(&[("any.json", ITEM)]);
     let given = format!("users={}", root.path().join("any.json").display());
-    let seed = Seed::read(&[given.into(), root.path().join("tables.json")], Path::new("none")).unwrap();
+    let seed =
+        Seed::read(&[given.into(), root.path().join("tables.json")], Path::new("none"), false).unwrap();
     assert_eq!(seed.tables["users"].files.len(), 1);
 }
 
@@ -102,7 +103,14 @@ fn a_bad_file_is_reported_with_its_place_and_the_reason() {
     let pretty = format!("{:#}", request("other"));
     let changed = |from, to| pretty.replacen(from, to, 1);
     for (file, text, expected) in [
-        ("tables.yaml", "Seeds".to_owned(), "tables.yaml: it is neither a CreateTable request"),
+        ("tables.yaml", "Seeds".to_owned(), "tables.yaml: this may be a backup: its name does not end"),
+        ("orders.csv", "id,price (N)\na,1".to_owned(), "orders.csv:1: the header is ambiguous"),
+        (
+            "orders.json",
+            format!("{ITEM}\n{{\"id\": \"a\", \"v\": 1}}"),
+            "orders.json:2: this item has the same key",
+        ),
+        ("orders.json", r#"{"Items":[{"id":"a"}],"NextToken":"x"}"#.to_owned(), "output is incomplete"),
         ("orders.jsonl.old", ITEM.to_owned(), "orders.jsonl.old: this may be a backup"),
         ("orders/1.json.gz.2", ITEM.to_owned(), "1.json.gz.2: this may be a backup"),
         ("t.json", String::new(), "t.json: the file is empty"),
@@ -164,7 +172,28 @@ fn items_that_would_be_missing_get_a_warning() {
     let root = directory(&[("orders.json", &format!("{ITEM}\n{ITEM}")), ("users.json", "")]);
     fs::write(root.path().join("users.csv"), "id,State\na,open\n").unwrap();
     let warnings = read(&root).unwrap().warnings.join("\n");
-    assert!(warnings.contains("orders.json:2: this item replaces an earlier one"), "{warnings}");
+    assert!(!warnings.contains("orders.json"), "equal items do not conflict: {warnings}");
     assert!(warnings.contains("users.csv:2: \"State\" differs in letter case"), "{warnings}");
     assert!(warnings.contains("users.json: it holds no items"), "{warnings}");
+}
+
+#[test]
+fn a_second_file_of_a_table_must_be_neither_a_copy_nor_elsewhere_nor_in_conflict() {
+    let (other, changed) = (r#"{"id": "b"}"#, r#"{"id": "a", "v": 1}"#);
+    for (file, text, expected) in [
+        ("orders.2.json", other, ""),
+        ("orders/1.json", other, ""),
+        ("orders.old.json", other, ""),
+        ("orders.json.bak", changed, ""),
+        ("orders.bak.json", other, "orders.bak.json: this may be a backup"),
+        ("backup/orders.json", other, "also has items in another folder"),
+        ("orders/old/1.json", other, "also has items in another folder"),
+        ("orders.2.json", changed, "orders.json:1: this item has the same key as orders.2.json:1"),
+    ] {
+        let root = directory(&[("orders.json", ITEM), (file, text)]);
+        let error = read(&root).err().unwrap_or_default();
+        assert!(error.contains(expected) && error.is_empty() == expected.is_empty(), "{file}: {error}");
+        let with_last_wins = Seed::read(&[root.path().to_owned()], Path::new("none"), true);
+        assert_eq!(with_last_wins.is_ok(), expected.is_empty() || expected.contains("same key"), "{file}");
+    }
 }

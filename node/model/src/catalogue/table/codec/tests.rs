@@ -107,3 +107,21 @@ fn regions_are_stored_as_the_tags_of_earlier_releases() {
     apply(&mut row, &[RegionChange::Remove { region: region("us") }]);
     assert!(row.stored_tags().keys().eq(["evenkeel#later", "evenkeel#role#eu", "team"]));
 }
+
+#[test]
+fn an_unfinished_import_is_stored_as_a_table_that_earlier_clients_do_not_open() {
+    let mut row = table();
+    for (status, stage, stored_status) in [
+        (TableStatus::Creating, ImportStage::Pending, "CREATING"),
+        (TableStatus::Active, ImportStage::Loading, "CREATING"),
+        (TableStatus::Deleting, ImportStage::Loading, "DELETING"),
+        (TableStatus::Active, ImportStage::Complete, "ACTIVE"),
+    ] {
+        (row.status, row.settings.import) = (status, Some(stage));
+        let stored = row.to_attributes();
+        assert_eq!(stored.get("status"), Some(&text(stored_status)));
+        assert_eq!(stored.get(FEATURES).is_some(), stage != ImportStage::Complete);
+        assert_eq!(TableRow::from_attributes(&stored).as_ref(), Ok(&row));
+        assert_eq!(row.clone().for_clients().status.name(), stored_status);
+    }
+}

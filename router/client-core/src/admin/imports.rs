@@ -1,0 +1,44 @@
+//! The tables of ImportTable, for routers.
+
+use crate::admin::tables::{CreateTable, TableChange, not_found_as, table_row};
+use crate::api::indexes::{IndexCapacity, billings, index_settings};
+use crate::client::Client;
+use evenkeel_caller::Error;
+use evenkeel_model::catalogue::{SettingsChange, TableFeatures, TableRow};
+use evenkeel_wire::message::{
+    CreateFullTable, CreateTableWithPolicy, TableRequest, UpdateFullTable, WithIndexSettings,
+};
+use evenkeel_wire::tagged::{Tag, Tagged};
+
+impl Client {
+    /// Like [`Client::create_table_with_policy`], but the table stays CREATING until [`Client::complete_import`].
+    pub async fn create_table_for_import(
+        &self,
+        table: CreateTable,
+        settings: SettingsChange,
+        features: &TableFeatures,
+        capacity: IndexCapacity,
+        policy: Vec<u8>,
+        sse_key: Option<String>,
+    ) -> Result<TableRow, Error> {
+        let (table, encoded, billings) =
+            (table.into_message(), features.encode(), billings(capacity.throughputs));
+        let table = CreateFullTable { table, settings: settings.into(), features: &encoded, billings };
+        let request = TableRequest::Create(CreateTableWithPolicy { table, policy, sse_key });
+        let request = WithIndexSettings { request, settings: index_settings(capacity.settings) };
+        match self.submit(&Tagged::new(request, [(Tag::Import, Vec::new())])).await {
+            Err(error) if error.is_node_too_old() => Err(Error::invalid(
+                "ImportTable requires all nodes to be on this version; upgrade them, then run `evenkeel rollout --finish`",
+            )),
+            row => table_row(&row?),
+        }
+    }
+
+    /// Opens a table whose import has written all items. Idempotent.
+    pub async fn complete_import(&self, table: &TableRow) -> Result<(), Error> {
+        let change = TableChange::default().into_message(&table.name);
+        let id = (Tag::ImportComplete, table.id.0.to_le_bytes().to_vec());
+        let request = Tagged::new(UpdateFullTable { change, ..UpdateFullTable::default() }, [id]);
+        self.submit(&request).await.map(drop).map_err(not_found_as(&table.name))
+    }
+}
