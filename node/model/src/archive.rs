@@ -2,11 +2,11 @@
 //!
 //! The object store layout is not defined in this crate.
 
-use crate::catalogue::{Reader, RowError, integer, map, text};
+use crate::catalogue::{Reader, RowError, TableRow, integer, map, text};
 use crate::ids::{ClusterId, PartitionId, TableId};
 use crate::item::{ItemView, encode_item};
 use crate::time::Timestamp;
-use crate::value::{AttributeValue, Attributes};
+use crate::value::{Attribute, AttributeValue, Attributes};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -159,6 +159,22 @@ impl BackupKind {
 }
 
 impl Backup {
+    /// The attribute of [`Backup::table`] that lists the rows of the table's global indexes, which hold their capacity.
+    #[doc(hidden)]
+    pub const INDEX_TABLES: &'static str = "index_tables";
+
+    /// Encodes [`Backup::table`].
+    #[doc(hidden)]
+    pub fn encode_table(table: &TableRow, indexes: &[TableRow]) -> Vec<u8> {
+        let rows = indexes.iter().map(|row| AttributeValue::B(encode_item(&row.to_attributes())));
+        let mut attributes = table.to_attributes().into_vec();
+        attributes.push(Attribute {
+            name: Backup::INDEX_TABLES.to_owned(),
+            value: AttributeValue::L(rows.collect()),
+        });
+        encode_item(&Attributes::new(attributes))
+    }
+
     /// Encodes the backup as a stored item. Readers ignore unknown attributes.
     pub fn encode(&self) -> Vec<u8> {
         let mut pairs = vec![

@@ -127,6 +127,11 @@ pub const CLUSTER_OUT_OF_SYNC: Metric = Metric::gauge(
     "evenkeel_cluster_replicas_out_of_sync",
     "Replicas on running nodes that are out of sync. Reported by the catalogue leader; 0 elsewhere.",
 );
+pub const ARCHIVE_MISSING: Metric = Metric::gauge(
+    "evenkeel_cluster_archive_missing",
+    "1 while a table has point-in-time recovery and a node has no archive. Reported by the catalogue leader; 0 \
+     elsewhere.",
+);
 pub const CATALOGUE_ROWS_DECODED: Metric =
     Metric::counter("evenkeel_catalogue_rows_decoded_total", "Catalogue rows decoded by the control plane.");
 pub const QUARANTINED: Metric =
@@ -651,7 +656,7 @@ pub const GAUGES: &[(Metric, Read)] = &[
 /// All node metrics. Dedicated metadata servers export a subset.
 pub fn metrics() -> Vec<Metric> {
     let mut all = vec![REQUESTS, REFUSALS, THROTTLED, NATIVE_READS, NATIVE_WRITES];
-    all.extend([CLUSTER_PARTITIONS, MISSING_REPLICAS, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC]);
+    all.extend([CLUSTER_PARTITIONS, MISSING_REPLICAS, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC, ARCHIVE_MISSING]);
     all.push(CATALOGUE_ROWS_DECODED);
     all.extend(crate::global_metrics::definitions());
     all.extend([QUARANTINED, JOBS_FAILING, CLOCK_OFFSET, LEADER_CHANGES]);

@@ -9,9 +9,9 @@ use crate::latency::LatencyReporter;
 use crate::links::Links;
 use crate::map_metrics::MapReporter;
 use crate::metric_table::{
-    CATALOGUE_ROWS_DECODED, CLOCK_OFFSET, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC, CLUSTER_PARTITIONS, COUNTERS,
-    GAUGES, JOBS_FAILING, LEADER_CHANGES, MISSING_REPLICAS, NATIVE_READS, NATIVE_WRITES, QUARANTINED,
-    REFUSALS, REQUESTS, Sources, THROTTLED,
+    ARCHIVE_MISSING, CATALOGUE_ROWS_DECODED, CLOCK_OFFSET, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC,
+    CLUSTER_PARTITIONS, COUNTERS, GAUGES, JOBS_FAILING, LEADER_CHANGES, MISSING_REPLICAS, NATIVE_READS,
+    NATIVE_WRITES, QUARANTINED, REFUSALS, REQUESTS, Sources, THROTTLED,
 };
 use crate::stalls::report_stalls;
 use evenkeel_control::Overview;
@@ -67,6 +67,7 @@ struct ClusterGauges {
     partitions: [Gauge; COPIES.len()],
     copies_missing: Gauge,
     out_of_sync: Gauge,
+    archive_missing: Gauge,
     rows_decoded: Counter,
     nodes: [Gauge; NodeStatus::ALL.len()],
 }
@@ -245,6 +246,7 @@ impl ClusterGauges {
             partitions: COPIES.map(|copies| CLUSTER_PARTITIONS.register_gauge(with(own, "copies", copies))),
             copies_missing: MISSING_REPLICAS.register_gauge(own.to_vec()),
             rows_decoded: CATALOGUE_ROWS_DECODED.register_counter(own.to_vec()),
+            archive_missing: ARCHIVE_MISSING.register_gauge(own.to_vec()),
             out_of_sync: CLUSTER_OUT_OF_SYNC.register_gauge(own.to_vec()),
             nodes: NodeStatus::ALL
                 .map(|status| CLUSTER_NODES.register_gauge(with(own, "life", status.name()))),
@@ -256,6 +258,7 @@ impl ClusterGauges {
         for (handle, count) in pairs.chain(self.nodes.iter().zip(overview.nodes)) {
             handle.set(count as f64);
         }
+        self.archive_missing.set(u8::from(overview.is_archive_missing));
         self.out_of_sync.set(overview.replicas_out_of_sync as f64);
         self.copies_missing.set(overview.copies_missing as f64);
     }

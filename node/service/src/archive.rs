@@ -139,6 +139,13 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
         self.archiver.replace(Some(archiver));
     }
 
+    /// Starts an on-demand archive. The other nodes follow once they find its marker.
+    pub(crate) fn request_start(&self) {
+        if let Some(parts) = self.parts.as_ref().filter(|parts| !parts.archive.attachment.is_on()) {
+            parts.archive.attachment.allow_creation();
+        }
+    }
+
     pub fn archiver(&self) -> Result<Rc<Archiver<D, R>>, NoArchive> {
         let none = if self.parts.is_some() { NoArchive::NotYet } else { NoArchive::Never };
         self.archiver.borrow().clone().ok_or(none)

@@ -234,6 +234,8 @@ impl From<ControlError> for Rejection {
             ControlError::Unsupported(_) => Cause::Unsupported,
             ControlError::NoArchive(_) => Cause::NoArchive,
             ControlError::InProgress(_) => Cause::InProgress,
+            ControlError::NoFinalBackup { is_pending: true, .. } => Cause::FinalBackupPending,
+            ControlError::NoFinalBackup { is_pending: false, .. } => Cause::FinalBackupFailed,
         };
         Rejection::new(cause, error.to_string())
     }

@@ -4,6 +4,7 @@ pub(crate) mod archive;
 pub(crate) mod availability;
 pub(crate) mod control;
 pub(crate) mod data_loss;
+mod deletion;
 pub(crate) mod heat;
 mod imports;
 pub(crate) mod listing;

@@ -13,8 +13,12 @@ pub use samples::{SampleReader, SampleWriter, recent_details};
 
 use crate::admin::control::{Control, control_requests};
 use crate::admin::partitions::{PartitionDescription, ReplicaDescription};
+use crate::api::encoded::RangeRequest;
 use crate::client::Client;
+use crate::routing::catalogue::catalogue_table;
 use evenkeel_caller::Error;
+use evenkeel_model::catalogue::recoveries_prefix;
+use evenkeel_model::key::successor;
 use evenkeel_model::{PartitionId, ShardAddr, Slot};
 use evenkeel_wire::message::{ClusterState, DescribeHealth, DescribeWaits, Waits};
 use evenkeel_wire::{decode, legacy};
@@ -55,6 +59,24 @@ pub async fn waits(client: &Client, state: &ClusterState) -> Result<Vec<(Option<
         }
         result => result,
     }
+}
+
+/// Whether any table has point-in-time recovery.
+///
+/// # Errors
+/// Those of a read of the catalogue, which a user may not send.
+pub async fn has_recovery(client: &Client) -> Result<bool, Error> {
+    let lower = recoveries_prefix();
+    let first = RangeRequest {
+        upper: successor(&lower),
+        lower,
+        consistency: client.catalogue_consistency,
+        reverse: false,
+        items_max: 1,
+        bytes_max: u32::MAX,
+        filter: None,
+    };
+    Ok(client.range_encoded(catalogue_table(), &first).await?.last_key().is_some())
 }
 
 /// The highest slot that a replica has applied.

@@ -5,10 +5,7 @@ use crate::{Client, IndexCapacity, RestoreTable};
 use evenkeel_caller::{Cause, Error};
 use evenkeel_model::catalogue::features::{IndexStatus, index_table};
 use evenkeel_model::catalogue::{SettingsChange, TableRow, TableSettings};
-use evenkeel_model::{Attribute, AttributeValue, Attributes, Backup, ItemView, encode_item};
-
-/// The attribute that a backup adds to its table's row. Earlier releases ignore it.
-const ATTRIBUTE: &str = "index_tables";
+use evenkeel_model::{AttributeValue, Backup, ItemView};
 
 /// Reads the rows of a table's global indexes, except those deleted meanwhile.
 ///
@@ -27,17 +24,14 @@ pub async fn read(client: &Client, table: &TableRow) -> Result<Vec<TableRow>, Er
 
 /// Encodes [`Backup::table`].
 pub fn encode(table: &TableRow, indexes: &[TableRow]) -> Vec<u8> {
-    let rows = indexes.iter().map(|row| AttributeValue::B(encode_item(&row.to_attributes())));
-    let mut attributes = table.to_attributes().into_vec();
-    attributes.push(Attribute { name: ATTRIBUTE.to_owned(), value: AttributeValue::L(rows.collect()) });
-    encode_item(&Attributes::new(attributes))
+    Backup::encode_table(table, indexes)
 }
 
 /// The index rows in a backup. One of an earlier release has none.
 pub fn of_backup(backup: &Backup) -> Vec<TableRow> {
     let Ok(table) = ItemView::check(&backup.table) else { return Vec::new() };
     let table = table.to_attributes();
-    let Some(AttributeValue::L(rows)) = table.get(ATTRIBUTE) else { return Vec::new() };
+    let Some(AttributeValue::L(rows)) = table.get(Backup::INDEX_TABLES) else { return Vec::new() };
     let decode = |row: &AttributeValue| match row {
         AttributeValue::B(stored) => table_row(stored).ok(),
         _ => None,

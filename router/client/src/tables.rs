@@ -20,8 +20,8 @@ use requests::index_settings;
 
 /// For applications and operators: tables.
 impl Client {
-    /// Creates a table, or adds the global and vector indexes, stream and TTL that it lacks, and waits until they are ready. It
-    /// changes and removes nothing else, so every instance of a service can call it at startup.
+    /// Creates a table, or adds the global and vector indexes, stream, TTL and deletion protection that it lacks, and waits
+    /// until they are ready. It changes and removes nothing else, so every instance of a service can call it at startup.
     ///
     /// # Errors
     /// [`Error::TableExists`] if the table contradicts the definition. [`Error::TableInUse`] if it is not ready at the
@@ -91,8 +91,11 @@ impl Client {
 
     /// Deletes a table and what it holds. The row returned is that of a table being deleted.
     ///
+    /// A table with point-in-time recovery leaves a system backup, or is not deleted.
+    ///
     /// # Errors
-    /// [`Error::TableNotFound`], [`Error::TableInUse`], [`Error::Protected`], and other write errors.
+    /// [`Error::TableNotFound`], [`Error::Protected`], and other write errors. [`Error::TableInUse`] also if the backup
+    /// fails, or needs more time than the timeout: see [`Client::within`]. [`Error::Invalid`] if it lacks an archive.
     pub async fn delete_table(&self, name: &str) -> Result<TableRow, Error> {
         Ok(self.core.delete_table(name).await?.into())
     }

@@ -133,6 +133,7 @@ pub async fn run(front: Rc<Frontend>, name: String, activity: Arc<Mutex<Activity
         let counted = std::mem::take(&mut *activity.lock().unwrap_or_else(PoisonError::into_inner));
         let (summary, mut detail) = counted.into_figures(span);
         detail.jobs = front.archive.as_ref().map(Archive::running_jobs).unwrap_or_default();
+        detail.lacks_archive = front.archive.is_none();
         detail.issuers_without_keys = front.issuers.without_keys();
         let summary = Sample::new(&source, sequence, span, summary);
         let detail = Sample::encode(&source, sequence, span, detail);

@@ -410,6 +410,7 @@ def forgotten_values():
     contains(helm_upgrade("zones={x,y,z}", timeout="2m", fails=True), "pre-upgrade")
     contains(run("kubectl logs job/db-drain"), "--force")
     contains(run(f"helm upgrade db --set image={IMAGE}:new", CHART, fails=True), "--reset-then-reuse-values")
+    contains(helm_upgrade("archive.url=", fails=True), "archive.disabled=true")
     equal([node["life"] for node in nodes().values()], ["up"] * 3)
 
 

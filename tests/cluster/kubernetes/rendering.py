@@ -187,6 +187,43 @@ def users_and_roles_that_left_the_values_are_pruned() -> None:
     equal(commands("prune", restore={"from": "a" * 32}, archive={"url": "s3://b/p"}), [])
 
 
+def an_upgrade_cannot_drop_the_archive() -> None:
+    """A copy of the chart gets the installed StatefulSet from a file, because `helm template` looks nothing up."""
+    url = {"url": "s3://b/p"}
+    with tempfile.TemporaryDirectory() as name:
+        chart = Path(name, "chart")
+        run("cp --recursive", CHART, chart)
+        servers = chart / "templates/servers.yaml"
+        lookup = re.compile(r'lookup "apps/v1" "StatefulSet" .* \$zone\)')
+        servers.write_text(lookup.sub('$.Files.Get "installed.json" | fromJson', servers.read_text()))
+        for installed, is_archived in [
+            ({}, False),
+            ({"archive": url}, True),
+            ({"archive": url | {"options": ["region=eu"]}}, True),
+            ({"node": {"settings": {"archive": url}}}, True),
+        ]:
+            (nodes, *_) = [one for key, one in render(**installed).items() if key.startswith("StatefulSet/db-node")]
+            (chart / "installed.json").write_text(json.dumps(nodes))
+            output = run("helm template db --set image=x", chart, fails=is_archived)
+            equal("archive.disabled=true to end all backups\n" in output + "\n", is_archived)
+            render(chart, archive={"disabled": True})
+            render(chart, archive={"url": "s3://other/p"})
+    both = "helm template db --set image=x,archive.url=s3://b/p,archive.disabled=true"
+    contains(run(both, CHART, fails=True), "set either archive.url or archive.disabled")
+
+
+def jobs_keep_the_archive_where_nothing_is_looked_up() -> None:
+    for archive, is_checked in [({}, True), ({"url": "s3://b/p"}, False), ({"disabled": True}, False)]:
+        for job in ("drain", "rollout"):
+            script = pods(render(archive=archive))[job]["spec"]["containers"][0]["command"][2]
+            checks = re.findall("^if evenkeel status --json .*?^fi$", script, re.MULTILINE | re.DOTALL)
+            equal(len(checks), int(is_checked))
+            for check in checks:
+                for is_on in (True, False):
+                    status = json.dumps({"archive": [{"on": is_on}]})
+                    run("sh", stdin=f"evenkeel() {{ echo '{status}'; }}\n{check}", fails=is_on)
+
+
 def the_released_defaults_give_the_released_configuration() -> None:
     """`helm upgrade --reuse-values` replaces the chart's defaults with those of the release."""
     with tempfile.TemporaryDirectory() as name:
@@ -209,6 +246,8 @@ CHECKS = [
     credentials_are_only_in_secrets,
     a_setting_can_still_refer_to_a_variable,
     users_and_roles_that_left_the_values_are_pruned,
+    an_upgrade_cannot_drop_the_archive,
+    jobs_keep_the_archive_where_nothing_is_looked_up,
     the_released_defaults_give_the_released_configuration,
 ]
 

@@ -2,6 +2,7 @@
 
 use evenkeel_cluster_tests::archive::restore_backup;
 use evenkeel_cluster_tests::binary::{printed, run};
+use evenkeel_cluster_tests::cluster::{change_file, node_file};
 use evenkeel_cluster_tests::{Cluster, HANG_TIMEOUT, binary, data_directory, until};
 use serde_json::json;
 use std::fs;
@@ -150,4 +151,34 @@ async fn nodes_serve_without_their_archive_and_write_to_no_other_directory() {
     cluster.kill_and_restart_all(program).await;
     cluster.until_synced().await;
     assert_eq!(restored_count(&cluster, "second").await, 2);
+}
+
+#[tokio::test]
+async fn recovery_stays_enabled_and_prevents_deletion_after_a_restart_without_the_archive() {
+    let (directory, program) = (data_directory(), binary::evenkeel());
+    let data = directory.path();
+    let mut cluster = Cluster::start(program, data, |_| {}).await;
+    let table = json!({ "TableName": TABLE });
+    let change = |is_on: bool| json!({ "TableName": TABLE, "PointInTimeRecoverySpecification": { "PointInTimeRecoveryEnabled": is_on } });
+    cluster.http().await.create_table(TABLE, &[("id", "S")]).await;
+    cluster.http().await.call("UpdateContinuousBackups", change(true)).await;
+    for file in (1..=3).map(|id| node_file(data, id)).chain([data.join("router.toml")]) {
+        change_file(&file, |config| assert!(config.remove("archive").is_some()));
+    }
+    cluster.kill_and_restart_all(program).await;
+    cluster.until_synced().await;
+
+    let http = &mut cluster.http().await;
+    let described = http.call("DescribeContinuousBackups", table.clone()).await.to_string();
+    assert!(!described.contains("DISABLED") && !described.contains("RestorableDateTime"), "{described}");
+    let command = async |words: &[&str]| run(&[words, &["--cluster", data.to_str().unwrap()]].concat()).await;
+    let faults = async || String::from_utf8(command(&["status", "--check"]).await.stderr).unwrap();
+    until!(text = faults().await, text.contains("on node 1, node 2, node 3") && text.contains("but router"));
+    let (kind, message) = http.refused("DeleteTable", table).await;
+    assert!(kind == "ValidationException" && message.contains("[archive]"), "{kind}: {message}");
+    assert!(!command(&["table", "delete", TABLE]).await.status.success());
+
+    http.call("UpdateContinuousBackups", change(false)).await;
+    assert!(!faults().await.contains("[archive]"));
+    assert!(command(&["table", "delete", TABLE]).await.status.success());
 }

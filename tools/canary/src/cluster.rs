@@ -2,9 +2,10 @@
 
 use crate::metric_table::{SILENT, WITHOUT_QUORUM};
 use crate::scrape::Samples;
-use evenkeel_client_core::{ClusterState, MetadataReport};
+use evenkeel_client_core::health::{self, WaitCause};
+use evenkeel_client_core::{Client, ClusterState, MetadataReport};
 use evenkeel_model::NodeStatus;
-use evenkeel_process::samples::missing_issuer_keys;
+use evenkeel_process::samples::{missing_issuer_keys, routers_without_archive};
 
 /// Whether a metric comes from this module rather than an admin endpoint.
 pub fn provides(metric: &str) -> bool {
@@ -65,6 +66,23 @@ pub fn issuer_samples(details: &[String]) -> Samples {
     samples
 }
 
+/// Whether a node or router lacks the archive that point-in-time recovery needs.
+pub async fn archive_samples(client: &Client, state: &ClusterState) -> Samples {
+    if !health::has_recovery(client).await.unwrap_or(false) {
+        return missing_archive(&[], &[]);
+    }
+    let (waits, details) = tokio::join!(health::waits(client, state), health::recent_details(client, state));
+    missing_archive(&waits.unwrap_or_default(), &details)
+}
+
+fn missing_archive(waits: &[(Option<WaitCause>, String)], details: &[String]) -> Samples {
+    let is_missing = waits.iter().any(|(cause, _)| *cause == Some(WaitCause::MissingArchive))
+        || !routers_without_archive(details).is_empty();
+    let mut samples = Samples::default();
+    samples.add("evenkeel_cluster_archive_missing", &[], u8::from(is_missing).into());
+    samples
+}
+
 #[cfg(test)]
 pub mod tests {
     use super::*;
@@ -107,6 +125,24 @@ pub mod tests {
             evaluator.poll(now_s).iter().any(|firing| firing.alarm.name == "EvenkeelIssuerKeysMissing")
         });
         assert_eq!(fires, [false, false, true]);
+    }
+
+    #[test]
+    fn a_node_or_router_without_the_archive_raises_the_alarm() {
+        use crate::alarms::{ALARMS, Evaluator};
+        use evenkeel_process::samples::{Detail, INTERVAL, Sample, Source};
+        let fires = |(cause, lacks_archive)| {
+            let detail = Detail { lacks_archive, ..Detail::default() };
+            let details = [Sample::encode(&Source::Router("db1:8000".to_owned(), 1), 0, INTERVAL, detail)];
+            let mut evaluator = Evaluator::new(ALARMS);
+            [1000, 1030, 1060].into_iter().any(|now_s| {
+                evaluator.take(now_s, missing_archive(&[(Some(cause), String::new())], &details), true);
+                evaluator.poll(now_s).iter().any(|firing| firing.alarm.name == "EvenkeelArchiveMissing")
+            })
+        };
+        let cases =
+            [(WaitCause::MissingArchive, false), (WaitCause::Restore, true), (WaitCause::Restore, false)];
+        assert_eq!(cases.map(fires), [true, true, false]);
     }
 
     #[test]

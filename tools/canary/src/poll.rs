@@ -183,6 +183,9 @@ impl Poller {
 
         let of_cluster = cluster::samples(status.state.as_ref(), status.servers.as_deref(), silent);
         self.evaluator.take(now_s, of_cluster, true);
+        if let Some((client, state)) = client.as_ref().zip(status.state.as_ref()) {
+            self.evaluator.take(now_s, cluster::archive_samples(client, state).await, true);
+        }
         // Where canaries scrape their routers, this would raise each alarm twice.
         if settings.alarms.watch.is_empty()
             && let Some((client, state)) = client.as_ref().zip(status.state.as_ref())

@@ -9,6 +9,7 @@ mod features;
 mod hot;
 mod keys;
 mod read;
+mod recovery;
 pub mod table;
 mod vectors;
 mod write;

@@ -30,7 +30,7 @@ use crate::restore::{
 use crate::signals::waiting_runtime;
 use clap::Args;
 use evenkeel_archive::RebuildError;
-use evenkeel_client_core::{Client, ClientConfig};
+use evenkeel_client_core::{Client, ClientConfig, legacy};
 use evenkeel_model::ClusterId;
 use load::Loader;
 use progress::ProgressFile;
@@ -67,6 +67,9 @@ pub struct RecoverArguments {
     /// of the items that corrupt pages may hold, and name them as uncertain.
     #[arg(long)]
     salvage: bool,
+    /// Leave point-in-time recovery off, for a new cluster without an archive.
+    #[arg(long, requires = "into")]
+    without_recovery: bool,
     #[command(flatten)]
     users: UserArguments,
     #[command(flatten)]
@@ -96,11 +99,30 @@ fn unreadable_archive(error: RebuildError) -> CommandError {
     failure!("cannot read the old archive: {error}; omit --config to recover without it")
 }
 
+/// Rejects a new cluster in which a table would lose its point-in-time recovery.
+async fn require_archive(client: &Client, plan: &Plan) -> Result<(), CommandError> {
+    let mut tables = plan.tables.iter().map(|table| &table.row);
+    let Some(table) = tables.find(|table| plan.catalogue.recoveries.iter().any(|row| row.table == table.id))
+    else {
+        return Ok(());
+    };
+    let shards = client.archive_states().await.context(NEW_CLUSTER)?;
+    if !shards.iter().any(|shard| shard.state.as_ref().is_err_and(|reason| legacy::lacks_archive(reason))) {
+        return Ok(());
+    }
+    Err(failure!(
+        "table {} has point-in-time recovery, but the new cluster has no archive; add an [archive] section to all its \
+         nodes and routers, or give --without-recovery",
+        table.name
+    ))
+}
+
 impl RecoverArguments {
     async fn run(&self) -> Result<(), CommandError> {
         let section = self.config.as_deref().map(optional_section_of).transpose()?.flatten();
         let root = self.root_key.or_config(self.config.as_deref())?;
         let survivors = Survivors::open(&self.data, root.as_ref()).await?;
+        let is_encrypted = root.is_some();
         let archive = section.map(|section| Archive::open(section, survivors.cluster, root)).transpose()?;
         let plan =
             Plan::build(survivors, archive, self.accept_loss || self.into.is_none(), self.salvage).await?;
@@ -116,7 +138,7 @@ impl RecoverArguments {
         }
         let (mut result, mut losses) = (report::json(&plan), Losses::default());
         match &self.into {
-            Some(file) => result["recovered"] = self.recover(&plan, file, &mut losses).await?,
+            Some(file) => result["recovered"] = self.recover(&plan, is_encrypted, file, &mut losses).await?,
             None => eprint(
                 "\nNothing was changed. To recover, start a new cluster with the old users.key, and repeat this command \
                  with --into NEW/operator. See docs/disaster-recovery.md.",
@@ -130,7 +152,13 @@ impl RecoverArguments {
     }
 
     /// Adds what the tables turn out to lack to `losses`.
-    async fn recover(&self, plan: &Plan, file: &Path, losses: &mut Losses) -> Result<Value, CommandError> {
+    async fn recover(
+        &self,
+        plan: &Plan,
+        is_encrypted: bool,
+        file: &Path,
+        losses: &mut Losses,
+    ) -> Result<Value, CommandError> {
         if !self.accept_loss && !plan.losses().is_empty() {
             return Err(unaccepted_loss("the plan lists lost data"));
         }
@@ -145,6 +173,12 @@ impl RecoverArguments {
         let progress = ProgressFile::open(file.with_file_name(format!("recover-{new}.json")))?;
         let client = Client::connect(config).await.context(NEW_CLUSTER)?;
         let users = self.users.missing(&client, file, &plan.catalogue).await?;
+        if is_encrypted {
+            self.target.require_encryption(&client).await?;
+        }
+        if !self.without_recovery {
+            require_archive(&client, plan).await?;
+        }
         self.confirm(plan.cluster, new).await?;
 
         let cluster = ClusterArguments::new(file.to_owned(), self.output);
@@ -152,7 +186,8 @@ impl RecoverArguments {
             Some(archive) => Some(self.target.open(&client, &cluster, archive).await?),
             None => None,
         };
-        let (mut loader, mut failed) = (Loader { client: &client, plan, progress }, 0);
+        let mut loader = Loader { client: &client, plan, progress, keeps_recovery: !self.without_recovery };
+        let mut failed = 0;
         for table in &plan.tables {
             let outcome = loader.load(table).await.inspect_err(|_| failed += 1);
             let outcome = outcome.unwrap_or_else(|error| error.to_string());

@@ -24,7 +24,7 @@ use evenkeel_console::outage::RECOVER;
 use evenkeel_console::{problems, regions};
 use evenkeel_model::catalogue::SINGLE_REPLICA;
 use evenkeel_model::{NodeId, NodeStatus};
-use evenkeel_process::samples::missing_issuer_keys;
+use evenkeel_process::samples::{missing_issuer_keys, routers_without_archive};
 use evenkeel_process::system::now_ms;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -57,6 +57,8 @@ pub struct Report {
     accepts_single_replica: bool,
     /// One line per router and issuer without signing keys.
     issuer_faults: Vec<String>,
+    /// One line per router without the archive that point-in-time recovery needs.
+    archive_faults: Vec<String>,
     /// Out-of-sync replicas, failing jobs and stuck transactions.
     pub problems: Problems,
     servers: Vec<MetadataReport>,
@@ -78,9 +80,9 @@ impl Report {
         let servers = client.metadata_servers().await.unwrap_or_default();
         let rows = client.security_rows().await?;
         let (is_enforced, trusts_old_ca) = (rows.is_enforced(), rows.get(CA_REPLACEMENT).is_some());
-        let (waits, issuer_faults, archive, encryption, versions) = tokio::try_join!(
+        let (waits, details, archive, encryption, versions) = tokio::try_join!(
             health::waits(client, &state),
-            async { Ok(issuer_faults(client, &state).await) },
+            async { Ok(health::recent_details(client, &state).await) },
             client.archive_states(),
             EncryptionReport::read(client),
             client.node_versions()
@@ -91,7 +93,8 @@ impl Report {
             security_warnings: [policy::arns::warnings(&rows), retired].concat(),
             waits,
             accepts_single_replica: rows.get(SINGLE_REPLICA).is_some(),
-            issuer_faults,
+            issuer_faults: issuer_faults(&details),
+            archive_faults: archive_faults(client, &details).await,
             is_enforced,
             trusts_old_ca,
             state,
@@ -135,6 +138,7 @@ impl Report {
             + &self.encryption.summary()
             + if self.is_enforced { "" } else { security::WARNING }
             + if self.trusts_old_ca { CA_WARNING } else { "" }
+            + &warning_lines(&self.archive_faults)
             + &warning_lines(&self.issuer_faults)
             + &warning_lines(&self.security_warnings)
             + &region::status::summary(&self.global_tables, *now_ms)
@@ -164,13 +168,27 @@ pub fn run(arguments: &StatusArguments) -> Result<(), CommandError> {
     if arguments.check && !reasons.is_empty() { Err(Degraded(reasons).into()) } else { Ok(()) }
 }
 
-async fn issuer_faults(client: &Client, state: &ClusterState) -> Vec<String> {
+async fn archive_faults(client: &Client, details: &[String]) -> Vec<String> {
+    let routers = routers_without_archive(details);
+    // Nodes of release 0.4.0 do not tell a console.
+    if routers.is_empty() || !health::has_recovery(client).await.unwrap_or(false) {
+        return Vec::new();
+    }
+    let line = |router| {
+        format!(
+            "point-in-time recovery is enabled, but router {router} has no [archive] section, and cannot restore"
+        )
+    };
+    routers.into_iter().map(line).collect()
+}
+
+fn issuer_faults(details: &[String]) -> Vec<String> {
     let line = |(router, issuer)| {
         format!(
             "router {router} has no signing keys of {issuer}, and rejects its tokens; the router's log says why"
         )
     };
-    missing_issuer_keys(&health::recent_details(client, state).await).into_iter().map(line).collect()
+    missing_issuer_keys(details).into_iter().map(line).collect()
 }
 
 fn text(state: &ClusterState, problems: &Problems) -> String {

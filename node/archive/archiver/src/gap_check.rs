@@ -1,15 +1,27 @@
-//! Rejects restore points that fall in a gap.
+//! Rejects restore points and final backups that fall in a gap.
 
 use crate::archiver::Archiver;
 use crate::context::ArchiverError;
 use crate::gaps::{Gap, gap_spans};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::time::time_text;
-use evenkeel_model::{TableId, Timestamp};
+use evenkeel_model::{Backup, TableId, Timestamp};
 
 const NS_PER_MS: u64 = 1_000_000;
 
 impl<D: Disk, R: Runtime> Archiver<D, R> {
+    /// Stores the system backup of a table that is being deleted.
+    ///
+    /// # Errors
+    /// [`ArchiverError::InProgress`] if a backup of a later time can succeed.
+    pub async fn store_final_backup(&self, backup: &Backup) -> Result<(), ArchiverError> {
+        if let Some(part) = backup.parts.first() {
+            self.reject_gap(part.source.table, backup.time, true).await?;
+        }
+        let stored = self.context.store_proxy.store_final_backup(self.context.cluster, backup.clone()).await;
+        stored.map_err(|error| ArchiverError::Failed(error.to_string()))
+    }
+
     /// Rejects a restore point that falls in a gap. If `is_now`, the same command can succeed later: once a partition's
     /// archive starts, it covers all later times.
     pub async fn reject_gap(

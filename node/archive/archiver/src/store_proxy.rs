@@ -18,7 +18,7 @@ use crate::shutdown::Shutdown;
 use bytes::Bytes;
 use evenkeel_host::join::unless;
 use evenkeel_host::{ObjectError, ObjectListing};
-use evenkeel_model::Timestamp;
+use evenkeel_model::{Backup, ClusterId, Timestamp};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{mpsc, oneshot};
@@ -44,6 +44,11 @@ pub(crate) enum Request {
     Plan {
         wanted: RebuildRequest,
         reply: Responder<Plan, RebuildError>,
+    },
+    FinalBackup {
+        cluster: ClusterId,
+        backup: Backup,
+        reply: Responder<(), RebuildError>,
     },
     OldestUnresolved {
         wanted: RebuildRequest,
@@ -148,6 +153,15 @@ impl StoreProxy {
     /// See [`plan`](crate::plan()).
     pub async fn plan(&self, wanted: RebuildRequest) -> Result<Plan, RebuildError> {
         self.call(|reply| Request::Plan { wanted, reply }).await
+    }
+
+    /// See [`store_final_backup`](crate::store_final_backup()).
+    pub(crate) async fn store_final_backup(
+        &self,
+        cluster: ClusterId,
+        backup: Backup,
+    ) -> Result<(), RebuildError> {
+        self.call(|reply| Request::FinalBackup { cluster, backup, reply }).await
     }
 
     /// See [`oldest_unresolved`](crate::oldest_unresolved()).

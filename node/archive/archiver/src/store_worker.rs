@@ -110,6 +110,9 @@ impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
             Request::Get { name, reply } => respond(reply, self.store.get(&name).await),
             Request::List { folder, after, reply } => respond(reply, self.store.list(&folder, &after).await),
             Request::Plan { wanted, reply } => respond(reply, self.plan(&wanted).await),
+            Request::FinalBackup { cluster, backup, reply } => {
+                respond(reply, crate::store_final_backup(&self.store, cluster, &backup).await);
+            }
             Request::OldestUnresolved { wanted, resolved_until, reply } => {
                 let oldest = async {
                     crate::oldest_unresolved(&self.store, &self.plan(&wanted).await?, resolved_until).await

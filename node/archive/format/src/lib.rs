@@ -5,6 +5,7 @@
 
 mod check;
 mod descendants;
+mod final_backup;
 pub mod format;
 pub mod gaps;
 pub mod gc;
@@ -22,6 +23,7 @@ mod walk;
 
 pub use check::{check_chain, check_content};
 pub use descendants::children;
+pub use final_backup::store_final_backup;
 pub use format::Item;
 pub use gc::{GcCounts, Retention, Window, collect_garbage};
 pub use plan::{Plan, cover, plan};

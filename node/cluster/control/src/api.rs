@@ -44,7 +44,10 @@ requests! {
 
     /// Deletes a table and returns its DELETING row as a stored item. Waits up to `max_wait` for the deletion to
     /// complete.
-    tables.delete_table(name: &'a str, max_wait: Duration) -> Vec<u8>;
+    ///
+    /// A table with point-in-time recovery is backed up first. If that takes longer, the deletion is rejected, and the
+    /// next attempt of the same `call` waits for the same backup.
+    tables.delete_table_in_call(name: &'a str, call: Option<u64>, max_wait: Duration) -> Vec<u8>;
 
     /// Creates the ledger if it does not exist. Returns its row as [`Control::run_table_command`] does.
     tables.make_ledger(max_wait: Duration) -> Vec<u8>;
@@ -175,6 +178,15 @@ impl Control {
     /// Runs the controllers whenever this replica leads the catalogue, until the shard stops.
     pub fn run(self: Rc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(self.lead())
+    }
+
+    /// [`Control::delete_table_in_call`] for a call of one attempt.
+    pub fn delete_table<'a>(
+        self: &'a Rc<Self>,
+        name: &'a str,
+        max_wait: Duration,
+    ) -> Fallible<'a, Vec<u8>, ControlError> {
+        self.delete_table_in_call(name, None, max_wait)
     }
 
     /// Grants the split requests of partition leaders that are currently possible and useful.

@@ -1,8 +1,11 @@
 //! Point-in-time recovery: whether it is enabled for a table, and the restorable window.
 //!
 //! A catalogue row enables it. The row gets a start time once all partitions of the table are archived up to a common
-//! time; every later second is restorable.
+//! time; every later second is restorable. While the row exists, the table is not deleted without a backup
+//! (`final_backup`), and nodes without an archive are reported (`missing_archives`).
 
+mod final_backup;
+mod missing_archives;
 pub(crate) mod restore_points;
 
 use crate::catalogue::Tenure;
@@ -70,6 +73,9 @@ impl BackupController<'_> {
                 return Err(ControlError::Invalid(text));
             }
             self.require_archive().await?;
+            if !self.poll_archives().await.is_empty() {
+                return Err(ControlError::NoArchive(missing_archives::NOT_ALL_NODES.to_owned()));
+            }
         }
         let lock = self.catalogue.lock_table(&name).await?;
         let table = match change {
@@ -93,6 +99,8 @@ impl BackupController<'_> {
                 }
             }
         }
+        // The next status must not name this table. Forgetting the survey would interrupt the alarm for the others.
+        self.recoveries.missing_archives.borrow_mut().iter_mut().for_each(|known| known.polled_ns = None);
         self.catalogue.record_outcome(Vec::new()).await;
         Ok(table.id)
     }
@@ -110,7 +118,9 @@ impl BackupController<'_> {
         let Some(row) = row else {
             return Recovery { table, days: None, earliest_ms: None, latest_ms: None };
         };
-        let earliest_ms = earliest_ms(&row, self.control.now_ms());
+        // Recovery stays enabled without an archive, but no time is restorable.
+        let has_archive = self.require_archive().await.is_ok();
+        let earliest_ms = earliest_ms(&row, self.control.now_ms()).filter(|_| has_archive);
         let latest_ms = match earliest_ms {
             Some(earliest_ms) => Some(self.latest_ms().await.max(earliest_ms)),
             None => None,
@@ -167,7 +177,9 @@ impl BackupController<'_> {
         for row in self.catalogue.recoveries().await? {
             match tables.iter().find(|table| table.id == row.table) {
                 None => gone.push(recovery_key(row.table)),
-                Some(table) if row.since_ms.is_none() => self.begin_recovery_in_background(tenure, table),
+                Some(table) if row.since_ms.is_none() && self.require_archive().await.is_ok() => {
+                    self.begin_recovery_in_background(tenure, table);
+                }
                 Some(_) => {}
             }
         }

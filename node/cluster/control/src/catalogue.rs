@@ -260,6 +260,15 @@ impl Catalogue {
         self.rows(recoveries_prefix(), RecoveryRow::from_attributes).await
     }
 
+    /// Whether any table has point-in-time recovery.
+    pub async fn has_recoveries(&self) -> Result<bool, ControlError> {
+        let lower = recoveries_prefix();
+        let upper = prefix_end(&lower);
+        let request =
+            RangeRequest { lower: &lower, upper: Some(&upper), items_max: 1, ..RangeRequest::all() };
+        Ok(!self.partition.range(request).await?.items.is_empty())
+    }
+
     pub async fn put_recovery(&self, tenure: Tenure, row: RecoveryRow) -> Result<(), ControlError> {
         self.put(tenure, &recovery_key(row.table), &row.to_attributes()).await.map(drop)
     }

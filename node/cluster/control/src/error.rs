@@ -65,6 +65,17 @@ pub enum ControlError {
     /// The operation needs an archive, and a node has none.
     #[error("{0}")]
     NoArchive(String),
+    /// A table with point-in-time recovery is not deleted, because its system backup is not stored.
+    #[error(
+        "table {name} cannot be backed up before it is deleted ({reason}); try again later, or disable point-in-time \
+         recovery to delete it without a backup"
+    )]
+    NoFinalBackup {
+        name: String,
+        reason: String,
+        /// Whether the backup continues, so that the next attempt of the call may find it stored.
+        is_pending: bool,
+    },
     /// The operation outlasted the caller's timeout. A retry resumes it.
     #[error("{0}")]
     InProgress(String),

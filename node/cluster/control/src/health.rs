@@ -41,7 +41,7 @@ impl HealthController<'_> {
 
     /// See [`crate::Control::describe_health`].
     pub(crate) async fn describe_health(self) -> Result<ClusterHealth, ControlError> {
-        let census = self.current_census().await?;
+        let census = self.census_for_status().await?;
         let (state, mut problems) = (self.state_of(&census), census.problems.clone());
         self.health.add_jobs(&mut problems);
         let mut named: BTreeSet<PartitionId> =

@@ -2,13 +2,13 @@
 //!
 //! A node sends requests over its connections, and the receiver executes them through [`commands`](crate::commands).
 
-use evenkeel_model::{PartitionId, ShardAddr};
+use evenkeel_model::{Backup, PartitionId, ShardAddr};
 use evenkeel_partition::Membership;
 use evenkeel_paxos::MemberId;
 use evenkeel_wire::message::{
     ArchiveState, ArchiveUpTo, AskFeed, BeginWithContent, CreatePartition, DropPartition, FeedState,
-    GrowGroup, PartitionState, PassLead, RenewDuties, RenewSettings, ReplaceMember, SplitPartition,
-    SplitResponse, TakeBack,
+    GrowGroup, PartitionState, PartitionStatistics, PassLead, RenewDuties, RenewSettings, ReplaceMember,
+    SplitPartition, SplitResponse, TakeBack,
 };
 use evenkeel_wire::refusal::RestoreProgress;
 use std::future::ready;
@@ -105,6 +105,22 @@ pub trait Members {
         no_archive(at)
     }
 
+    /// Queries a partition's estimated items and bytes.
+    fn query_counts<'a>(&'a self, at: ShardAddr, query: &'a PartitionStatistics) -> Reply<'a, (u64, u64)> {
+        let _ = query;
+        Box::pin(ready(Err(CallError::Unknown { place: at })))
+    }
+
+    /// Checks that a system backup's content is archived, and stores it unless its id exists. It replaces the recent ones
+    /// of its table. `own` is the calling shard.
+    fn store_final_backup<'a>(&'a self, own: ShardAddr, backup: &'a Backup) -> Reply<'a, ()> {
+        let _ = backup;
+        no_archive(own)
+    }
+
+    /// Makes this node start an archive that starts on demand.
+    fn start_archive(&self) {}
+
     /// Queries the WAL version of a shard on another node.
     fn query_log_version(&self, at: ShardAddr) -> Reply<'_, u16> {
         Box::pin(ready(Err(CallError::Unknown { place: at })))
@@ -118,5 +134,5 @@ pub trait Members {
 
 /// The response of a shard without an archive.
 fn no_archive<'a, T: 'a>(place: ShardAddr) -> Reply<'a, T> {
-    Box::pin(ready(Err(CallError::Refused { place, message: "archiving is disabled there".to_owned() })))
+    Box::pin(ready(Err(CallError::Refused { place, message: "it has no [archive] section".to_owned() })))
 }

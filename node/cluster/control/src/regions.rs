@@ -1,8 +1,7 @@
 //! The interface to other regions, which the node and the simulator implement.
 
 use crate::members::Reply;
-use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{Backup, ShardAddr, Timestamp};
+use evenkeel_model::{ShardAddr, Timestamp};
 use evenkeel_wire::message::{
     AskPartitionReport, ConfigureReplication, PartitionReport, RegionError, ReplicaReply, ReplicaRequest,
 };
@@ -37,10 +36,4 @@ pub trait Regions {
 
     /// Queries a partition's leader for its progress.
     fn report<'a>(&'a self, at: ShardAddr, request: &'a AskPartitionReport) -> Reply<'a, PartitionReport>;
-
-    /// Queries a partition's estimated items and bytes.
-    fn count<'a>(&'a self, at: ShardAddr, row: &'a PartitionRow) -> Reply<'a, (u64, u64)>;
-
-    /// Checks that a backup's content is archived, and stores it unless its id exists. `own` is the calling shard.
-    fn store_backup<'a>(&'a self, own: ShardAddr, backup: &'a Backup) -> Reply<'a, ()>;
 }

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `membership`, `progress`, `exchange` | the protocol, as functions on the row |
 //! | `template` | the shared settings, as functions on the descriptor |
-//! | `reconciler`, `activity`, `partitions`, `local_table`, `final_backup` | the background task, and its effects in this region |
+//! | `reconciler`, `activity`, `partitions`, `local_table` | the background task, and its effects in this region |
 //! | `requests`, `ordering`, `capacity` | users' changes, and how they reach the ordering replica |
 //! | `inbound`, `authorization` | calls from other regions |
 
@@ -16,7 +16,6 @@ mod activity;
 mod authorization;
 mod capacity;
 mod exchange;
-mod final_backup;
 mod inbound;
 mod local_table;
 mod membership;

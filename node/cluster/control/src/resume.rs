@@ -35,9 +35,7 @@ impl Control {
         self.replicas().resume(tenure, &tables).await?;
         self.restores.begin();
         self.survey.begin(self.now_ms());
-        if self.backups().require_archive().await.is_ok() {
-            self.backups().resume_recoveries(tenure, &tables).await?;
-        }
+        self.backups().resume_recoveries(tenure, &tables).await?;
         // Do this before accepting heartbeats, which may list child partitions without rows.
         self.splits().resume_splits(tenure, &tables, &splitting);
         self.streams().resume(tenure, &tables);

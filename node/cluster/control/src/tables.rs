@@ -17,6 +17,7 @@ use crate::background::Completion;
 use crate::catalogue::Tenure;
 use crate::control::{Control, controller};
 use crate::error::{ControlError, StepError};
+use crate::limits::RETRY_PAUSE;
 use crate::replicas::SharedChange;
 use crate::restores::Content;
 use crate::table_spec::index_capacity::IndexCapacity;
@@ -258,16 +259,47 @@ impl TableController<'_> {
         }
     }
 
-    /// See [`crate::Control::delete_table`].
-    pub(crate) async fn delete_table(self, name: &str, max_wait: Duration) -> Result<Vec<u8>, ControlError> {
+    /// See [`crate::Control::delete_table_in_call`].
+    pub(crate) async fn delete_table_in_call(
+        self,
+        name: &str,
+        call: Option<u64>,
+        max_wait: Duration,
+    ) -> Result<Vec<u8>, ControlError> {
         // An administrator may delete a remnant early.
         table_name(remnant_of(name).unwrap_or(name))?;
-        let name = name.to_owned();
         let began_ns = self.runtime.now_ns();
-        let lock = self.catalogue.lock_table(&name).await?;
-        let table = match self.loading_table(&name).await? {
+        let call = call.unwrap_or(began_ns);
+        // No lock is held while the backup runs, so each round checks the table again.
+        let (lock, table) = loop {
+            let lock = self.catalogue.lock_table(name).await?;
+            let table = self.deletable_table(name).await?;
+            if self.control.replicas().is_global(&table).await? {
+                drop(lock);
+                return Box::pin(self.control.replicas().delete_table(table, call, max_wait)).await;
+            }
+            let has_time = Duration::from_nanos(self.runtime.now_ns() - began_ns) < max_wait;
+            match self.control.backups().require_final_backup(&table, call).await {
+                Ok(()) => break (lock, table),
+                Err(ControlError::NoFinalBackup { is_pending: true, .. }) if has_time => drop(lock),
+                Err(error) => return Err(error),
+            }
+            self.runtime.sleep(RETRY_PAUSE).await;
+        };
+        self.catalogue.commit_with_next_write();
+        let table = self.mark_deleting(lock.tenure, table).await?;
+        let stored = encode_item(&table.to_attributes());
+        let finished = self.finish_in_background(lock.tenure, table, Vec::new());
+        drop(lock);
+        self.is_finished(finished, began_ns, max_wait).await;
+        Ok(stored)
+    }
+
+    /// The row of a table, unless its state forbids deleting it.
+    async fn deletable_table(self, name: &str) -> Result<TableRow, ControlError> {
+        let table = match self.loading_table(name).await? {
             Some(table) => table,
-            None => self.active_table(name).await?,
+            None => self.active_table(name.to_owned()).await?,
         };
         if table.deletion_protection {
             return Err(ControlError::Protected(table.name));
@@ -277,17 +309,7 @@ impl TableController<'_> {
         {
             return Err(ControlError::IndexInProgress(table.name));
         }
-        if self.control.replicas().is_global(&table).await? {
-            drop(lock);
-            return Box::pin(self.control.replicas().delete_table(table, max_wait)).await;
-        }
-        self.catalogue.commit_with_next_write();
-        let table = self.mark_deleting(lock.tenure, table).await?;
-        let stored = encode_item(&table.to_attributes());
-        let finished = self.finish_in_background(lock.tenure, table, Vec::new());
-        drop(lock);
-        self.is_finished(finished, began_ns, max_wait).await;
-        Ok(stored)
+        Ok(table)
     }
 
     /// Marks a table and its indexes for deletion and returns its row. The caller holds the table lock and then starts

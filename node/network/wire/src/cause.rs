@@ -183,6 +183,10 @@ causes! {
     IndexFull = 144, LogFull;
     /// A delete would write a stream record that does not fit on the disk.
     StreamFull = 145, LogFull;
+    /// The table is not deleted yet, because its system backup is still being taken.
+    FinalBackupPending = 150, TableInUse;
+    /// The table is not deleted, because its system backup cannot be taken.
+    FinalBackupFailed = 151, TableInUse;
 }
 
 impl Cause {

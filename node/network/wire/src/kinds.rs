@@ -202,7 +202,7 @@ kinds! {
     }
     /// Manages a table in another way.
     requests Table(TableKind) {
-        DeleteTable = 0x0011, Tables;
+        DeleteTable = 0x0011, Tables, tagged;
         MakeLedger = 0x0019, Tables;
         ChangeRecovery = 0x0057, Tables;
         CutTable = 0x0058, Tables;

@@ -28,6 +28,9 @@ pub enum Tag {
     Import = 2,
     /// The update opens an imported table and changes nothing else. The value is the table's id, 8 bytes little-endian.
     ImportComplete = 3,
+    /// A deletion must leave the system backup of a table with point-in-time recovery, which release 0.4.0 would skip.
+    /// The value is eight random bytes that all attempts of one call share.
+    FinalBackup = 4,
 }
 
 /// A request with fields. Send one without fields as the plain message, which earlier releases read.

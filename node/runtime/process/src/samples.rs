@@ -125,6 +125,18 @@ pub struct Detail {
     pub jobs: Vec<String>,
     /// The OIDC issuers for which a router has no usable signing key.
     pub issuers_without_keys: Vec<String>,
+    /// Whether a router has no `[archive]` section.
+    pub lacks_archive: bool,
+}
+
+/// The routers for which one of these encoded details reports no archive.
+pub fn routers_without_archive(details: &[String]) -> BTreeSet<String> {
+    let samples = details.iter().filter_map(|json| serde_json::from_str::<Sample<Detail>>(json).ok());
+    let name = |sample: Sample<Detail>| match sample.source {
+        Source::Router(name, _) if sample.figures.lacks_archive => Some(name),
+        _ => None,
+    };
+    samples.filter_map(name).collect()
 }
 
 /// Each router and issuer for which one of these encoded details reports no signing keys.

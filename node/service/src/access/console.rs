@@ -7,7 +7,9 @@ use super::directory::Snapshot;
 use super::users::{TableOf, is_listing, table_in};
 use evenkeel_model::catalogue::enrollment::EnrollmentRow;
 use evenkeel_model::catalogue::global::global_tables_prefix;
-use evenkeel_model::catalogue::{nodes_prefix, partitions_prefix, security_prefix, tables_prefix};
+use evenkeel_model::catalogue::{
+    nodes_prefix, partitions_prefix, recoveries_prefix, security_prefix, tables_prefix,
+};
 use evenkeel_model::{Generation, PartitionId};
 use evenkeel_wire::message::{Get, Range};
 use evenkeel_wire::{Frame, Kind, decode};
@@ -73,6 +75,7 @@ pub(super) fn list_of(key: &[u8]) -> Option<Vec<u8>> {
         nodes_prefix,
         EnrollmentRow::prefix,
         global_tables_prefix,
+        recoveries_prefix,
         security_prefix,
     ];
     lists.into_iter().map(|prefix| prefix()).find(|prefix| key.starts_with(prefix))

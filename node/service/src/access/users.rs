@@ -173,7 +173,7 @@ impl<'a> User<'a> {
     fn check_management(&self, kind: TableKind, frame: &Frame) -> Decision {
         let manage = |action, table: &str| self.on_name(action, &[Manage], table);
         match kind {
-            TableKind::DeleteTable => manage("DeleteTable", &decode::<wire::DeleteTable>(frame)?.name),
+            TableKind::DeleteTable => manage("DeleteTable", wire::DeleteTable::read(frame)?.0),
             TableKind::ChangeReplicas => self.change_replicas(decode::<wire::ChangeReplicas>(frame)?),
             TableKind::ChangeRecovery => match decode::<wire::ChangeRecovery>(frame)? {
                 request if request.change.is_some() => manage("UpdateContinuousBackups", &request.table),

@@ -115,10 +115,12 @@ impl Attachment {
         if exists(store, &marker).await? {
             return Ok(true);
         }
-        let is_archive = if self.is_on_demand {
+        let is_archive = if may_create {
+            true
+        } else if self.is_on_demand {
             exists(store, &names::switch(self.cluster)).await?
         } else {
-            may_create || !store.list(&names::tables(self.cluster), "").await?.objects.is_empty()
+            !store.list(&names::tables(self.cluster), "").await?.objects.is_empty()
         };
         if is_archive {
             store.put(&marker, Bytes::new()).await?;

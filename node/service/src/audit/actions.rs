@@ -200,17 +200,17 @@ pub(super) fn describe(event: &mut Event, frame: &Frame, node: NodeId) -> Result
 
 fn describe_table_request(event: &mut Event, kind: TableKind, frame: &Frame) -> Result<(), DecodeError> {
     let (action, table) = match kind {
-        TableKind::DeleteTable => ("DeleteTable", &decode::<wire::DeleteTable>(frame)?.name),
+        TableKind::DeleteTable => ("DeleteTable", wire::DeleteTable::read(frame)?.0),
         TableKind::ChangeReplicas => {
             let request = decode::<wire::ChangeReplicas>(frame)?;
             let (parameter, value) = replica_update(&request.change);
             event.add_parameter(parameter, format!("{value:.64}"));
-            ("UpdateTable", &request.table)
+            ("UpdateTable", request.table.as_str())
         }
-        TableKind::CutTable => ("CreateRestorePoint", &decode::<wire::CutTable>(frame)?.table),
+        TableKind::CutTable => ("CreateRestorePoint", decode::<wire::CutTable>(frame)?.table.as_str()),
         TableKind::ChangeRecovery => match decode::<wire::ChangeRecovery>(frame)? {
-            request if request.change.is_some() => ("UpdateContinuousBackups", &request.table),
-            request => ("DescribeContinuousBackups", &request.table),
+            request if request.change.is_some() => ("UpdateContinuousBackups", request.table.as_str()),
+            request => ("DescribeContinuousBackups", request.table.as_str()),
         },
         TableKind::AskRestore | TableKind::MakeLedger => return Ok(()),
     };

@@ -30,7 +30,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(match kind {
             TableKind::DeleteTable => {
                 let control = control()?;
-                let deletion = control.delete_table(&decode::<wire::DeleteTable>(frame)?.name, timeout);
+                let (name, call) = wire::DeleteTable::read(frame)?;
+                let deletion = control.delete_table_in_call(name, call, timeout);
                 let row = control.once(token, deletion).await?.into_row();
                 reply(header, &Table { row: &row })
             }

@@ -2,14 +2,12 @@
 
 use crate::gateway::Gateway;
 use crate::settings::LiveSettings;
-use evenkeel_archive::{RebuildError, RebuildRequest, StoreProxy, names};
 use evenkeel_control::{CallError, RegionReply, Regions, Reply};
-use evenkeel_host::{Disk, ObjectError, Runtime};
-use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{Backup, ClusterId, ShardAddr, Timestamp};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{ShardAddr, Timestamp};
 use evenkeel_wire::message::{
-    AskPartitionReport, ConfigureReplication, PartitionCounts, PartitionReport, PartitionStatistics,
-    RegionError, ReplicaCall, ReplicaReply, ReplicaRequest, ReplicationConfigured, TrafficClass,
+    AskPartitionReport, ConfigureReplication, PartitionReport, RegionError, ReplicaCall, ReplicaReply,
+    ReplicaRequest, ReplicationConfigured, TrafficClass,
 };
 use evenkeel_wire::{Frame, Kind, Message, Refusal, decode};
 use std::rc::{Rc, Weak};
@@ -82,43 +80,6 @@ impl<D: Disk, R: Runtime> Regions for GlobalTableClient<D, R> {
             self.ask(at, request, |frame| decode::<PartitionReport>(frame).ok().map(PartitionReport::from)),
         )
     }
-
-    fn count<'a>(&'a self, at: ShardAddr, row: &'a PartitionRow) -> Reply<'a, (u64, u64)> {
-        Box::pin(async move {
-            let request = PartitionStatistics { partition: row.id, generation: row.generation };
-            self.ask(at, &request, |frame| {
-                decode::<PartitionCounts>(frame).ok().map(|counts| (counts.items.into(), counts.bytes.into()))
-            })
-            .await
-        })
-    }
-
-    fn store_backup<'a>(&'a self, own: ShardAddr, backup: &'a Backup) -> Reply<'a, ()> {
-        Box::pin(async move {
-            let failed = |message| CallError::InProgress { place: own, message };
-            let gateway = self.gateway().map_err(|error| failed(error.to_string()))?;
-            let store = gateway
-                .context
-                .archive
-                .store_proxy()
-                .ok_or_else(|| failed("archiving has not started".to_owned()))?;
-            put_backup(&store, gateway.context.identity.cluster, backup)
-                .await
-                .map_err(|error| failed(error.to_string()))
-        })
-    }
-}
-
-async fn put_backup(store: &StoreProxy, cluster: ClusterId, backup: &Backup) -> Result<(), RebuildError> {
-    let name = format!("{}{}", names::backups(cluster), backup.id);
-    match store.get(name.clone()).await {
-        Err(ObjectError::Absent(_)) => {}
-        existing => return Ok(existing.map(drop)?),
-    }
-    for part in &backup.parts {
-        store.plan(RebuildRequest::of(&part.source, &part.lower, part.upper.as_deref())).await?;
-    }
-    Ok(store.put(name, backup.encode().into()).await?)
 }
 
 /// Describes an unexpected response.

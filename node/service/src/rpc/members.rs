@@ -8,13 +8,14 @@ use evenkeel_control::{CallError, MemberState, Members, Nodes, Reply};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_link::membership::decode_members;
 use evenkeel_model::catalogue::partition_key;
-use evenkeel_model::{PartitionId, ShardAddr};
+use evenkeel_model::{Backup, PartitionId, ShardAddr};
 use evenkeel_partition::Shard;
 use evenkeel_paxos::MemberId;
 use evenkeel_wire::message::{
     ArchiveState, ArchiveUpTo, AskArchive, AskFeed, AskVersions, BeginWithContent, CreatePartition,
-    DropPartition, FeedState, Get, GetResponse, GrowGroup, PartitionState, PassLead, RenewDuties,
-    RenewSettings, ReplaceMember, ReplicaState, SplitPartition, SplitResponse, TakeBack, Versions,
+    DropPartition, FeedState, Get, GetResponse, GrowGroup, PartitionCounts, PartitionState,
+    PartitionStatistics, PassLead, RenewDuties, RenewSettings, ReplaceMember, ReplicaState, SplitPartition,
+    SplitResponse, TakeBack, Versions,
 };
 use evenkeel_wire::{DecodeError, Frame, Kind, Message, Refusal, RefusalCode, decode};
 use std::rc::Rc;
@@ -171,6 +172,31 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
             let begun = archiver.loads.begin_with_content(order.row, &order.source);
             begun.map_err(|unfinished| unfinished_at(at, &unfinished))
         })
+    }
+
+    fn query_counts<'a>(&'a self, at: ShardAddr, query: &'a PartitionStatistics) -> Reply<'a, (u64, u64)> {
+        Box::pin(async move {
+            if at == self.own {
+                let partition = self.shard.serving(query.partition, query.generation);
+                let counts = partition.ok_or_else(|| unfinished_at(at, &ArchiverError::NotHere))?.counts();
+                return Ok((counts.items, counts.bytes));
+            }
+            let reply = self.transport.call(at, query, Kind::PartitionCounts).await?;
+            let malformed = |error: DecodeError| CallError::Refused { place: at, message: error.to_string() };
+            let counts = decode::<PartitionCounts>(&reply).map_err(malformed)?;
+            Ok((counts.items.into(), counts.bytes.into()))
+        })
+    }
+
+    fn store_final_backup<'a>(&'a self, own: ShardAddr, backup: &'a Backup) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let archiver = self.archive.archiver().map_err(|none| none.at(own))?;
+            archiver.store_final_backup(backup).await.map_err(|unfinished| unfinished_at(own, &unfinished))
+        })
+    }
+
+    fn start_archive(&self) {
+        self.archive.request_start();
     }
 
     fn query_log_version(&self, at: ShardAddr) -> Reply<'_, u16> {

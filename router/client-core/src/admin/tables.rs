@@ -132,7 +132,8 @@ impl Client {
         table_row(&row)
     }
 
-    /// Creates a table and waits until it is active. An existing table with the same key schema is left unchanged.
+    /// Creates a table and waits until it is active. An existing table with the same key schema gains only deletion
+    /// protection, if that is requested.
     /// [`Client::ensure_table`] also creates indexes, a stream and TTL.
     pub async fn create_table_if_missing(&self, table: CreateTable) -> Result<(), Error> {
         self.ensure_table(table.into()).await
@@ -167,11 +168,6 @@ impl Client {
             None => change.tags_removed.push(LEADER_ZONE_TAG.to_owned()),
         }
         self.update_table(name, change).await
-    }
-
-    /// Deletes a table and what it holds. The row returned is that of a table being deleted.
-    pub async fn delete_table(&self, name: &str) -> Result<TableRow, Error> {
-        self.change(name, &message::DeleteTable { name: self.local_name(name).await?.to_owned() }).await
     }
 
     /// Asks the control plane to change the table of this name.

@@ -175,6 +175,10 @@ impl TableDefinition {
         if row.status != TableStatus::Active {
             return Ok(Some("created"));
         }
+        if self.table.deletion_protection && !row.deletion_protection {
+            let change = TableChange { deletion_protection: Some(true), ..TableChange::default() };
+            client.update_table(name, change).await?;
+        }
         let missing = self.missing(&row);
         if missing != FeaturesChange::default() {
             let (change, settings) = (TableChange::default(), SettingsChange::default());
@@ -205,8 +209,8 @@ impl TableDefinition {
 }
 
 impl Client {
-    /// Creates a table, or adds the global and vector indexes, stream and TTL that it lacks, and waits until they are ready. It
-    /// changes and removes nothing else, so every instance of a service can call it at startup.
+    /// Creates a table, or adds the global and vector indexes, stream, TTL and deletion protection that it lacks, and waits
+    /// until they are ready. It changes and removes nothing else, so every instance of a service can call it at startup.
     pub async fn ensure_table(&self, definition: TableDefinition) -> Result<(), Error> {
         for (GlobalIndex { name, .. }, key) in definition.features.secondary() {
             if key.partition.is_empty() || key.partition.len().max(key.sort.len()) > INDEX_KEY_ATTRIBUTES_MAX

@@ -71,9 +71,9 @@ impl IncomingRequest {
             Some(Kind::UpdateTableWith) => decode::<UpdateTableWith>(frame)
                 .map_err(invalid)
                 .and_then(|request| self.update_table(&request.change, (&request.settings).into())),
-            Some(Kind::DeleteTable) => decode::<DeleteTable>(frame)
-                .map_err(invalid)
-                .and_then(|request| self.delete_table(&request.name)),
+            Some(Kind::DeleteTable) => {
+                DeleteTable::read(frame).map_err(invalid).and_then(|(name, _)| self.delete_table(name))
+            }
             Some(Kind::CreateFullTable) => self.create_full_table(),
             Some(Kind::UpdateFullTable) => self.update_full_table(),
             Some(Kind::MakeLedger) => self.create_ledger(),

@@ -73,6 +73,15 @@ async fn tables_are_made_changed_and_deleted() {
 }
 
 #[tokio::test]
+async fn an_existing_table_gains_the_deletion_protection_of_its_definition() {
+    let (_cluster, client, _) = ports().await;
+    for deletion_protection in [true, false] {
+        client.ensure_table(CreateTable { deletion_protection, ..request("ports") }.into()).await.unwrap();
+        assert!(matches!(client.delete_table("ports").await, Err(Error::Protected { .. })));
+    }
+}
+
+#[tokio::test]
 async fn a_table_may_be_called_by_its_arn() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;

@@ -4,25 +4,22 @@
 use super::control_retries::{claim, claim_id, claimed, claimed_id};
 use super::recovery::{backup_error, exists, ms_of};
 use super::tables::counts;
-use super::{Call, replicas, respond};
+use super::{Call, respond};
 use crate::archive::{Archive, JobFilter, new_id, store_error};
 use crate::response::{ApiResponse, api_error, malformed};
 use bytes::Bytes;
 use evenkeel_archive_format::names::backups;
-use evenkeel_client_core::{Error, TableStatus, index_tables};
+use evenkeel_client_core::{TableStatus, index_tables};
 use evenkeel_dynamodb::reply::{self, BackupDescription};
 use evenkeel_dynamodb::request::{self, no_such_job};
 use evenkeel_dynamodb::{ApiError, ArnKind, ErrorKind, JobArn};
 use evenkeel_host::{ObjectError, Objects};
-use evenkeel_model::catalogue::features::IndexStatus;
 use evenkeel_model::catalogue::{Restored, RowError, TableRow};
 use evenkeel_model::{Backup, BackupKind, ItemView, JobId};
 use evenkeel_process::system::now_ms;
 use std::time::Duration;
 
 pub(super) const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(25);
-/// For how long the backup of a deleted table is kept.
-const DELETED_TTL: Duration = Duration::from_secs(35 * 24 * 3600);
 
 pub async fn create(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::CreateBackup::parse).await?;
@@ -35,7 +32,7 @@ pub async fn create(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         Some(created) => created,
         None => {
             exists(call, &request.table).await?;
-            take_backup(call, archive, &request.table, request.name, BackupKind::User).await?
+            take_backup(call, archive, &request.table, request.name).await?
         }
     };
     Ok(respond(|out| reply::write_backup_details(out, &created.describe(call.region))))
@@ -46,7 +43,6 @@ async fn take_backup(
     archive: &Archive,
     table: &str,
     name: String,
-    kind: BackupKind,
 ) -> Result<StoredBackup, ApiError> {
     let _place = archive.backup_permit()?;
     archive.enable(call.client).await?;
@@ -59,57 +55,16 @@ async fn take_backup(
     let backup = Backup {
         id,
         name,
-        kind,
+        kind: BackupKind::User,
         table: index_tables::encode(&cut.table, &indexes),
         time: cut.time,
         items,
         bytes,
-        expires_ms: (kind == BackupKind::System).then(|| id.ms + DELETED_TTL.as_millis() as u64),
+        expires_ms: None,
         parts: cut.parts,
     };
     archive.store.put(&object(archive, id), Bytes::from(backup.encode())).await.map_err(store_error)?;
     Ok(StoredBackup { backup, table: cut.table })
-}
-
-/// Backs up a table before deletion, if point-in-time recovery is enabled.
-pub(super) async fn before_deletion(call: &Call<'_>, archive: &Archive, table: &str) -> Result<(), ApiError> {
-    let recovery = match call.client.recovery(table, None).await {
-        Ok(recovery) => recovery,
-        // Nodes without an archive do not support the request.
-        Err(Error::TableNotFound { .. } | Error::Unsupported { .. }) => return Ok(()),
-        Err(error) => return Err(api_error(error)),
-    };
-    if recovery.days.is_none() {
-        return Ok(());
-    }
-    let row = call.client.describe_table(table).await.map_err(|error| backup_error(table, error))?;
-    if row.status != TableStatus::Active || row.deletion_protection {
-        return Ok(());
-    }
-    // Reject here: if the change ended before the control plane's check, the table would be deleted without a backup.
-    let busy = |what: &str| {
-        let text = format!("Attempt to change a resource which is still in use: table {table} {what}");
-        Err(ApiError::new(ErrorKind::ResourceInUse, text))
-    };
-    if row.features.global.iter().any(|index| index.status != IndexStatus::Active) {
-        return busy("is creating or deleting an index");
-    }
-    if let Some(global) = replicas::of_table(call, table).await? {
-        if global.peers().all(|peer| peer.state.is_leaving()) || global.local().state.is_leaving() {
-            return busy("is removing a replica");
-        }
-        // The control plane backs up a replica, after its last write.
-        return Ok(());
-    }
-    let name = format!("{table}$DeletedTableBackup");
-    take_backup(call, archive, table, name, BackupKind::System).await.map(drop).map_err(|error| {
-        let text = format!(
-            "The table cannot be backed up before it is deleted ({}); try again later, or disable \
-             point-in-time recovery to delete it without a backup",
-            error.message
-        );
-        ApiError { cause: error.cause, ..ApiError::new(ErrorKind::ServiceUnavailable, text) }
-    })
 }
 
 /// A backup, with the table's row that it holds.

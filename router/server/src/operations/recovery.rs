@@ -1,7 +1,7 @@
 //! Point-in-time recovery: its status and restorable window.
 
-use super::{Call, replicas, respond, strong_tables};
-use crate::archive::{Archive, store_error, unavailable};
+use super::{Call, respond, strong_tables};
+use crate::archive::{store_error, unavailable};
 use crate::audit::now_ms;
 use crate::response::{ApiResponse, api_error};
 use evenkeel_archive_format::gaps::{Gap, Span, gap_spans};
@@ -22,10 +22,10 @@ const NS_PER_MS: u64 = 1_000_000;
 pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(DescribeFeature::parse).await?;
     let table = exists(call, &request.table).await?;
-    let backups = match call.archive.filter(|_| !strong_tables::declines_recovery(call, &table)) {
-        Some(archive) => pitr_status(call, archive, &request.table, None).await?,
-        None => disabled(call),
-    };
+    if strong_tables::declines_recovery(call, &table) {
+        return Ok(answer(&disabled(call)));
+    }
+    let backups = pitr_status(call, &request.table, None).await?;
     Ok(answer(&backups))
 }
 
@@ -40,26 +40,22 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         if !request.is_on && (is_shared || !was_on) {
             return Ok(answer(&disabled(call)));
         }
-    } else if !request.is_on
-        && call.archive.is_none()
-        && replicas::of_table(call, &request.table).await?.is_some()
-        && !is_enabled(call, &request.table).await?
-    {
-        return Ok(answer(&disabled(call)));
     }
-    let archive = call.archive()?;
-    table?;
     let change = if request.is_on {
+        let archive = call.archive()?;
+        table?;
         archive.enable(call.client).await?;
         RecoveryChange::On(request.days)
     } else {
+        // This needs no archive, because a table cannot be deleted without one until recovery is off.
+        table?;
         RecoveryChange::Off
     };
-    let mut backups = pitr_status(call, archive, &request.table, Some(change)).await?;
+    let mut backups = pitr_status(call, &request.table, Some(change)).await?;
     // The window opens once the table is archived.
     while backups.days.is_some() && backups.window.is_none() && call.began.elapsed() < CHANGE_TIMEOUT {
         tokio::time::sleep(WINDOW_POLL_INTERVAL).await;
-        let Ok(later) = pitr_status(call, archive, &request.table, None).await else { break };
+        let Ok(later) = pitr_status(call, &request.table, None).await else { break };
         backups = later;
     }
     Ok(answer(&backups))
@@ -89,15 +85,18 @@ pub(super) async fn exists(call: &Call<'_>, table: &str) -> Result<TableRow, Api
 /// Applies the change, if any, and returns a table's continuous backup status.
 pub(super) async fn pitr_status(
     call: &Call<'_>,
-    archive: &Archive,
     table: &str,
     change: Option<RecoveryChange>,
 ) -> Result<ContinuousBackups, ApiError> {
     let is_change = change.is_some();
     let pending = call.client.within(CHANGE_TIMEOUT).recovery(table, change).await;
     let recovery = pending.map_err(|error| backup_error(table, error))?;
-    let mut backups = ContinuousBackups { is_available: true, days: recovery.days, ..Default::default() };
-    if let (Some(earliest_ms), Some(latest_ms)) = (recovery.earliest_ms, recovery.latest_ms) {
+    let is_available = call.archive.is_some() || recovery.days.is_some();
+    let mut backups = ContinuousBackups { is_available, days: recovery.days, ..Default::default() };
+    // Only the archive has the gaps, so a router without one cannot state the window.
+    if let (Some(archive), Some(earliest_ms), Some(latest_ms)) =
+        (call.archive, recovery.earliest_ms, recovery.latest_ms)
+    {
         let list = async |folder: String, after: String| archive.store.list(&folder, &after).await;
         let gap_spans = match gap_spans((archive.cluster, recovery.table), list).await {
             // The change is committed, so the response only goes without the window.

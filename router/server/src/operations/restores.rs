@@ -25,8 +25,9 @@ pub async fn to_point_in_time(call: &Call<'_>) -> Result<ApiResponse, ApiError> 
             .await;
     }
     encryption::check(call, request.overrides.encryption.as_ref()).await?;
-    let (archive, source) = (call.archive()?, &*request.source);
-    let backups = recovery::pitr_status(call, archive, source, None).await?;
+    call.archive()?;
+    let source = &*request.source;
+    let backups = recovery::pitr_status(call, source, None).await?;
     require_pitr(&backups, source)?;
     let time = request.at_ms.map(|at_ms| restorable(&backups, source, at_ms)).transpose()?;
     check_absent(call, &request.target).await?;
@@ -79,8 +80,8 @@ fn restorable(backups: &ContinuousBackups, table: &str, at_ms: i64) -> Result<Ti
     let refused = |text: String| Err(ApiError::new(ErrorKind::InvalidRestoreTime, text));
     let Some((earliest_ms, latest_ms)) = backups.window else {
         return refused(format!(
-            "Table '{table}' cannot be restored to a point in time yet: its first backup is still in progress, or \
-             a clock error has left a gap (see `evenkeel status`)"
+            "Table '{table}' cannot be restored to a point in time yet: its first backup is still in progress, the \
+             nodes have no archive, or a clock error has left a gap (see `evenkeel status`)"
         ));
     };
     let at_ms = u64::try_from(at_ms).unwrap_or(0);

@@ -3,7 +3,7 @@
 use super::batch::all;
 use super::control_retries::{is_resumed, written_table};
 use super::stream_tags::StreamTags;
-use super::{Call, backups, encryption, policies, replicas, respond, restores, strong_tables};
+use super::{Call, encryption, policies, replicas, respond, restores, strong_tables};
 use crate::response::{ApiResponse, after_commit, api_error};
 use evenkeel_client_core::control_tokens::Step;
 use evenkeel_client_core::{
@@ -22,6 +22,8 @@ use std::time::Duration;
 const NAMES_PER_PAGE: usize = 100;
 /// How long a description waits for the counts of local indexes.
 const LOCAL_COUNTS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How much longer than other requests DeleteTable waits for a table's system backup.
+const FINAL_BACKUP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Whether a description fails if one of its details cannot be read.
 #[derive(Clone, Copy)]
@@ -119,10 +121,12 @@ pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     }
     let name = &request.table;
     strong_tables::check_deletion(call, name).await?;
-    if let Some(archive) = call.archive {
-        backups::before_deletion(call, archive, name).await?;
+    let deleted = call.client.delete_table_with_backup_timeout(name, FINAL_BACKUP_TIMEOUT).await;
+    if let Err(Error::TableInUse { cause: Cause::FinalBackupPending | Cause::FinalBackupFailed, message }) =
+        deleted
+    {
+        return Err(ApiError::new(ErrorKind::ServiceUnavailable, message));
     }
-    let deleted = call.client.delete_table(name).await;
     replicas::explain_busy(call, name, &deleted).await?;
     let row = deleted.map_err(|error| match error {
         Error::Protected { .. } => ApiError::validation(

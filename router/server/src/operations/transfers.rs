@@ -44,7 +44,7 @@ pub async fn export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let protection = check_bucket(call, archive, &request.bucket, &request.params)?;
     let row = call.client.describe_table(name).await;
     let row = row.map_err(|error| backup_error(request.table.as_given(), error))?;
-    let backups = pitr_status(call, archive, name, None).await?;
+    let backups = pitr_status(call, name, None).await?;
     require_pitr(&backups, name)?;
     let times = Times::of(&request, &backups, row.created_ms, now_ms())?;
     let state = ExportState {

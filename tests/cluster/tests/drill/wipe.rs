@@ -44,8 +44,11 @@ impl Target<'_> {
                 let key = |item: &Value| item["id"]["S"].as_str().expect("it is the key").to_owned();
                 content.insert(table.to_owned(), items.iter().map(key).collect());
             }
-            // Unlike DeleteTable, this makes no backup.
-            self.cluster.client.within(CUT_WITHIN).delete_table(table).await.expect("the target is healthy");
+            // The next restore must not find a system backup of this one.
+            let (client, off) =
+                (self.cluster.client.within(CUT_WITHIN), evenkeel_client_core::RecoveryChange::Off);
+            client.recovery(table, Some(off)).await.expect("the target is healthy");
+            client.delete_table(table).await.expect("the target is healthy");
         }
         let began = Instant::now();
         while http.call("ListTables", json!({})).await["TableNames"] != json!([]) {

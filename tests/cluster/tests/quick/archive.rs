@@ -3,6 +3,8 @@
 use evenkeel_cluster_tests::Dev;
 use evenkeel_cluster_tests::archive::{KEYS, TABLE, export, import, read, restorable, restore_backup, write};
 use serde_json::json;
+use std::io::Write;
+use std::process::{Command, Stdio};
 
 #[tokio::test]
 async fn a_table_is_restored_by_time_from_a_backup_and_from_an_export() {
@@ -45,4 +47,46 @@ async fn a_table_is_restored_by_time_from_a_backup_and_from_an_export() {
     let prefix = export(http, moment).await;
     assert_eq!(import(http, &prefix).await, placed);
     assert!(dev.stop().status.success());
+}
+
+/// Runs `evenkeel table delete` on a terminal, and types an answer. Returns whether it succeeded, and its output.
+fn delete_on_terminal(dev: &Dev, arguments: &str, answer: &str) -> (bool, String) {
+    let (program, file) = (evenkeel_cluster_tests::binary::evenkeel().display(), dev.client_file());
+    let line = format!("'{program}' table delete {arguments} --cluster '{}'", file.display());
+    let mut script = Command::new("script");
+    script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
+    let mut child =
+        script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("util-linux is installed");
+    let mut input = child.stdin.take().expect("it is piped");
+    input.write_all(answer.as_bytes()).expect("the pipe has room");
+    let output = child.wait_with_output().expect("it has started");
+    (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+#[tokio::test]
+async fn the_delete_command_asks_on_a_terminal_and_leaves_a_system_backup() {
+    let dev = Dev::temporary(&[]);
+    let http = &mut dev.http().await;
+    http.create_table(TABLE, &KEYS).await;
+    assert_eq!(dev.json_of(&["table", "describe", TABLE])["recovery"]["enabled"], json!(false));
+    dev.text_of(&["table", "recovery", TABLE, "7"]);
+    assert!(dev.text_of(&["table", "describe", TABLE]).contains("on, 7 days"));
+    write(http, "placed").await;
+    let placed = read(http, TABLE).await;
+
+    let (is_deleted, output) = delete_on_terminal(&dev, TABLE, "no\n");
+    assert!(
+        !is_deleted && output.contains("A system backup is kept") && output.contains("--yes"),
+        "{output}"
+    );
+    let (is_deleted, output) = delete_on_terminal(&dev, TABLE, "yes\n");
+    assert!(is_deleted, "{output}");
+    let listed = http.call("ListBackups", json!({ "BackupType": "SYSTEM" })).await["BackupSummaries"].take();
+    let [backup] = &listed.as_array().unwrap()[..] else { panic!("{listed}") };
+    assert_eq!(backup["BackupName"], format!("{TABLE}$DeletedTableBackup"));
+    assert!(backup["BackupSizeBytes"].as_u64() > Some(0), "{backup}");
+    restore_backup(http, &backup["BackupArn"], "again").await;
+    assert_eq!(read(http, "again").await, placed);
+    let (is_deleted, output) = delete_on_terminal(&dev, "again --yes", "");
+    assert!(is_deleted && !output.contains("Type yes"), "{output}");
 }

@@ -9,12 +9,14 @@ use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{
     PartitionRow, Restored, TableRow, TableStatus, loaders, origin_key, partitions_prefix, table_key,
 };
-use evenkeel_model::{Attributes, Generation, ItemView, Part, PartitionId, TableId, Timestamp, key};
+use evenkeel_model::{
+    Attributes, BackupKind, Generation, ItemView, Part, PartitionId, TableId, Timestamp, key,
+};
 use evenkeel_partition::RangeRequest;
 use evenkeel_wire::Frame;
 use evenkeel_wire::message::{
     Recovery, RecoveryChange, RestoreTable, SettingsChange, ShardWishes, SplitReason, SplitRequest,
-    TableRestorePoint,
+    TableRestorePoint, WaitCause,
 };
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -467,4 +469,105 @@ fn a_restored_table_has_partitions_for_its_throughput() {
     let order = received(&order);
     cluster.run(cluster.control().run_table_command(&table_command(&order), SECOND)).unwrap();
     assert!(cluster.until(TIMEOUT, |cluster| is_restored(cluster, 6)).is_some());
+}
+
+/// A cluster whose table has point-in-time recovery.
+fn with_recovery() -> Cluster {
+    let cluster = with_table(3);
+    recovery(&cluster, Some(RecoveryChange::On(None))).unwrap();
+    cluster
+}
+
+/// One attempt of a call that deletes the table.
+fn delete(cluster: &Cluster, call: u64) -> Result<(), ControlError> {
+    cluster.run(cluster.control().delete_table_in_call(TABLE, Some(call), 3 * SECOND)).map(drop)
+}
+
+#[test]
+fn a_table_with_recovery_is_deleted_only_after_its_backup() {
+    let cluster = with_recovery();
+    let (archive, id) = (&cluster.topic.archive, table(&cluster, TABLE).unwrap().id);
+    archive.is_lost.set(true);
+    let failed = delete(&cluster, 1).unwrap_err();
+    assert!(
+        matches!(&failed, ControlError::NoFinalBackup { is_pending: false, reason, .. } if reason == MISSING)
+    );
+    archive.is_lost.set(false);
+
+    // A call gives up while the store is slow.
+    archive.stalled.borrow_mut().extend(cluster.groups().into_keys().next_back());
+    let pending = delete(&cluster, 2).unwrap_err();
+    assert!(matches!(pending, ControlError::NoFinalBackup { is_pending: true, .. }), "{pending}");
+    assert!(pending.to_string().contains("it is being sent"), "{pending}");
+    cluster.pass(2 * SECOND);
+    archive.stalled.borrow_mut().clear();
+    cluster.pass(SECOND);
+    assert!(is_open(&cluster, TABLE) && archive.backups.borrow().is_empty());
+
+    delete(&cluster, 3).unwrap();
+    let [backup] = &archive.backups.take()[..] else { panic!("one backup is expected") };
+    assert_eq!((backup.name.as_str(), backup.kind), ("orders$DeletedTableBackup", BackupKind::System));
+    assert_eq!((backup.parts.len(), backup.parts[0].source.table), (3, id));
+    assert_eq!((backup.expires_ms.unwrap() - backup.id.ms) / 86_400_000, 35);
+    assert!(table(&cluster, TABLE).is_none());
+
+    cluster.create_table(TABLE);
+    delete(&cluster, 4).unwrap();
+    assert!(archive.backups.borrow().is_empty(), "the new table has no recovery");
+}
+
+#[test]
+fn only_the_call_that_began_a_slow_backup_relies_on_it() {
+    for next_call in [1, 2] {
+        let cluster = with_recovery();
+        let archive = &cluster.topic.archive;
+        archive.stalled.borrow_mut().extend(cluster.groups().into_keys().next_back());
+        delete(&cluster, 1).unwrap_err();
+        archive.stalled.borrow_mut().clear();
+        cluster.pass(SECOND / 2);
+        assert_eq!(archive.backups.borrow().len(), 1);
+        // Another call's backup must have the writes up to now.
+        let now = Timestamp(cluster.runtime.wall_ns());
+        delete(&cluster, next_call).unwrap();
+        assert_eq!(archive.backups.borrow().last().unwrap().time >= now, next_call == 2);
+    }
+}
+
+#[test]
+fn nodes_without_an_archive_are_reported_and_prevent_deletion_until_recovery_is_disabled() {
+    for lacks_on_leader in [true, false] {
+        let mut cluster = with_recovery();
+        lose_leader(&mut cluster);
+        cluster.pass(10 * SECOND);
+        let (control, leader) = (cluster.control(), cluster.leader(PartitionId::CATALOGUE));
+        let node = if lacks_on_leader { leader } else { leader % 3 + 1 };
+        cluster.topic.archive.lacking.borrow_mut().insert(node);
+        assert!(cluster.until(TIMEOUT, |_| control.overview().unwrap().is_archive_missing).is_some());
+        let waits = || cluster.run(control.describe_waits()).unwrap().lines;
+        let [(cause, line)] = &waits()[..] else { panic!("{:?}", waits()) };
+        assert_eq!(*cause, WaitCause::MissingArchive as u16);
+        assert!(
+            line.contains(&format!("table orders, but there is no [archive] section on node {node};")),
+            "{line}"
+        );
+
+        let state = recovery(&cluster, None).unwrap();
+        assert_eq!((state.days, state.latest_ms.is_none()), (Some(35), lacks_on_leader));
+        let rejected = delete(&cluster, 1).unwrap_err();
+        assert!(matches!(&rejected, ControlError::Invalid(text) if text.contains("[archive]")), "{rejected}");
+        assert_eq!(recovery(&cluster, Some(RecoveryChange::Off)).unwrap().days, None);
+        assert_eq!(waits(), []);
+        assert!(recovery(&cluster, Some(RecoveryChange::On(None))).unwrap_err().contains("[archive]"));
+        delete(&cluster, 2).unwrap();
+    }
+}
+
+#[test]
+fn enabling_recovery_starts_an_on_demand_archive() {
+    let cluster = with_table(3);
+    cluster.topic.archive.is_idle.set(true);
+    cluster.pass(10 * SECOND);
+    assert!(cluster.topic.archive.is_idle.get());
+    recovery(&cluster, Some(RecoveryChange::On(None))).unwrap();
+    assert!(!cluster.topic.archive.is_idle.get());
 }

@@ -173,6 +173,7 @@ mod tests {
                 "max by (instance, node, partition) (evenkeel_partition_quarantined) > 0",
                 "0m",
             ),
+            ("EvenkeelArchiveMissing", "max(evenkeel_cluster_archive_missing) > 0", "1m"),
             ("EvenkeelClockOffset", "max by (instance, node) (evenkeel_clock_offset_seconds) > 0.2", "1m"),
             (
                 "EvenkeelTimestampsInFuture",

@@ -208,6 +208,19 @@ pub const ALARMS: &[Alarm] = &[
         page: "health.md#replicas-that-do-not-count",
     },
     Alarm {
+        name: "EvenkeelArchiveMissing",
+        value: max(&[gauge("evenkeel_cluster_archive_missing")]),
+        per: None,
+        when: Threshold::Above(0.0),
+        lasts_s: MINUTE,
+        severity: Critical,
+        shown: DisplayUnit::Number,
+        summary: "Point-in-time recovery is enabled, but a server has no archive",
+        remedy: "New writes may not be restorable. Add the [archive] section to the servers that `evenkeel status` \
+             names, or disable point-in-time recovery.",
+        page: "archive.md#a-missing-archive",
+    },
+    Alarm {
         name: "EvenkeelClockOffset",
         value: max(&[gauge("evenkeel_clock_offset_seconds")]).by(NODE),
         per: None,

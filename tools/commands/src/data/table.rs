@@ -2,13 +2,13 @@
 
 use super::discard_stream::{self, DiscardArguments};
 use super::features::{self, IndexCommand};
-use super::hot;
+use super::{hot, recovery};
 use crate::cluster::ClusterArguments;
 use crate::error::CommandError;
 use crate::import::key_attribute;
 use crate::output::{Output, columns, print, print_json, size, span};
 use clap::{Args, Subcommand};
-use evenkeel_client_core::{Client, CreateTable, StreamChange};
+use evenkeel_client_core::{Client, CreateTable, Recovery, StreamChange};
 use evenkeel_model::catalogue::features::{GlobalIndex, LocalIndex};
 use evenkeel_model::catalogue::{
     LEADER_ZONE_TAG, SettingsChange, TableRow, TableStatus, Throughput, is_hidden,
@@ -93,10 +93,28 @@ pub enum TableCommand {
         #[command(flatten)]
         cluster: ClusterArguments,
     },
+    /// Enable or disable point-in-time recovery.
+    Recovery {
+        /// Table name.
+        name: String,
+        /// How far back the table can be restored, from 1 to 35 days.
+        #[arg(required_unless_present = "off")]
+        days: Option<u16>,
+        /// Disable recovery, which discards its history. This needs no archive.
+        #[arg(long, conflicts_with = "days")]
+        off: bool,
+        #[command(flatten)]
+        cluster: ClusterArguments,
+    },
     /// Permanently delete a table and all its items.
+    ///
+    /// On a terminal, asks for confirmation. A table with point-in-time recovery leaves a system backup for 35 days.
     Delete {
         /// Table name.
         name: String,
+        /// Do not ask for confirmation.
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         cluster: ClusterArguments,
     },
@@ -165,7 +183,7 @@ pub fn run(command: &TableCommand) -> Result<(), CommandError> {
                 TableStatus::Active => Some(client.table_counts(&row).await?),
                 TableStatus::Creating | TableStatus::Deleting => None,
             };
-            print_one(&row, counts, cluster.output)
+            print_with(&row, counts, recovery::read(client, name).await?, cluster.output)
         }),
         TableCommand::Hot { name, cluster } => cluster.ask(async |client| {
             let partitions = hot::by_load(client.heat(name).await?);
@@ -201,8 +219,12 @@ pub fn run(command: &TableCommand) -> Result<(), CommandError> {
             }
             Ok(())
         }),
-        TableCommand::Delete { name, cluster } => cluster.ask(async |client| {
-            let row = client.delete_table(name).await?;
+        TableCommand::Recovery { name, days, cluster, .. } => cluster.ask(async |client| {
+            let recovery = recovery::change(client, name, *days).await?;
+            print_with(&client.describe_table(name).await?, None, Some(recovery), cluster.output)
+        }),
+        TableCommand::Delete { name, yes, cluster } => cluster.ask(async |client| {
+            let row = recovery::delete_table(client, name, *yes).await?;
             match cluster.output {
                 Output::Table => print(&format!("table {} is deleted\n", row.name))?,
                 Output::Json => print_json(&as_json(&row, None))?,
@@ -247,9 +269,25 @@ async fn until_active(client: &Client, created: TableRow) -> Result<TableRow, Co
 
 /// Prints a table, with how many items and bytes it holds, if that is known.
 fn print_one(row: &TableRow, counts: Option<(u64, u64)>, output: Output) -> Result<(), CommandError> {
+    print_with(row, counts, None, output)
+}
+
+/// The same with its point-in-time recovery, if that is known.
+fn print_with(
+    row: &TableRow,
+    counts: Option<(u64, u64)>,
+    recovery: Option<Recovery>,
+    output: Output,
+) -> Result<(), CommandError> {
     match output {
-        Output::Table => print(&description(row, counts, now_ms()))?,
-        Output::Json => print_json(&as_json(row, counts))?,
+        Output::Table => print(&description(row, counts, recovery, now_ms()))?,
+        Output::Json => {
+            let mut table = as_json(row, counts);
+            if let Some(recovery) = &recovery {
+                table["recovery"] = recovery::as_json(recovery);
+            }
+            print_json(&table)?;
+        }
     }
     Ok(())
 }
@@ -276,7 +314,12 @@ fn list(tables: &[TableRow]) -> String {
     columns(["TABLE", "STATUS", "PARTITION KEY", "SORT KEY", "BILLING"], &rows)
 }
 
-fn description(row: &TableRow, counts: Option<(u64, u64)>, now_ms: u64) -> String {
+fn description(
+    row: &TableRow,
+    counts: Option<(u64, u64)>,
+    recovery: Option<Recovery>,
+    now_ms: u64,
+) -> String {
     let regions: Vec<String> =
         row.region_roles().map(|(role, region)| format!("{region} ({})", role.name())).collect();
     let tags: Vec<String> = row.tags.iter().map(|(key, value)| format!("{key}={value}")).collect();
@@ -289,6 +332,7 @@ fn description(row: &TableRow, counts: Option<(u64, u64)>, now_ms: u64) -> Strin
         ("billing", Some(billing(row))),
         ("created", Some(format!("{} ago", span(now_ms.saturating_sub(row.created_ms))))),
         ("protected", row.deletion_protection.then(|| "from deletion".to_owned())),
+        ("recovery", recovery.as_ref().map(recovery::text)),
         ("regions", (!regions.is_empty()).then(|| format!("{}; STRONG", regions.join(", ")))),
         ("leader zone", row.preferred_zone(|_| true).map(str::to_owned)),
         ("tags", (!tags.is_empty()).then(|| tags.join(", "))),
@@ -329,7 +373,7 @@ mod tests {
     fn a_description_lists_enabled_features() {
         let mut row = table("ship:S", None);
         let minutes = |minutes: u64| minutes * 60_000;
-        let text = description(&row, Some((2, 3 << 20)), minutes(5));
+        let text = description(&row, Some((2, 3 << 20)), None, minutes(5));
         assert_eq!(
             text,
             "table          voyages\n\
@@ -344,7 +388,7 @@ mod tests {
         row.tags.insert("team".to_owned(), "sea".to_owned());
         row.throughput = Some(Throughput { read_units: 5, write_units: 6 });
         row.schema.sort = table("a:S", Some("leg:N")).schema.sort;
-        let text = description(&row, None, 0);
+        let text = description(&row, None, None, 0);
         for line in ["sort key       leg:N", "protected      from deletion", "tags           team=sea"] {
             assert!(text.lines().any(|found| found == line), "{line} in {text}");
         }

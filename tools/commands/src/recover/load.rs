@@ -45,6 +45,8 @@ pub struct Loader<'a> {
     pub client: &'a Client,
     pub plan: &'a Plan,
     pub progress: ProgressFile,
+    /// Whether tables get their point-in-time recovery back.
+    pub keeps_recovery: bool,
 }
 
 impl Loader<'_> {
@@ -180,20 +182,9 @@ impl Loader<'_> {
         settings.warm.write_units.get_or_insert(0);
         client.update_table_and_indexes(name, change, settings, features, index_settings).await?;
 
-        let Some(recovery) = catalogue.recoveries.iter().find(|row| row.table == old.id) else {
-            return Ok(());
-        };
-        if client
-            .archive_states()
-            .await?
-            .iter()
-            .any(|core| core.state.as_ref().is_ok_and(|state| state.is_on))
-        {
+        let recovery = catalogue.recoveries.iter().find(|row| row.table == old.id);
+        if let Some(recovery) = recovery.filter(|_| self.keeps_recovery) {
             client.recovery(name, Some(RecoveryChange::On(Some(recovery.days)))).await?;
-        } else {
-            eprint(format_args!(
-                "warning: table {name}: point-in-time recovery is off, because the new cluster keeps no archive"
-            ));
         }
         Ok(())
     }

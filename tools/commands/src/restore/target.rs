@@ -10,7 +10,7 @@ use clap::Args;
 use evenkeel_archive::limits::GETS_MAX;
 use evenkeel_archive::names;
 use evenkeel_archive_encryption::Keyring;
-use evenkeel_client_core::{Client, CoreArchive};
+use evenkeel_client_core::{Client, CoreArchive, encryption};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, ObjectInfo, Objects};
 use evenkeel_model::{ClusterId, TableId};
@@ -21,6 +21,8 @@ use std::time::{Duration, Instant};
 /// A node's configuration in the directory of `evenkeel dev`.
 const DEV_NODE_FILE: &str = "node-1/node.toml";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const PLAINTEXT_TARGET: &str = "the data is encrypted, but the target cluster is not; use an encrypted cluster, or give \
+    --allow-plaintext";
 
 /// Where the target cluster keeps its archive.
 #[derive(Args, Clone, Debug)]
@@ -29,6 +31,9 @@ pub struct TargetArguments {
     /// tables' objects are copied to that store first. Not needed for `evenkeel dev`.
     #[arg(long, value_name = "FILE")]
     target_config: Option<PathBuf>,
+    /// Copy encrypted data into a cluster that is not encrypted, which stores it in plaintext.
+    #[arg(long)]
+    allow_plaintext: bool,
 }
 
 pub struct Target<'a> {
@@ -36,10 +41,19 @@ pub struct Target<'a> {
     store: RetryingStore,
     /// Whether the source uses the same store.
     is_shared: bool,
+    allows_plaintext: bool,
     cluster: Option<ClusterId>,
 }
 
 impl TargetArguments {
+    /// Rejects a target cluster that would store encrypted data in plaintext.
+    pub async fn require_encryption(&self, client: &Client) -> Result<(), CommandError> {
+        if self.allow_plaintext || !encryption::describe(client).await?.nodes(true).is_empty() {
+            return Ok(());
+        }
+        Err(PLAINTEXT_TARGET.into())
+    }
+
     /// Opens the store, and starts the archive of a cluster that keeps one only on request.
     pub async fn open<'a>(
         &self,
@@ -63,7 +77,8 @@ impl TargetArguments {
             _ => Keyring::existing(cluster.unwrap_or(source.cluster), source.root_key()),
         };
         let store = open_store(&section, keyring)?;
-        let target = Target { source, store, is_shared: section == source.section, cluster };
+        let (is_shared, allows_plaintext) = (section == source.section, self.allow_plaintext);
+        let target = Target { source, store, is_shared, allows_plaintext, cluster };
         target.start_archive(client).await?;
         Ok(target)
     }
@@ -100,8 +115,8 @@ impl Target<'_> {
         let present: BTreeSet<&str> = present.iter().map(|object| names::split_key(&object.name).0).collect();
         missing.retain(|object| !present.contains(names::split_key(&object.name).0));
         let is_encrypted = |object: &ObjectInfo| names::split_key(&object.name).1.is_some();
-        if missing.iter().any(is_encrypted) && !store.encrypts().await? {
-            eprint("warning: the target cluster is not encrypted, so the table is stored in plaintext there");
+        if !self.allows_plaintext && missing.iter().any(is_encrypted) && !store.encrypts().await? {
+            return Err(ObjectError::Key(PLAINTEXT_TARGET.to_owned()));
         }
         if !missing.is_empty() {
             let bytes = size(missing.iter().map(|object| object.bytes).sum());

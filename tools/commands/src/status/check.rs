@@ -48,6 +48,7 @@ pub fn reasons(report: &Report) -> Vec<Reason> {
         match cause {
             // A restore is planned work, and an empty node is not a member yet.
             Some(WaitCause::Restore | WaitCause::EmptyNode) => {}
+            Some(WaitCause::MissingArchive) => add("archive", line),
             Some(WaitCause::LostQuorum) => add("quorum", line),
             Some(WaitCause::Capacity | WaitCause::Placement) => add("capacity", line),
             _ => add("problem", line),
@@ -56,6 +57,7 @@ pub fn reasons(report: &Report) -> Vec<Reason> {
     report.issuer_faults.iter().for_each(|line| add("issuer", line));
     faulty(state, servers).lines().for_each(|line| add("metadata", line));
     archive::faults(archive, state, *now_ms).iter().for_each(|line| add("archive", line));
+    report.archive_faults.iter().for_each(|line| add("archive", line));
     encryption.faults().iter().for_each(|line| add("encryption", line));
     regions::problems(global_tables).iter().for_each(|line| add("region", line));
     reasons
@@ -93,6 +95,7 @@ mod tests {
             waits: Vec::new(),
             accepts_single_replica: true,
             issuer_faults: Vec::new(),
+            archive_faults: Vec::new(),
             state,
             problems,
             servers,
@@ -169,6 +172,7 @@ mod tests {
         let waiting = |cause| kinds(|report| report.waits.push((Some(cause), String::new())));
         assert_eq!([WaitCause::Capacity, WaitCause::LostQuorum].map(waiting), ["capacity", "quorum"]);
         assert_eq!(waiting(WaitCause::Placement), "capacity");
+        assert_eq!(waiting(WaitCause::MissingArchive), "archive");
         assert_eq!([WaitCause::Restore, WaitCause::EmptyNode].map(waiting), [""; 2]);
         let server = MetadataServer { address: "m1:7100".to_owned(), place: None };
         let server = MetadataReport { server, state: Err("timeout".to_owned()) };

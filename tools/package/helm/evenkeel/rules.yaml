@@ -136,6 +136,15 @@ groups:
           summary: "Partition {{ $labels.partition }} is quarantined on node {{ $labels.node }}"
           description: "Its background work crashed the node repeatedly. Other partitions keep serving. `evenkeel status` names the table and the cause. Keep the log of the node: this is a bug in Evenkeel."
           manual: "docs/health.md#replicas-that-do-not-count"
+      - alert: EvenkeelArchiveMissing
+        expr: "max by (cluster) (evenkeel_cluster_archive_missing) > 0"
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Point-in-time recovery is enabled, but a server has no archive"
+          description: "New writes may not be restorable. Add the [archive] section to the servers that `evenkeel status` names, or disable point-in-time recovery."
+          manual: "docs/archive.md#a-missing-archive"
       - alert: EvenkeelClockOffset
         expr: "max by (cluster, instance, node) (evenkeel_clock_offset_seconds) > 0.2"
         for: 1m

@@ -123,6 +123,8 @@ archive:
   # A Secret of environment variables, such as AWS_ACCESS_KEY_ID.
   credentialsSecret: ""
   instanceCredentials: false
+  # Confirms an upgrade that removes the release's archive. Disable point-in-time recovery first.
+  disabled: false
 # Of the ServiceAccount RELEASE, which only the pods that use the archive have. Bind a cloud role to it.
 serviceAccountAnnotations: {}
 

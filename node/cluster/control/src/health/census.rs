@@ -6,7 +6,7 @@ use super::HealthController;
 use crate::catalogue::Tenure;
 use crate::catalogue::view::{CatalogueView, Subset};
 use crate::error::ControlError;
-use crate::limits::{CENSUS_BATCH, CENSUS_INTERVAL};
+use crate::limits::{ARCHIVE_POLL_INTERVAL, CENSUS_BATCH, CENSUS_INTERVAL};
 use crate::nodes::address_of;
 use crate::placement::is_full;
 use crate::registry::retirement::DeadNodes;
@@ -31,6 +31,8 @@ pub struct Overview {
     pub copies_missing: u64,
     /// Out-of-sync replicas on running nodes.
     pub replicas_out_of_sync: u64,
+    /// Whether a table has point-in-time recovery although a node has no archive.
+    pub is_archive_missing: bool,
     /// The node count per state, in the order of [`NodeStatus::ALL`].
     pub nodes: [u64; NodeStatus::ALL.len()],
 }
@@ -38,18 +40,26 @@ pub struct Overview {
 impl HealthController<'_> {
     /// See [`crate::Control::describe_cluster`].
     pub(crate) async fn describe_cluster(self) -> Result<ClusterState, ControlError> {
-        let census = self.current_census().await?;
+        let census = self.census_for_status().await?;
         Ok(self.state_of(&census))
     }
 
     /// See [`crate::Control::describe_waits`].
     pub(crate) async fn describe_waits(self) -> Result<Waits, ControlError> {
-        let waits = self.waits(&mut self.current_census().await?.endangered.clone());
+        let waits = self.waits(&mut self.census_for_status().await?.endangered.clone());
         Ok(Waits { lines: waits.into_iter().map(|(cause, line)| (cause as u16, line)).collect() })
     }
 
+    /// The current census, with everything else that [`Self::waits`] reports brought up to date.
+    pub(super) async fn census_for_status(self) -> Result<Rc<Census>, ControlError> {
+        self.control.registry().check_ready(self.catalogue.tenure()?)?;
+        self.until_reported().await;
+        self.control.backups().survey_archives(CENSUS_INTERVAL).await?;
+        self.current_census().await
+    }
+
     /// A census that rests on reports from all running nodes.
-    pub(super) async fn current_census(self) -> Result<Rc<Census>, ControlError> {
+    async fn current_census(self) -> Result<Rc<Census>, ControlError> {
         let tenure = self.catalogue.tenure()?;
         self.control.registry().check_ready(tenure)?;
         self.until_reported().await;
@@ -83,6 +93,7 @@ impl HealthController<'_> {
                 WaitCause::Capacity,
                 self.reports.nodes(now_ns).iter().filter_map(no_capacity_message).collect(),
             ),
+            (WaitCause::MissingArchive, Vec::from_iter(self.control.backups().missing_archives())),
             (WaitCause::EmptyNode, self.reports.applicants(now_ns)),
             (WaitCause::Restore, self.control.restores.lines()),
         ];
@@ -137,6 +148,7 @@ impl HealthController<'_> {
             partitions: census.totals.partitions,
             copies_missing: census.totals.missing,
             replicas_out_of_sync: census.problems.replica_count,
+            is_archive_missing: self.control.backups().missing_archives().is_some(),
             nodes: NodeStatus::ALL.map(living),
         })
     }
@@ -158,9 +170,10 @@ impl HealthController<'_> {
                     let counted = control.health().update_census(tenure).await;
                     let counted = counted.map_err(|error| format!("counting replicas: {error}"));
                     let retired = control.registry().retire_dead(tenure, &mut dead).await;
-                    retry.record(
-                        &counted.and(retired.map_err(|error| format!("removing dead nodes: {error}"))),
-                    );
+                    let retired = retired.map_err(|error| format!("removing dead nodes: {error}"));
+                    let surveyed = control.backups().survey_archives(ARCHIVE_POLL_INTERVAL).await;
+                    let surveyed = surveyed.map_err(|error| format!("checking the nodes' archives: {error}"));
+                    retry.record(&counted.and(retired).and(surveyed));
                 }
                 if control.catalogue.sleep_while_leading(CENSUS_INTERVAL).await {
                     break;

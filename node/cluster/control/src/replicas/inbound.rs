@@ -98,13 +98,18 @@ impl ReplicaController<'_> {
         let (name, local) = (&next.template.name, self.local_member(next)?);
         let (region, table) = (&local.region, self.catalogue.table(name).await?);
         if local.state.is_leaving() {
-            if local.state == MemberState::Deleting && table.is_some_and(|table| table.deletion_protection) {
+            let Some(table) = table.filter(|_| local.state == MemberState::Deleting) else { return Ok(()) };
+            if table.deletion_protection {
                 return Err(ControlError::Invalid(format!(
                     "the replica of table {name} in {region} is protected against deletion; disable deletion protection \
                      there first"
                 )));
             }
-            return Ok(());
+            let checked = self.control.backups().check_deletion(&table).await;
+            return checked.map_err(|error| match error {
+                ControlError::Invalid(text) => ControlError::Invalid(format!("in region {region}, {text}")),
+                other => other,
+            });
         }
         self.catalogue.require_version_5(&format!("global tables in region {region}"))?;
         for peer in next.members.iter().filter(|member| member.id != local.id) {

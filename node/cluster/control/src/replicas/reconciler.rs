@@ -144,8 +144,9 @@ impl ReplicaController<'_> {
         if let (true, Some(Exit::Delete), Some(last_write)) =
             (row.is_backfilled, progress::exit(&row), row.drain_to)
         {
-            let backup = Box::pin(self.final_backup(&table, last_write.0 / 1_000_000, BACKUP_TIMEOUT));
-            backup.await.map_err(|error| {
+            let backup =
+                self.control.backups().final_backup(&table, last_write.0 / 1_000_000, BACKUP_TIMEOUT);
+            Box::pin(backup).await.map_err(|error| {
                 StepError::Waiting(format!(
                     "no final backup yet ({error}); disable point-in-time recovery to delete it without one"
                 ))

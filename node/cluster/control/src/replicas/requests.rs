@@ -8,7 +8,6 @@ use crate::background::Completion;
 use crate::error::ControlError;
 use crate::table_spec::has_index_in_flight;
 use crate::table_spec::validation::table_name;
-use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::global::{Descriptor, GlobalTableRow, Member, MemberState, Overrides};
 use evenkeel_model::catalogue::{TableRow, TableStatus, split_table_security_name};
 use evenkeel_model::encode_item;
@@ -162,20 +161,13 @@ impl ReplicaController<'_> {
     pub(crate) async fn delete_table(
         self,
         table: TableRow,
+        call: u64,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let (deadline, row) = (self.deadline(max_wait), self.row(&table.name).await?);
         let row = self.leave(&row, &row.local().region, MemberState::Deleting, deadline).await?;
         if !row.is_global() {
-            // The router has left the backup to this region's control plane.
-            let backup = Box::pin(self.final_backup(&table, self.control.now_ms(), self.left(deadline)));
-            if !matches!(self.runtime.within(self.left(deadline), backup).await, Some(Ok(()))) {
-                return Err(ControlError::Busy(format!(
-                    "table {} has no final backup yet; retry shortly",
-                    table.name
-                )));
-            }
-            return self.control.delete_table(&table.name, self.left(deadline)).await;
+            return self.control.delete_table_in_call(&table.name, Some(call), self.left(deadline)).await;
         }
         let table = TableRow { status: TableStatus::Deleting, ..table };
         let stored = encode_item(&table.to_attributes());

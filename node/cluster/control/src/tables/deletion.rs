@@ -62,7 +62,7 @@ impl CleanupController<'_> {
             self.catalogue.delete(tenure, security_key(&setting.name)).await?;
         }
         let partitions = dropped.whole.iter().map(|&id| partition_key(id));
-        let recovery = self.control.backups().require_archive().await.ok().map(|()| recovery_key(table.id));
+        let recovery = self.catalogue.recovery(table.id).await?.map(|_| recovery_key(table.id));
         let keys = [table_key(&table.name), told_key(table.id)].into_iter().chain(recovery).chain(partitions);
         let mut removed = all(keys.map(|key| self.catalogue.delete(tenure, key))).await.into_iter();
         // Once the table's row is gone, its name may be given to another table. So the groups' rows must not make this

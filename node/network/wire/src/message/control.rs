@@ -3,6 +3,8 @@
 
 use super::NodeAddress;
 use super::SettingsChange;
+use crate::tagged::{Tag, Tagged, decode_tagged};
+use crate::{DecodeError, Frame};
 use evenkeel_model::catalogue::PasswordHash;
 use evenkeel_model::{Generation, KeySchema, MemberId, MemberKind, NodeId, PartitionId, ShardAddr};
 use rkyv::with::InlineAsBox;
@@ -60,6 +62,23 @@ pub struct UpdateTableWith {
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct DeleteTable {
     pub name: String,
+}
+
+impl DeleteTable {
+    /// The request as one attempt of a call.
+    pub fn in_call(self, call: u64) -> Tagged<DeleteTable> {
+        Tagged::new(self, [(Tag::FinalBackup, call.to_le_bytes().to_vec())])
+    }
+
+    /// Decodes either form into the table's name and the call.
+    ///
+    /// # Errors
+    /// Those of [`decode_tagged`].
+    pub fn read(frame: &Frame) -> Result<(&str, Option<u64>), DecodeError> {
+        let (request, fields) = decode_tagged::<DeleteTable>(frame, &[Tag::FinalBackup])?;
+        let call = fields.values(Tag::FinalBackup).find_map(|value| value.first_chunk().copied());
+        Ok((request.name.as_str(), call.map(u64::from_le_bytes)))
+    }
 }
 
 impl ArchivedCreateTable {

@@ -156,6 +156,8 @@ numbered! {
         Restore = 4,
         /// A partition's replicas cannot be placed or moved.
         Placement = 5,
+        /// Tables have point-in-time recovery, but a node has no archive.
+        MissingArchive = 6,
     }
 }
 

@@ -5,7 +5,7 @@ use crate::archive::Archive;
 use crate::config::ArchiveSection;
 use crate::throughput::Throughput;
 use evenkeel_archive_format::format::PartBuilder;
-use evenkeel_archive_format::names::Folder;
+use evenkeel_archive_format::names::{Folder, backups};
 use evenkeel_client_core::testing::Cluster;
 use evenkeel_client_core::{Client, CreateTable, KeyType, TableStatus};
 use evenkeel_dynamodb::Operation;
@@ -14,14 +14,15 @@ use evenkeel_model::catalogue::{Restored, table_key};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::log::Position;
 use evenkeel_model::{
-    AttributeValue, ClusterId, Generation, KeyValue, Part, PartitionId, Slot, Source, TableId, Timestamp,
-    encode_item,
+    AttributeValue, Backup, BackupKind, ClusterId, Generation, KeyValue, Part, PartitionId, Slot, Source,
+    TableId, Timestamp, encode_item,
 };
 use evenkeel_process::system::now_ms;
-use evenkeel_wire::message::{Recovery, TableRestorePoint};
+use evenkeel_wire::message::{DeleteTable, Recovery, TableRestorePoint};
 use evenkeel_wire::{Cause, Kind, Refusal};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -175,11 +176,8 @@ async fn an_incomplete_archive_rejects_backups_and_restores_with_the_reason() {
     let part = &objects.iter().find(|object| object.name.contains("/part/")).unwrap().name;
     world.archive.store.delete(part).await.unwrap();
     let restore = json!({ "BackupArn": created["BackupDetails"]["BackupArn"], "TargetTableName": "copy" });
-    for (operation, body) in [
-        (Operation::CreateBackup, create),
-        (Operation::RestoreTableFromBackup, restore),
-        (Operation::DeleteTable, json!({ "TableName": "ships" })),
-    ] {
+    for (operation, body) in [(Operation::CreateBackup, create), (Operation::RestoreTableFromBackup, restore)]
+    {
         let answer = world.send(operation, body).await;
         assert!(answer.to_string().contains(&format!("{part} is missing")), "{answer}");
     }
@@ -215,13 +213,60 @@ async fn backup_cannot_be_deleted_during_a_restore() {
 }
 
 #[tokio::test]
-async fn deleted_table_leaves_an_undeletable_backup() {
+async fn a_deletion_waits_for_its_backup_and_fails_with_it() {
+    for (last, is_deleted) in [(Some(Cause::FinalBackupFailed), false), (None, true)] {
+        let (world, calls) = (Fixture::start().await, Arc::new(Mutex::new(Vec::new())));
+        let seen = Arc::clone(&calls);
+        world.cluster.intercept(move |request| {
+            let Ok((_, call)) = DeleteTable::read(request.frame()) else { return Some(request) };
+            let mut seen = seen.lock().unwrap();
+            seen.push(call.unwrap());
+            let cause = if seen.len() < 3 { Some(Cause::FinalBackupPending) } else { last };
+            let Some(cause) = cause else { return Some(request) };
+            request.send(request.reply(&Refusal::new(cause, "no backup")));
+            None
+        });
+        let answer = world.send(Operation::DeleteTable, json!({ "TableName": "ships" })).await;
+        assert_eq!(answer.to_string().contains("#ServiceUnavailableException"), !is_deleted, "{answer}");
+        assert_eq!(world.client.describe_table("ships").await.is_err(), is_deleted);
+        let calls = calls.lock().unwrap();
+        assert_eq!(*calls, [calls[0]; 3]);
+    }
+}
+
+#[tokio::test]
+async fn a_leader_that_takes_no_backup_deletes_only_tables_without_recovery() {
+    for days in [Some(35), None] {
+        let world = Fixture::start().await;
+        let recovery = Recovery { table: TableId(1), days, earliest_ms: None, latest_ms: None };
+        world.cluster.intercept(move |request| {
+            let answer = if request.kind() == Some(Kind::ChangeRecovery) {
+                request.reply(&recovery)
+            } else if matches!(DeleteTable::read(request.frame()), Ok((_, Some(_)))) {
+                request.reply(&Refusal::new(Cause::UnknownRequest, "unknown request kind 0x4011"))
+            } else {
+                return Some(request);
+            };
+            request.send(answer);
+            None
+        });
+        let answer = world.send(Operation::DeleteTable, json!({ "TableName": "ships" })).await;
+        assert_eq!(answer.to_string().contains("runs an earlier release"), days.is_some(), "{answer}");
+        assert_eq!(world.client.describe_table("ships").await.is_ok(), days.is_some());
+    }
+}
+
+#[tokio::test]
+async fn a_system_backup_cannot_be_deleted() {
     let world = Fixture::start().await;
-    world.send(Operation::DeleteTable, json!({ "TableName": "ships" })).await;
-    assert!(world.client.describe_table("ships").await.is_err());
+    world.send(Operation::CreateBackup, json!({ "TableName": "ships", "BackupName": "final" })).await;
+    let store = &world.archive.store;
+    let name = store.list(&backups(world.archive.cluster), "").await.unwrap().objects.remove(0).name;
+    let user = Backup::decode(&store.get(&name).await.unwrap()).unwrap();
+    let system = Backup { kind: BackupKind::System, expires_ms: Some(now_ms() + 3_600_000), ..user };
+    store.put(&name, system.encode().into()).await.unwrap();
     let listed = world.send(Operation::ListBackups, json!({ "BackupType": "SYSTEM" })).await;
     let backup = &listed["BackupSummaries"][0];
-    assert_eq!(backup["BackupName"], "ships$DeletedTableBackup");
     let refused = world.send(Operation::DeleteBackup, json!({ "BackupArn": backup["BackupArn"] })).await;
     let text = refused["message"].as_str().unwrap();
     assert!(text.contains("not allowed to delete the system backup"), "{text}");

@@ -2,7 +2,7 @@
 
 use super::TestShard;
 use evenkeel_control::CallError;
-use evenkeel_model::{Generation, PartitionId, ShardAddr, Slot, Timestamp};
+use evenkeel_model::{Backup, Generation, PartitionId, ShardAddr, Slot, Timestamp};
 use evenkeel_storage::Position;
 use evenkeel_wire::message::{ArchiveState, ArchiveUpTo, BeginWithContent};
 use evenkeel_wire::refusal::RestoreProgress;
@@ -25,6 +25,11 @@ pub struct Archive {
     pub is_lost: Cell<bool>,
     /// The archived partitions and times.
     pub taken: RefCell<BTreeSet<(PartitionId, Timestamp)>>,
+    /// The nodes that have no archive, although the others do.
+    pub lacking: RefCell<BTreeSet<u32>>,
+    /// The archive starts on demand, and has not started.
+    pub is_idle: Cell<bool>,
+    pub backups: RefCell<Vec<Backup>>,
 }
 
 fn refused(place: ShardAddr, message: &str) -> CallError {
@@ -37,12 +42,22 @@ fn in_flight(place: ShardAddr, message: &str) -> CallError {
 
 impl Archive {
     fn check(&self, at: ShardAddr) -> Result<(), CallError> {
-        if self.is_enabled.get() { Ok(()) } else { Err(refused(at, "this node keeps no archive")) }
+        let has_archive = self.is_enabled.get() && !self.lacking.borrow().contains(&at.node.0);
+        if has_archive { Ok(()) } else { Err(refused(at, "this node has no [archive] section")) }
     }
 
     pub fn state(&self, at: ShardAddr) -> Result<ArchiveState, CallError> {
         self.check(at)?;
-        Ok(ArchiveState { is_on: true, ..ArchiveState::default() })
+        Ok(ArchiveState { is_on: !self.is_idle.get(), ..ArchiveState::default() })
+    }
+
+    pub fn store(&self, at: ShardAddr, backup: &Backup) -> Result<(), CallError> {
+        self.check(at)?;
+        if self.is_lost.get() {
+            return Err(refused(at, MISSING));
+        }
+        self.backups.borrow_mut().push(backup.clone());
+        Ok(())
     }
 
     /// Archives a partition, if it is led on this shard.

@@ -18,8 +18,8 @@ use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::catalogue::{PartitionRow, partition_key};
 use evenkeel_model::{
-    ClusterId, ItemView, MemberId, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId,
-    encode_item,
+    Backup, ClusterId, ItemView, MemberId, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr,
+    ShardId, encode_item,
 };
 use evenkeel_partition::{CoreConfig, CreateError};
 use evenkeel_paxos::Member;
@@ -232,6 +232,14 @@ impl Members for Port {
 
     fn begin_with_content<'a>(&'a self, at: ShardAddr, order: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
         Box::pin(async move { self.fleet.archive.restore(at, &self.reach(at).await?.shard, order).await })
+    }
+
+    fn store_final_backup<'a>(&'a self, own: ShardAddr, backup: &'a Backup) -> Reply<'a, ()> {
+        Box::pin(ready(self.fleet.archive.store(own, backup)))
+    }
+
+    fn start_archive(&self) {
+        self.fleet.archive.is_idle.set(false);
     }
 
     fn query_archive(&self, at: ShardAddr) -> Reply<'_, ArchiveState> {

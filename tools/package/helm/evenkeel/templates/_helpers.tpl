@@ -50,6 +50,23 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{ if or .Values.archive.url ((.Values.node.settings).archive).url }}true{{ end }}
 {{- end }}
 
+{{- define "evenkeel.archiveDropped" -}}
+the release has an archive, but these values have no archive.url. Keep its values with --reset-then-reuse-values or your values file, or set archive.disabled=true to end all backups
+{{- end }}
+
+{{/* Fails if the values drop the archive. Takes root, and installed: the nodes' current StatefulSet, if any. */}}
+{{- define "evenkeel.keepArchive" -}}
+{{- if include "evenkeel.hasArchive" .root }}
+  {{- if .root.Values.archive.disabled }}{{ fail "set either archive.url or archive.disabled" }}{{ end }}
+{{- else if not .root.Values.archive.disabled }}
+  {{- with (.installed.spec).template }}
+    {{- /* Only an archive's URL or options move a node's configuration into a Secret. */}}
+    {{- $hasSection := regexMatch `(?m)^(\[archive\]|# in a Secret)$` (dig "metadata" "annotations" "evenkeel/config" "" .) }}
+    {{- if or $hasSection (contains `"EVENKEEL__ARCHIVE__URL"` (toJson .spec)) }}{{ fail (include "evenkeel.archiveDropped" .) }}{{ end }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
 {{/*
 The ServiceAccount of a component. Cloud roles are bound to the release's name, so only pods that use the archive have
 that account. The drain hook runs before an upgrade creates accounts, so it needs one that every release has.

@@ -62,6 +62,16 @@ case $(evenkeel rollout --help) in *--check-shards*) evenkeel rollout --check-sh
 {{- end }}
 {{- end }}
 
+{{/* Does the check of evenkeel.keepArchive where the rendering cannot see the release, as in Argo CD. */}}
+{{- define "evenkeel.checkArchive.sh" -}}
+{{- if not (or (include "evenkeel.hasArchive" .) .Values.archive.disabled (include "evenkeel.canLookUp" .)) }}
+if evenkeel status --json | grep -qE '"on": *true'; then
+    echo "{{ include "evenkeel.archiveDropped" . }}"
+    exit 1
+fi
+{{- end }}
+{{- end }}
+
 {{/* Runs before anything changes, so an image that cannot be pulled or started stops the upgrade here. */}}
 {{- define "evenkeel.drain.sh" -}}
 domain={{ include "evenkeel.nodeDomain" . }}
@@ -87,6 +97,7 @@ fi
 {{ include "evenkeel.clientFile.sh" . }} >client.toml
 evenkeel node list --cluster client.toml >/dev/null || { echo "check that clusterId is the running cluster's id"; exit 1; }
 {{- include "evenkeel.checkShards.sh" . }}
+{{- include "evenkeel.checkArchive.sh" . }}
 leaving=
 for node in $(grep -oE '"name": *"{{ .Release.Name }}-node-[^"]+' nodes.json | cut -d '"' -f 4); do
     case $staying in
@@ -110,6 +121,7 @@ done
 {{ include "evenkeel.bootstrapCommand" . }} --cluster client.toml --no-form --wait {{ ternary "30m" .Values.rollout.timeout .Release.IsInstall }}
 {{- /* Again, because `kubectl apply` does not wait for the drain Job. */}}
 {{- include "evenkeel.checkShards.sh" . }}
+{{- include "evenkeel.checkArchive.sh" . }}
 evenkeel rollout --kubernetes app.kubernetes.io/name=evenkeel,app.kubernetes.io/instance={{ .Release.Name }} --prune \
     --endpoint {{ include "evenkeel.endpoint" . }}{{ with include "evenkeel.apiCa" . }} --ca {{ . }}{{ end }} \
     --admin-token-file /etc/evenkeel/admin-token{{ range $flag, $value := .Values.rollout }} --{{ $flag }} {{ $value }}{{ end }}

@@ -30,7 +30,9 @@ spec:
     {{- include "evenkeel.pod" (dict "root" $ "component" $component "zone" $zone) | nindent 4 }}
   {{- if $own.volumes }}
   {{- $size := $own.volumes.initialSize | default $own.volumes.size }}
-  {{- with ((lookup "apps/v1" "StatefulSet" $.Release.Namespace (print $name "-" $zone)).spec).volumeClaimTemplates }}
+  {{- $current := lookup "apps/v1" "StatefulSet" $.Release.Namespace (print $name "-" $zone) }}
+  {{- include "evenkeel.keepArchive" (dict "root" $ "installed" $current) }}
+  {{- with ($current.spec).volumeClaimTemplates }}
   {{- $claim := first . }}
   {{- $size = $claim.spec.resources.requests.storage }}
   {{- /* Kubernetes would reject this too, but only after the drain, and with the rest of the release changed. */}}

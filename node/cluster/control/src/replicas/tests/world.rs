@@ -9,8 +9,8 @@ use evenkeel_model::catalogue::global::{GlobalTableRow, Overrides};
 use evenkeel_model::catalogue::{self, NodeRow, PartitionRow, TableRow, node_key};
 use evenkeel_model::global::{Peer, ReplicationConfig};
 use evenkeel_model::{
-    Backup, ClusterId, MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr,
-    ShardId, Timestamp,
+    ClusterId, MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId,
+    Timestamp,
 };
 use evenkeel_wire::message::{
     self as wire, RegionError, ReplicaCall, ReplicaChange, ReplicaReply, ReplicaRequest,
@@ -278,14 +278,6 @@ impl Regions for Region {
                 || ReplicationConfig { horizon: known.horizon, ..new.clone() } == *known
         );
         Box::pin(ready(Ok(Timestamp(self.world.clock.wall_ns()))))
-    }
-
-    fn count<'a>(&'a self, _: ShardAddr, _: &'a PartitionRow) -> Reply<'a, (u64, u64)> {
-        Box::pin(ready(Err(UNUSED)))
-    }
-
-    fn store_backup<'a>(&'a self, _: ShardAddr, _: &'a Backup) -> Reply<'a, ()> {
-        Box::pin(ready(Err(UNUSED)))
     }
 
     fn report<'a>(
