@@ -97,6 +97,20 @@ async fn a_backup_moves_to_a_cluster_with_another_root_key() {
     dev.text_of(&["restore", "backup", SECRET, "orders", &url, &right]);
     assert_eq!(read(&mut dev.http().await, "orders").await, items);
     dev.kill();
+
+    let plain = data_directory();
+    let dev = Dev::start_with(plain.path(), &["--nodes", "1"]);
+    let into = format!("--cluster={}", plain.path().display());
+    let restore = ["restore", "backup", SECRET, "copy-2", &url, &right, &into];
+    let survivor = format!("--data={}", lost.path().display());
+    let recover = ["recover", &survivor, &right, &into, "--yes", "--without-users"];
+    for command in [&restore, &recover[..]] {
+        assert_fails(command, "--allow-plaintext").await;
+    }
+    assert_eq!(dev.http().await.call("ListTables", json!({})).await["TableNames"], json!([]));
+    printed(&[&restore[..], &["--allow-plaintext"]].concat()).await;
+    assert_eq!(read(&mut dev.http().await, "copy-2").await, items);
+
     for data in [lost, new] {
         assert!(assert_hidden(&data.path().join("archive")) > 5);
     }

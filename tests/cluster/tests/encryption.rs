@@ -98,6 +98,7 @@ async fn nothing_is_stored_in_plaintext_and_the_bucket_and_the_rotated_root_key_
 
     let retired = text(&safe.path().join("retired.key"));
     fs::copy(&key, &retired).unwrap();
+    fails(&["encryption", "rotate-root-key", "--cluster", &data], "the root key is unchanged").await;
     printed(&["encryption", "new-key", &key]).await;
     fails(&["encryption", "retire-key", &key, "--cluster", &data], "rotate-root-key` first").await;
     dev.text_of(&["encryption", "rotate-root-key"]);

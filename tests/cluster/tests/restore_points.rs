@@ -1,5 +1,6 @@
 //! Tables and backups of a cluster that is killed under transactions, restored into a fresh `evenkeel dev`.
 
+use crate::disaster_recovery::assert_fails;
 use evenkeel_cluster_tests::archive::restore_backup;
 use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::{Dev, Http, Wait, data_directory};
@@ -141,6 +142,11 @@ async fn whole_transactions_and_all_backups_come_back_from_the_store_alone() {
     from_backup(listed[1]["id"].as_str().unwrap(), true);
     assert_eq!(counter(http, "last").await, lost.total);
 
+    // An application has created its table before the restore.
+    http.delete_table(PAIR[0]).await;
+    http.create_table(PAIR[0], &[("other", "S")]).await;
+    assert!(run(&[], false).contains("has another table of this name"));
+
     http.delete_table(PAIR[0]).await;
     assert!(run(&["--salvage"], true).contains("warning: --salvage"));
     assert_eq!(counter(http, PAIR[0]).await, lost.total);
@@ -155,4 +161,8 @@ async fn whole_transactions_and_all_backups_come_back_from_the_store_alone() {
     );
     assert_eq!(counter(http, PAIR[0]).await, lost.total);
     assert!(!dev.text_of(&["user", "list"]).contains("\nann "));
+
+    std::fs::write(folder.join("backup").join(listed[0]["id"].as_str().unwrap()), "damaged").unwrap();
+    assert!(run(&[], false).contains("these backups are damaged"));
+    assert_fails(&["archive", "backups", "--url", &url], "these backups are damaged").await;
 }

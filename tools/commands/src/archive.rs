@@ -18,7 +18,7 @@ use evenkeel_archive::Group;
 use evenkeel_archive::names::{Folder, SnapshotName};
 pub use evenkeel_model::text::date as moment;
 
-pub use backups::{StoredBackup, list_all};
+pub use backups::{Backups, StoredBackup, list_all};
 pub use catalogue::Catalogue;
 pub use location::{Archive, LocationArguments, RetryingStore, open_store, optional_section_of, section_of};
 pub use moment::{exact as exact_moment, parse as parse_moment, shown as shown_moment};

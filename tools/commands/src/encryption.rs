@@ -120,10 +120,10 @@ fn new_key(path: &Path) -> Result<(), CommandError> {
 async fn rotate_root_key(client: &Client, before: &EncryptionReport) -> Result<(), CommandError> {
     let root = change_all(client, before, ChangeKeys::RewrapNode, ChangeKeys::RewrapArchive).await?;
     if before.root_keys() == BTreeSet::from([&root]) {
-        eprint(
-            "warning: the root key is unchanged; first copy the file from `evenkeel encryption new-key` to every \
-             node and router, or rotate the key in Vault",
-        );
+        return Err(failure!(
+            "the root key is unchanged: all keyrings already use {root}. To replace it, first copy the file from `evenkeel encryption new-key` to every \
+             node and router, or rotate the key in Vault"
+        ));
     }
     Ok(())
 }

@@ -31,6 +31,8 @@ pub use policies::{restore_cluster_settings, restore_table_policies};
 pub use target::TargetArguments;
 pub use users::{UserArguments, restore_user};
 
+/// Tables that the new cluster's canaries create by themselves.
+pub const MONITORING_TABLES: [&str; 2] = [evenkeel_availability::TABLE, evenkeel_availability::CANARY_TABLE];
 const NS_PER_MS: u64 = 1_000_000;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long progress polls may keep failing; longer than an election.

@@ -90,6 +90,9 @@ async fn a_table_of_564a2dec_becomes_global_and_a_rebuilt_region_rejoins_as_a_ne
                 &all_orders,
                 "after the recovery",
             );
+            let backups = us.call("DescribeContinuousBackups", &json!({ "TableName": TABLE })).await;
+            let recovery = &backups["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"];
+            assert_eq!(recovery["PointInTimeRecoveryStatus"], "ENABLED");
         }
         // The rebuilt region has this item, which must not return.
         let item = orders.pop_first().unwrap().parse::<Value>().unwrap()["item"].take();

@@ -1,7 +1,7 @@
 //! `evenkeel archive backups`: the backups in an object store, read without any cluster.
 
 use super::{Archive, ReadArguments, shown_moment};
-use crate::error::CommandError;
+use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, eprint, print, print_json, size};
 use evenkeel_archive::limits::GETS_MAX;
 use evenkeel_archive::names;
@@ -22,19 +22,38 @@ pub struct StoredBackup {
     pub cluster: ClusterId,
 }
 
+/// The unexpired backups in a store.
+pub struct Backups {
+    /// Oldest first.
+    pub readable: Vec<StoredBackup>,
+    /// The name of each damaged manifest, with its fault.
+    pub unreadable: Vec<String>,
+}
+
+impl Backups {
+    /// Fails if there are [unreadable](Self::unreadable) backups.
+    pub fn check(unreadable: &[String]) -> Result<(), CommandError> {
+        if unreadable.is_empty() {
+            return Ok(());
+        }
+        Err(failure!(
+            "these backups are damaged, and were left out; restore their objects from a copy of the store, or delete \
+             them: {}",
+            unreadable.join(", ")
+        ))
+    }
+}
+
 impl StoredBackup {
-    /// The unexpired backups of these clusters, oldest first. Unreadable ones are reported and skipped.
+    /// The backups of these clusters.
     ///
     /// # Errors
     /// The store fails, or the root key fits none of the backups.
-    pub async fn read_all(
-        archive: &Archive,
-        clusters: &[ClusterId],
-    ) -> Result<Vec<StoredBackup>, ObjectError> {
+    pub async fn read_all(archive: &Archive, clusters: &[ClusterId]) -> Result<Backups, ObjectError> {
         let now_ms = now_ms();
         // A restored cluster has the same manifests as the lost one.
         let mut backups = BTreeMap::new();
-        let mut key_error = None;
+        let (mut unreadable, mut key_error) = (Vec::new(), None);
         for cluster in clusters {
             let objects = list_all(&archive.store, &names::backups(*cluster)).await?;
             let contents =
@@ -54,15 +73,13 @@ impl StoredBackup {
                 match StoredBackup::decode(&content?) {
                     Ok(found) if found.backup.expires_ms.is_some_and(|ms| ms <= now_ms) => {}
                     Ok(found) => drop(backups.insert(found.backup.id, found)),
-                    Err(error) => {
-                        eprint(format_args!("warning: backup {} is unreadable: {error}", object.name))
-                    }
+                    Err(error) => unreadable.push(format!("{} ({error})", object.name)),
                 }
             }
         }
         match key_error {
             Some(error) if backups.is_empty() => Err(error),
-            _ => Ok(backups.into_values().collect()),
+            _ => Ok(Backups { readable: backups.into_values().collect(), unreadable }),
         }
     }
 
@@ -92,7 +109,7 @@ pub async fn list_all(store: &impl Objects, folder: &str) -> Result<Vec<ObjectIn
 
 pub(super) async fn run(look: &ReadArguments) -> Result<(), CommandError> {
     let (archive, clusters) = look.place.open_all().await?;
-    let mut backups = StoredBackup::read_all(&archive, &clusters).await?;
+    let Backups { readable: mut backups, unreadable } = StoredBackup::read_all(&archive, &clusters).await?;
     backups.retain(|found| look.table.as_ref().is_none_or(|name| *name == found.table.name));
     let row = |StoredBackup { backup, table, cluster }: &StoredBackup| {
         [
@@ -122,5 +139,5 @@ pub(super) async fn run(look: &ReadArguments) -> Result<(), CommandError> {
         Output::Table => print(&columns(header, &backups.iter().map(row).collect::<Vec<_>>()))?,
         Output::Json => print_json(&backups.iter().map(as_json).collect())?,
     }
-    Ok(())
+    Backups::check(&unreadable)
 }

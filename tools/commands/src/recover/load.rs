@@ -11,7 +11,7 @@ use super::report::item_name;
 use super::scan::Subject;
 use crate::error::{CommandError, Context};
 use crate::output::eprint;
-use crate::restore::{definition, kept_features, missing_features, without_unknown_zone};
+use crate::restore::{MONITORING_TABLES, definition, kept_features, missing_features, without_unknown_zone};
 use evenkeel_client_core::{
     Client, CreateTable, Error, FeaturesChange, IndexChange, RecoveryChange, TableChange,
 };
@@ -30,8 +30,6 @@ const WRITES_MAX: usize = 64;
 /// How long a request is retried while the new cluster is busy or electing leaders.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Tables that the new cluster's canaries create by themselves.
-const MONITORING_TABLES: [&str; 2] = [evenkeel_availability::TABLE, evenkeel_availability::CANARY_TABLE];
 
 /// A table that this recovery did not create.
 #[derive(Debug, thiserror::Error)]

@@ -3,7 +3,7 @@
 use super::point::check_resolved;
 use super::target::TargetArguments;
 use super::{NotRestored, order, print_restored, until_active};
-use crate::archive::{LocationArguments, StoredBackup, exact_moment, parse_moment};
+use crate::archive::{Backups, LocationArguments, StoredBackup, exact_moment, parse_moment};
 use crate::cluster::ClusterArguments;
 use crate::error::{CommandError, failure};
 use clap::Args;
@@ -48,7 +48,8 @@ impl BackupRestore {
         print_restored((&table.name, &self.table), time, self.cluster.output)
     }
 
-    fn select(&self, mut backups: Vec<StoredBackup>) -> Result<StoredBackup, CommandError> {
+    fn select(&self, found: Backups) -> Result<StoredBackup, CommandError> {
+        let Backups { readable: mut backups, unreadable } = found;
         let id = self.backup.rsplit('/').next().and_then(|id| id.parse().ok());
         backups.retain(|found| Some(found.backup.id) == id || found.backup.name == self.backup);
         if backups.len() > 1 {
@@ -58,6 +59,9 @@ impl BackupRestore {
                 self.backup,
                 ids.join(", ")
             ));
+        }
+        if backups.is_empty() {
+            Backups::check(&unreadable)?;
         }
         backups.pop().ok_or_else(|| {
             failure!("the store has no backup {}; `evenkeel archive backups` lists them", self.backup)

@@ -8,7 +8,7 @@ use super::point::{RestorePoint, check_resolved, complete_until, gap_at, source_
 use super::policies::{restore_cluster_settings, restore_table_policies};
 use super::target::{Target, TargetArguments};
 use super::users::{UserArguments, restore_user};
-use super::{NS_PER_MS, NotRestored, definition, kept_features, order, until_active};
+use super::{MONITORING_TABLES, NS_PER_MS, NotRestored, definition, kept_features, order, until_active};
 use crate::archive::{Archive, Catalogue, LocationArguments, exact_moment, parse_moment, shown_moment};
 use crate::cluster::ClusterArguments;
 use crate::error::{CommandError, Context, failure};
@@ -50,8 +50,17 @@ pub struct ClusterRestore {
 /// A table that is not fully restored yet.
 struct PendingTable<'a> {
     table: &'a TableRow,
-    /// Whether an earlier run created it.
-    is_begun: bool,
+    state: TableState,
+}
+
+/// What the new cluster has under the name of a lost table.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TableState {
+    Absent,
+    /// An earlier run created it.
+    Begun,
+    /// A table without the lost one's items, such as one that an application created at its start.
+    Foreign,
 }
 
 /// A lost partition and its source; `None` if it was not archived yet.
@@ -242,7 +251,7 @@ impl ClusterRestore {
             at.as_deref().unwrap_or("up to the end of its archive"),
             users.len(),
             due.len(),
-            existing.len() - due.iter().filter(|due| due.is_begun).count(),
+            existing.len() - due.iter().filter(|due| due.state != TableState::Absent).count(),
         ));
         if self.table.is_none() {
             restore_cluster_settings(client, catalogue).await?;
@@ -263,8 +272,8 @@ impl ClusterRestore {
             restore_user(client, catalogue, user).await?;
         }
         let mut failed = Vec::new();
-        for PendingTable { table, is_begun } in &due {
-            match self.restore(client, (&archive, &target), &snapshot, table, *is_begun).await {
+        for PendingTable { table, state } in &due {
+            match self.restore(client, (&archive, &target), &snapshot, table, *state).await {
                 Ok(()) => eprint(format_args!("table {} is restored", table.name)),
                 Err(error) => {
                     if error.is::<NotRestored>() {
@@ -324,14 +333,19 @@ impl ClusterRestore {
                         table.name
                     ));
                 } else {
-                    due.push(PendingTable { table, is_begun: false });
+                    due.push(PendingTable { table, state: TableState::Absent });
                 }
                 continue;
             };
             let lacks_some = DeferredFeatures::of(client, catalogue, now, table).await?.is_some();
             let is_begun = now.settings.restored.is_some_and(|restored| restored.source == table.id);
             if is_begun && (lacks_some || now.status == TableStatus::Creating) {
-                due.push(PendingTable { table, is_begun });
+                due.push(PendingTable { table, state: TableState::Begun });
+            } else if !is_begun
+                && !MONITORING_TABLES.contains(&table.name.as_str())
+                && has_items(archive, snapshot, table).await?
+            {
+                due.push(PendingTable { table, state: TableState::Foreign });
             } else if lacks_some {
                 let name = &table.name;
                 eprint(format_args!(
@@ -348,9 +362,17 @@ impl ClusterRestore {
         stores: (&Archive, &Target<'_>),
         snapshot: &Snapshot,
         table: &TableRow,
-        is_begun: bool,
+        state: TableState,
     ) -> Result<(), CommandError> {
-        let parts = if is_begun { Vec::new() } else { self.start(client, stores, snapshot, table).await? };
+        let parts = match state {
+            TableState::Absent => self.start(client, stores, snapshot, table).await?,
+            TableState::Begun => Vec::new(),
+            TableState::Foreign => {
+                let reason =
+                    "the new cluster has another table of this name, which is unchanged; delete it first";
+                return Err(NotRestored { table: table.name.clone(), reason: reason.to_owned() }.into());
+            }
+        };
         restore_table_policies(client, &snapshot.catalogue, table).await?;
         // Enable features that act on items only after all items are restored.
         let now = until_active(client, &table.name).await?;
@@ -466,6 +488,20 @@ impl ClusterRestore {
         }
         Ok(parts)
     }
+}
+
+/// Whether a restore of the table would load anything. Otherwise it is created like any other, and not marked as restored.
+async fn has_items(archive: &Archive, snapshot: &Snapshot, table: &TableRow) -> Result<bool, CommandError> {
+    for row in snapshot.catalogue.partitions_of(table.id) {
+        for successor in children(&archive.store, archive.cluster, row.clone()).await? {
+            match source_of(archive, table, &successor, snapshot.time_in(successor.id)).await {
+                Ok(None) => {}
+                Ok(Some(_)) | Err(RebuildError::Missing(_)) => return Ok(true),
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Whether the archive lacks a table's items because the lost cluster was still restoring or importing it, so that it had no writes of its own.

@@ -132,17 +132,21 @@ async fn revoke(
             names(affected.into_iter())
         ));
     }
-    confirm(client, key, &remaining, delivery).await;
-    Ok(())
+    confirm(client, key, &remaining, delivery).await
 }
 
 /// Waits until these nodes reject a key. The revocation is durable either way.
-async fn confirm(client: &Client, key: Fingerprint, nodes: &[u32], delivery: &Delivery) {
+async fn confirm(
+    client: &Client,
+    key: Fingerprint,
+    nodes: &[u32],
+    delivery: &Delivery,
+) -> Result<(), CommandError> {
     let (began, mut pending) = (Instant::now(), nodes.to_vec());
     while !pending.is_empty() {
         if began.elapsed() > delivery.timeout {
-            return eprint(format_args!(
-                "warning: nodes {pending:?} have not confirmed; see `evenkeel certs revoked`"
+            return delivery.object(format!(
+                "the revocation is stored, but nodes {pending:?} may still accept the key: see `evenkeel certs revoked`"
             ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -152,6 +156,7 @@ async fn confirm(client: &Client, key: Fingerprint, nodes: &[u32], delivery: &De
             }
         }
     }
+    Ok(())
 }
 
 /// The catalogue's revocations.
