@@ -29,6 +29,10 @@ own_archive_has_bytes() {
         [ "$bytes" = "$1" ]
 }
 
+client_explains_its_rkyv_format() {
+    ! cargo build --quiet --bin quickstart 2>errors && grep 'requires its Cargo feature .rkyv-unaligned.' errors
+}
+
 rkyv_rejects() {
     ! cargo build --quiet --bin quickstart --features "rkyv/$1" 2>errors && grep 'could not compile .rkyv.' errors
 }
@@ -37,7 +41,7 @@ cd "$root"
 id=$(cargo pkgid evenkeel-client)
 mapfile -t packages < <(cargo tree --locked --package evenkeel-client --all-features --edges no-dev --prefix none |
     awk '/^evenkeel-/ { print "--package=" $1 }' | sort --unique)
-check cargo package --locked --allow-dirty "${packages[@]}"
+check cargo package --locked --allow-dirty --all-features "${packages[@]}"
 
 # The project has no lock file, so it gets the newest dependencies, as a new user does.
 cd "$project"
@@ -75,6 +79,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 END
+check client_explains_its_rkyv_format
+sed -i 's|^evenkeel-client = \("=.*"\)|evenkeel-client = { version = \1, features = ["rkyv-unaligned"] }|' Cargo.toml
 check cargo build --quiet --bin quickstart
 
 # What the client's README says about an application's own rkyv, including the workaround.

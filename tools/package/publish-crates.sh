@@ -68,7 +68,7 @@ waits=0
 update_missing
 # Cargo verifies all of them before it uploads the first, and uploads dependencies first.
 while [ ${#missing[@]} != 0 ]; do
-    if cargo publish --locked --registry "$registry" "${missing[@]/#/--package=}" 2>&1 | tee "$scratch/output"; then
+    if cargo publish --locked --all-features --registry "$registry" "${missing[@]/#/--package=}" 2>&1 | tee "$scratch/output"; then
         break
     fi
     grep -qE '(status|got) 429' "$scratch/output" || fail "cargo publish failed; run this again to resume"

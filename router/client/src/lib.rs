@@ -25,13 +25,8 @@
 //! # }
 //! ```
 //!
-//! <div class="warning">
-//!
-//! **If your program uses rkyv 0.8, this crate changes the format of its archives.** Cargo applies our feature
-//! `unaligned` to the whole build, so existing archives may return wrong values without an error. To keep your format,
-//! depend on a copy of rkyv by path or git. The crate's README has the details.
-//!
-//! </div>
+//! **The Cargo feature `rkyv-unaligned` is required.** With it, an application accepts that rkyv's feature `unaligned`
+//! applies to its whole build. If it stores rkyv archives of its own, read the crate's README first.
 //!
 //! # For applications
 //!
@@ -100,6 +95,7 @@ pub mod items;
 pub mod limits;
 pub mod model;
 pub mod monitoring;
+mod rkyv_format;
 pub mod streams;
 #[cfg(feature = "testing")]
 pub mod testing;

@@ -82,7 +82,7 @@ name = "berths"
 edition = "2024"
 
 [dependencies]
-evenkeel-client = { git = "file://$root" }
+evenkeel-client = { git = "file://$root", features = ["rkyv-unaligned"] }
 serde = { version = "1", features = ["derive"] }
 tokio = { version = "1", features = ["macros", "rt"] }
 END

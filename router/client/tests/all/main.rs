@@ -25,6 +25,7 @@ mod released_api;
 mod released_forms;
 mod request_tokens;
 mod retries;
+mod rkyv_format;
 mod tagged_fields;
 mod traces;
 mod transactions;
