@@ -196,10 +196,19 @@ async fn data_of_580c4158_opens_after_a_kill_with_runs_and_packed_rows() {
     opens_intact_and("580c4158", "killed.tar.zst", orders::check_features).await;
 }
 
-/// It has compact items, and a vector index whose last changes are only in the WAL.
 #[tokio::test]
 async fn data_of_583b6268_opens_after_a_kill_with_compact_items_and_a_vector_index() {
-    opens_intact_and("583b6268", "killed.tar.zst", async |http| {
+    opens_with_vector_index("583b6268").await;
+}
+
+#[tokio::test]
+async fn data_of_403cd2e3_opens_after_a_kill() {
+    opens_with_vector_index("403cd2e3").await;
+}
+
+/// The data has compact items, and a vector index whose last changes are only in the WAL.
+async fn opens_with_vector_index(commit: &str) {
+    opens_intact_and(commit, "killed.tar.zst", async |http| {
         orders::check_features(http).await;
         let vector = [901, 5, 3, 1, 6, 4, 2, 0].map(|element| json!({ "N": element.to_string() }));
         let search = json!({
