@@ -132,6 +132,14 @@ pub const ARCHIVE_MISSING: Metric = Metric::gauge(
     "1 while a table has point-in-time recovery and a node has no archive. Reported by the catalogue leader; 0 \
      elsewhere.",
 );
+pub const RESTORABLE_AGE: Metric = Metric::gauge(
+    "evenkeel_table_restorable_age_seconds",
+    "Age of a table's newest restorable time. Reported by the catalogue leader; 0 elsewhere.",
+);
+pub const RESTORABLE_OVERDUE: Metric = Metric::gauge(
+    "evenkeel_cluster_restorable_overdue_seconds",
+    "By how much the greatest such age exceeds `archive.interval_seconds`. Reported by the catalogue leader; 0 elsewhere.",
+);
 pub const CATALOGUE_ROWS_DECODED: Metric =
     Metric::counter("evenkeel_catalogue_rows_decoded_total", "Catalogue rows decoded by the control plane.");
 pub const QUARANTINED: Metric =
@@ -657,6 +665,7 @@ pub const GAUGES: &[(Metric, Read)] = &[
 pub fn metrics() -> Vec<Metric> {
     let mut all = vec![REQUESTS, REFUSALS, THROTTLED, NATIVE_READS, NATIVE_WRITES];
     all.extend([CLUSTER_PARTITIONS, MISSING_REPLICAS, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC, ARCHIVE_MISSING]);
+    all.extend([RESTORABLE_AGE, RESTORABLE_OVERDUE]);
     all.push(CATALOGUE_ROWS_DECODED);
     all.extend(crate::global_metrics::definitions());
     all.extend([QUARANTINED, JOBS_FAILING, CLOCK_OFFSET, LEADER_CHANGES]);

@@ -11,7 +11,7 @@ use crate::map_metrics::MapReporter;
 use crate::metric_table::{
     ARCHIVE_MISSING, CATALOGUE_ROWS_DECODED, CLOCK_OFFSET, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC,
     CLUSTER_PARTITIONS, COUNTERS, GAUGES, JOBS_FAILING, LEADER_CHANGES, MISSING_REPLICAS, NATIVE_READS,
-    NATIVE_WRITES, QUARANTINED, REFUSALS, REQUESTS, Sources, THROTTLED,
+    NATIVE_WRITES, QUARANTINED, REFUSALS, REQUESTS, RESTORABLE_AGE, RESTORABLE_OVERDUE, Sources, THROTTLED,
 };
 use crate::stalls::report_stalls;
 use evenkeel_control::Overview;
@@ -23,6 +23,7 @@ use evenkeel_partition::{Difference, Job};
 use evenkeel_paxos::ElectionCause;
 use evenkeel_quic::EndpointStatistics;
 use evenkeel_wire::Kind;
+use evenkeel_wire::message::Restorable;
 use metrics::{Counter, Gauge, Label};
 use std::collections::HashMap;
 use std::time::Duration;
@@ -68,6 +69,8 @@ struct ClusterGauges {
     copies_missing: Gauge,
     out_of_sync: Gauge,
     archive_missing: Gauge,
+    restorable_overdue: Gauge,
+    restorable_ages: HashMap<TableId, Gauge>,
     rows_decoded: Counter,
     nodes: [Gauge; NodeStatus::ALL.len()],
 }
@@ -181,6 +184,7 @@ impl Reporter {
             let gauges = self.cluster.get_or_insert_with(|| ClusterGauges::new(&self.own));
             gauges.set(&control.overview().unwrap_or_default());
             gauges.rows_decoded.increment(control.take_rows_decoded());
+            gauges.set_restorable(&control.last_restorable().unwrap_or_default(), service, &self.own).await;
         }
         self.global.report(service, &self.own).await;
         let map_updater = service.maps.map_updater();
@@ -247,6 +251,8 @@ impl ClusterGauges {
             copies_missing: MISSING_REPLICAS.register_gauge(own.to_vec()),
             rows_decoded: CATALOGUE_ROWS_DECODED.register_counter(own.to_vec()),
             archive_missing: ARCHIVE_MISSING.register_gauge(own.to_vec()),
+            restorable_overdue: RESTORABLE_OVERDUE.register_gauge(own.to_vec()),
+            restorable_ages: HashMap::new(),
             out_of_sync: CLUSTER_OUT_OF_SYNC.register_gauge(own.to_vec()),
             nodes: NodeStatus::ALL
                 .map(|status| CLUSTER_NODES.register_gauge(with(own, "life", status.name()))),
@@ -261,6 +267,19 @@ impl ClusterGauges {
         self.archive_missing.set(u8::from(overview.is_archive_missing));
         self.out_of_sync.set(overview.replicas_out_of_sync as f64);
         self.copies_missing.set(overview.copies_missing as f64);
+    }
+
+    async fn set_restorable(&mut self, restorable: &Restorable, service: &CoreService, own: &[Label]) {
+        self.restorable_overdue.set(restorable.overdue_ms() as f64 / 1e3);
+        let mut old = std::mem::take(&mut self.restorable_ages);
+        for table in &restorable.tables {
+            pause(&service.context.runtime).await;
+            let register = || RESTORABLE_AGE.register_gauge(with(own, "table", &*table.name));
+            let gauge = old.remove(&table.id).unwrap_or_else(register);
+            gauge.set(table.age_ms as f64 / 1e3);
+            self.restorable_ages.insert(table.id, gauge);
+        }
+        old.values().for_each(|gauge| gauge.set(0));
     }
 }
 

@@ -16,7 +16,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{ClusterId, ShardAddr};
 use evenkeel_partition::{Shard, Verifier};
 use evenkeel_storage::Engine;
-use evenkeel_wire::message::ArchiveState;
+use evenkeel_wire::message::{ArchiveProgress, ArchiveState, SurveyArchive};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -171,6 +171,13 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
     /// [`NoArchive::Never`].
     pub fn reported_state(&self) -> Result<ArchiveState, NoArchive> {
         self.parts.as_ref().map(|_| self.state()).ok_or(NoArchive::Never)
+    }
+
+    /// Responds to the control plane's survey.
+    pub(crate) async fn survey(&self, request: &SurveyArchive) -> Result<ArchiveProgress, NoArchive> {
+        let progress = self.archiver()?.surveys.respond(request).await;
+        let unattached = self.parts.as_ref().and_then(|parts| parts.archive.attachment.failure());
+        Ok(ArchiveProgress { failure: unattached.or(progress.failure), ..progress })
     }
 
     /// The archiving progress; empty while archiving is off.

@@ -308,6 +308,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             ClusterKind::RequestBatch => self.request_batch(session, frame).await,
             ClusterKind::ArchiveUpTo => archive::archive_up_to(context, frame).await,
             ClusterKind::BeginWithContent => archive::begin_with_content(context, frame),
+            ClusterKind::SurveyArchive => archive::survey(context, frame).await,
+            ClusterKind::DescribeRestorable => archive::describe_restorable(&self.control, frame).await,
             ClusterKind::AskArchive => archive::archive_state(context, frame),
             ClusterKind::RenewSettings => settings::renew_settings(context, frame).await,
             ClusterKind::AskSettings => settings::known_settings(context, frame),

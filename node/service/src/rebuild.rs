@@ -136,7 +136,9 @@ impl<'a, D: Disk, R: Runtime> RebuildPoller<'a, D, R> {
             None if self.leader_ignores_other_zones().await? => self.ask_summary(&request).await?,
             None => Verdict::Complete,
             Some(_) if request.uptime_ms < HEARTBEAT_WAIT_MS => Verdict::Undecided,
-            Some(id) => Verdict::Wait(format!("partition {id} still lacks a replica")),
+            Some(id) => Verdict::Wait(format!(
+                "partition {id} still lacks a replica, or its archive is behind a new one"
+            )),
         })
     }
 

@@ -291,14 +291,23 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let header = control_record(id, generation, RecordKind::Dropped, partition.tail.end().slot);
         log.end_frame();
         let keeps_oldest = partition.tail.oldest_segment() == log.ring.oldest();
-        if keeps_oldest && matches!(log.admit(Class::Control, record_bytes(0)), Err(Refused::LogFull { .. }))
+        // The archiver may read the partition's entries only after the drop, and needs its table then.
+        let meta = if log.version() >= crate::wal::frame::DESCRIBED_DROPS_FROM {
+            partition.status.meta()
+        } else {
+            &[]
+        };
+        if keeps_oldest
+            && matches!(log.admit(Class::Control, record_bytes(meta.len())), Err(Refused::LogFull { .. }))
         {
             // A corrupt partition is never flushed. If it cannot be repaired, only dropping it frees space.
             log.ring.exceed();
         }
         let segment = log.ring.current();
         let frame = log
-            .append(Class::Control, &header, partition.tail.end().checksum, 0, |_| ())
+            .append(Class::Control, &header, partition.tail.end().checksum, meta.len(), |payload| {
+                payload.copy_from_slice(meta)
+            })
             .map_err(|refused| self.inner.state.refuse(refused))?;
         log.ring.pin(segment);
         let memtable = partitions.get_mut(id).map(|partition| partition.content.retire_memtable());

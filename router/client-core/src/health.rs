@@ -3,10 +3,10 @@
 mod probe;
 mod samples;
 
-pub use evenkeel_wire::drain::{awaited, is_unreplicated};
+pub use evenkeel_wire::drain::{archive_gap_setting, awaited, is_unreplicated};
 pub use evenkeel_wire::message::{
     ClusterHealth, FailingJob, PreparedTransaction, Problems, ReadSamples, ReplicaCondition, ReplicaProblem,
-    StoredSample, WaitCause,
+    Restorable, RestorableTable, StoredSample, WaitCause,
 };
 pub use probe::{ProbedNode, probe};
 pub use samples::{SampleReader, SampleWriter, recent_details};
@@ -20,7 +20,7 @@ use evenkeel_caller::Error;
 use evenkeel_model::catalogue::recoveries_prefix;
 use evenkeel_model::key::successor;
 use evenkeel_model::{PartitionId, ShardAddr, Slot};
-use evenkeel_wire::message::{ClusterState, DescribeHealth, DescribeWaits, Waits};
+use evenkeel_wire::message::{ClusterState, DescribeHealth, DescribeRestorable, DescribeWaits, Waits};
 use evenkeel_wire::{decode, legacy};
 use std::collections::HashMap;
 use std::time::Duration;
@@ -57,6 +57,14 @@ pub async fn waits(client: &Client, state: &ClusterState) -> Result<Vec<(Option<
         Err(error) if error.is_node_too_old() => {
             Ok(state.waiting.iter().map(|line| (Some(legacy::wait_cause(line)), line.clone())).collect())
         }
+        result => result,
+    }
+}
+
+/// Each table's newest restorable time. With `is_thorough`, the times are current to the moment and come with the gaps.
+pub async fn restorable(client: &Client, is_thorough: bool) -> Result<Restorable, Error> {
+    match client.inner().call(&Control(&DescribeRestorable { is_thorough }), client.deadline()).await {
+        Err(error) if error.is_node_too_old() => Ok(Restorable::default()),
         result => result,
     }
 }
@@ -122,6 +130,7 @@ fn discount(health: &mut ClusterHealth, first: &[PartitionDescription], second: 
 
 control_requests!(as Read:
     DescribeHealth => ClusterHealth, |frame| decode::<ClusterHealth>(frame).map(ClusterHealth::from);
+    DescribeRestorable => Restorable, |frame| decode::<Restorable>(frame).map(Restorable::from);
     DescribeWaits => Vec<(Option<WaitCause>, String)>, |frame| decode::<Waits>(frame).map(|waits| {
         waits.lines.iter().map(|line| (WaitCause::from_number(line.0.into()), line.1.to_string())).collect()
     });

@@ -226,14 +226,21 @@ fn argument<'a>(uri: &'a Uri, name: &str) -> Result<&'a str, DataError> {
 }
 
 async fn cluster(client: &Client) -> Result<Value, Error> {
-    let (health, servers, names) =
-        tokio::join!(health::describe(client), client.metadata_servers(), NodeNames::read(client));
+    let (health, servers, names, restorable) = tokio::join!(
+        health::describe(client),
+        client.metadata_servers(),
+        NodeNames::read(client),
+        health::restorable(client, false)
+    );
     // Nodes of an earlier version know of none.
     let (ClusterHealth { state, problems, .. }, servers) = (health?, servers.unwrap_or_default());
     let mut shown = json_view::cluster(&state, &servers);
     let global = client.global_tables().await?;
     shown["global_tables"] = regions::as_json(&global);
-    let mut verdict = verdict(&state, &servers).with(&problems).with_regions(&global);
+    let mut verdict = verdict(&state, &servers)
+        .with(&problems)
+        .with_regions(&global)
+        .with_archive(&restorable.unwrap_or_default());
     verdict.todo.extend((state.without_quorum() > 0).then(|| RECOVER.to_owned()));
     for text in verdict.todo.iter_mut().chain([&mut verdict.says]) {
         *text = names.annotate(text);

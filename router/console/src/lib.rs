@@ -13,6 +13,7 @@ pub mod outage;
 mod pages;
 pub mod problems;
 pub mod regions;
+pub mod restorable;
 mod slow_requests;
 mod table_browser;
 mod verdict;

@@ -2,9 +2,9 @@
 
 use crate::json_view::{is_unreplicated, present};
 use crate::problems::{CLOCK, PATH, SLOW, lines, stuck_transaction};
-use crate::regions;
+use crate::{regions, restorable};
 use evenkeel_client_core::global_tables::GlobalTableRow;
-use evenkeel_client_core::health::{Problems, ReplicaCondition};
+use evenkeel_client_core::health::{Problems, ReplicaCondition, Restorable};
 use evenkeel_client_core::{ClusterState, MetadataReport, NodeState};
 use evenkeel_model::NodeStatus;
 use serde::Serialize;
@@ -57,6 +57,16 @@ impl Verdict {
             _ => return self,
         };
         Verdict { urgency, says: says.to_owned(), ..self }
+    }
+
+    pub fn with_archive(mut self, times: &Restorable) -> Verdict {
+        if restorable::overdue(times) {
+            self.todo.extend(restorable::oldest_line(times));
+            if self.urgency == Urgency::Never {
+                (self.urgency, self.says) = (Urgency::Soon, "The archive is behind.".to_owned());
+            }
+        }
+        self
     }
 
     pub fn with_regions(mut self, tables: &[GlobalTableRow]) -> Verdict {

@@ -1,13 +1,13 @@
 // All tables with their current rates and sizes, those with errors first.
 
-import { byId, count, faultIn, rate, size, watch } from './ask.js';
+import { byId, count, faultIn, rate, size, span, watch } from './ask.js';
 import { fill, make, table } from './draw.js';
 import { showJobs } from './jobs.js';
 import { offerTables, pickTable } from './keys.js';
 
 /** The number of tables at which the search box appears, and the most that are listed. */
 const [SEARCHED_FROM, LISTED_MAX] = [12, 50];
-const COLUMNS = ['Table', 'Reads/s', 'Writes/s', 'Failed/s', 'Throttled/s', 'Items', 'Size', 'Capacity'];
+const COLUMNS = ['Table', 'Reads/s', 'Writes/s', 'Failed/s', 'Throttled/s', 'Items', 'Size', 'Capacity', 'Restorable to'];
 const [panel, wanted] = [byId('tables'), byId('wanted')];
 let known = { is_current: false, tables: [] };
 
@@ -19,7 +19,7 @@ function byTrouble(one, other) {
   return second.reduce((found, value, at) => found || value - first[at], 0) || one.name.localeCompare(other.name);
 }
 
-function row({ name, status, is_own: isQuiet, rates, items = null, bytes = null, units }) {
+function row({ name, status, is_own: isQuiet, rates, items = null, bytes = null, units, restorable_age_ms: age = null }) {
   const show = () => {
     pickTable(name);
     byId('keys').scrollIntoView({ block: 'nearest' });
@@ -33,6 +33,7 @@ function row({ name, status, is_own: isQuiet, rates, items = null, bytes = null,
     ...['failed', 'throttled'].map((kind) => [rates && rate(rates[kind]), rates?.[kind] > 0]),
     [items !== null && count(items)], [bytes !== null && size(bytes)],
     [status && (units ? units.map(count).join(' / ') : 'on demand')],
+    [age !== null && `${span(age)} ago`],
   ];
   return { head, cells, isQuiet };
 }

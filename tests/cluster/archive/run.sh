@@ -5,7 +5,7 @@
 #   tests/cluster/archive/run.sh [EVENKEEL]
 #
 # EVENKEEL is the binary to test, also taken from EVENKEEL_BINARY. EVENKEEL_ONLY runs one test: `cost` or `wipe`, which need
-# no S3 server, `restore` or `outage`. EVENKEEL_MINUTES: how long faults last, by default 10 in `outage` and 3 in `wipe`.
+# no S3 server, `restore`, `replacement` or `outage`. EVENKEEL_MINUTES: how long faults last, by default 10 in `outage` and 3 in `wipe`.
 # EVENKEEL_FAKETIME names libfaketimeMT.so.1, which `wipe` needs; by default that of Debian's package libfaketime.
 # EVENKEEL_GARAGE names the S3 server, which is Garage; without it that is built, which takes a quarter of an hour once, and
 # kept under target. It listens at port EVENKEEL_S3_PORT of this machine, 18997 by default, and at the next one.
@@ -30,8 +30,8 @@ binary=${1:-${EVENKEEL_BINARY:-}}
 [ -x "$binary" ] || not_run "$binary is no program"
 binary=$(realpath "$binary")
 case $only in
-"" | cost | restore | outage | wipe) ;;
-*) not_run "EVENKEEL_ONLY is $only, and not cost, restore, outage or wipe" ;;
+"" | cost | restore | replacement | outage | wipe) ;;
+*) not_run "EVENKEEL_ONLY is $only, and not cost, restore, replacement, outage or wipe" ;;
 esac
 
 mkdir -p "$target"

@@ -21,6 +21,7 @@ pub mod pairing;
 pub mod ports;
 pub mod processes;
 pub mod regions;
+pub mod replacement;
 pub mod router;
 pub mod wait;
 

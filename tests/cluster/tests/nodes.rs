@@ -4,6 +4,7 @@
 use evenkeel_client_core::{Cause, Error};
 use evenkeel_cluster_tests::cluster::read_toml;
 use evenkeel_cluster_tests::processes::{ChildGuard, signal};
+use evenkeel_cluster_tests::replacement::replace_all_machines;
 use evenkeel_cluster_tests::{Dev, binary, block_until, data_directory, free_port, native, until};
 use serde_json::{Value, json};
 use std::fs;
@@ -197,4 +198,12 @@ async fn a_node_joins_through_any_peer_and_is_locked_out_once_it_is_removed() {
     let logged = std::io::read_to_string(removed.stderr.take().expect("piped")).expect("text");
     assert_eq!(status, Some(3), "{logged}");
     assert!(logged.contains("node 4 was permanently removed from the cluster"), "{logged}");
+}
+
+#[tokio::test]
+async fn draining_all_machines_leaves_no_gap_in_the_archive() {
+    let directory = data_directory();
+    let archive = format!("url = \"file://{}/store\"", directory.path().display());
+    fs::create_dir(directory.path().join("store")).unwrap();
+    replace_all_machines(&directory.path().join("cluster"), &archive.parse().unwrap()).await;
 }

@@ -21,6 +21,7 @@ use mount::Mount;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// The cluster whose archive it is.
 pub const CLUSTER: ClusterId = ClusterId(1);
@@ -45,6 +46,7 @@ struct Inner {
     mutants: &'static [Mutant],
     /// The restore point of the clients' table.
     cut: RefCell<Option<TableRestorePoint>>,
+    interval: Duration,
 }
 
 /// What a partition held.
@@ -61,10 +63,19 @@ pub fn wanted(partition: usize, part: &Part, until: RebuildLimit) -> RebuildRequ
 impl Archive {
     /// An empty store. Its faults come from `seed`.
     pub fn new(seed: u64, mutants: &'static [Mutant]) -> Archive {
+        Archive::with_interval(seed, mutants, Duration::from_millis(500))
+    }
+
+    /// The same with another upload interval.
+    pub fn with_interval(seed: u64, mutants: &'static [Mutant], interval: Duration) -> Archive {
         let store = MemoryObjects::new(TestRuntime::new(seed), seed);
         let (random, cut) = (RefCell::new(Random(seed)), RefCell::default());
         let (empty, is_replaced) = (MemoryObjects::new(TestRuntime::new(seed), seed), Rc::default());
-        Archive { inner: Rc::new(Inner { store, empty, is_replaced, random, mutants, cut }) }
+        Archive { inner: Rc::new(Inner { store, empty, is_replaced, random, mutants, cut, interval }) }
+    }
+
+    pub fn interval(&self) -> Duration {
+        self.inner.interval
     }
 
     /// The store itself.

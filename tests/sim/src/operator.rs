@@ -28,6 +28,8 @@ pub struct Operator {
     splits_max: usize,
     /// The node that is to be emptied, and stays switched on.
     emptied: Option<usize>,
+    /// Whether the scene decides when to shut down a drained node.
+    pub leaves_drained_on: bool,
 }
 
 impl Operator {
@@ -85,7 +87,7 @@ impl Operator {
                 world.order(Command::ChangeNode { node, incarnation, change: NodeChange::Remove });
             } else if self.is_cleaning_up {
                 world.order(Command::ChangeNode { node, incarnation, change: NodeChange::KeepOn });
-            } else if world.disk_fault.is_none() && is_empty(world, found, node) {
+            } else if !self.leaves_drained_on && world.disk_fault.is_none() && is_empty(world, found, node) {
                 world.seen.note("drained node switched off");
                 world.replace(node, SWITCHED_OFF_NS, false);
             }

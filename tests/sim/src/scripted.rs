@@ -1,5 +1,6 @@
 //! A scripted three-node cluster with an archive and no random faults.
 
+pub mod maintenance;
 pub mod orphans;
 pub mod pauses;
 pub mod progress;
@@ -23,7 +24,7 @@ use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::system_rows::is_item;
 use evenkeel_model::{Generation, Slot};
 use evenkeel_storage::{KeyAndImage, item_hash};
-use evenkeel_wire::message::{Attempt, Get, GetResponse, Put, WriteOptions, WriteToken};
+use evenkeel_wire::message::{Attempt, Delete, Get, GetResponse, Put, WriteOptions, WriteToken};
 use evenkeel_wire::{Frame, Kind, decode, encode, frame};
 use std::time::Duration;
 
@@ -79,8 +80,16 @@ impl ScriptedCluster {
     }
 
     fn with_shape(shape: Shape, seed: u64, archives: bool, mutants: &'static [Mutant]) -> ScriptedCluster {
-        let archive = Archive::new(1, mutants);
-        let kept = archives.then(|| archive.clone());
+        ScriptedCluster::with_archive(shape, seed, archives.then(|| Archive::new(1, mutants)), mutants)
+    }
+
+    fn with_archive(
+        shape: Shape,
+        seed: u64,
+        kept: Option<Archive>,
+        mutants: &'static [Mutant],
+    ) -> ScriptedCluster {
+        let archive = kept.clone().unwrap_or_else(|| Archive::new(1, mutants));
         let mut world = World::new(shape, kept, Swarm::calm(), Random(seed), mutants, false);
         world.after(OPERATOR_EVERY_NS, Occurrence::Operator);
         let (sequence, answer) = Default::default();
@@ -204,7 +213,8 @@ impl ScriptedCluster {
             Request::Put { .. } => {
                 encode(&Put { partition, generation, options, key, item }, sequence, timeout_us)
             }
-            _ => panic!("scenes only get and put"),
+            Request::Delete => encode(&Delete { partition, generation, options, key }, sequence, timeout_us),
+            _ => panic!("scenes only get, put and delete"),
         };
         self.world.call(0, to, frame::open(request).expect("it was just encoded"));
     }

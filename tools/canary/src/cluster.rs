@@ -75,6 +75,15 @@ pub async fn archive_samples(client: &Client, state: &ClusterState) -> Samples {
     missing_archive(&waits.unwrap_or_default(), &details)
 }
 
+/// How far the archive is behind; nothing if that is unknown.
+pub async fn restorable_samples(client: &Client) -> Samples {
+    let mut samples = Samples::default();
+    if let Ok(restorable) = health::restorable(client, false).await {
+        samples.add("evenkeel_cluster_restorable_overdue_seconds", &[], restorable.overdue_ms() as f64 / 1e3);
+    }
+    samples
+}
+
 fn missing_archive(waits: &[(Option<WaitCause>, String)], details: &[String]) -> Samples {
     let is_missing = waits.iter().any(|(cause, _)| *cause == Some(WaitCause::MissingArchive))
         || !routers_without_archive(details).is_empty();

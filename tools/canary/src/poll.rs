@@ -185,6 +185,7 @@ impl Poller {
         self.evaluator.take(now_s, of_cluster, true);
         if let Some((client, state)) = client.as_ref().zip(status.state.as_ref()) {
             self.evaluator.take(now_s, cluster::archive_samples(client, state).await, true);
+            self.evaluator.take(now_s, cluster::restorable_samples(client).await, true);
         }
         // Where canaries scrape their routers, this would raise each alarm twice.
         if settings.alarms.watch.is_empty()

@@ -40,6 +40,8 @@ pub enum NodesCommand {
     Replication(replication::ReplicationArguments),
     /// Move all replicas off a node so that it can be shut down.
     ///
+    /// A node is drained once it has no replicas and the archive has all its writes.
+    ///
     /// If the remaining nodes could not take the replicas, the command fails and drains none of the given nodes.
     Drain {
         /// Node ids or names.
@@ -48,6 +50,9 @@ pub enum NodesCommand {
         /// Drain even without a destination. The replicas move once a suitable node is up.
         #[arg(long, conflicts_with = "cancel")]
         force: bool,
+        /// Finish the drain although the archive lacks writes that only this node has. Point-in-time recovery then has a gap.
+        #[arg(long, conflicts_with = "cancel")]
+        accept_archive_gap: bool,
         /// Wait until the drain finishes. Fails if it is cancelled meanwhile.
         #[arg(long)]
         wait: bool,
@@ -84,27 +89,33 @@ pub fn run(command: &NodesCommand) -> Result<(), CommandError> {
         }),
         NodesCommand::Versions { cluster } => versions::run(cluster),
         NodesCommand::Replication(arguments) => replication::run(arguments),
-        NodesCommand::Drain { nodes, force, wait, cancel, cluster } => cluster.ask(async |client| {
-            let mut ids = Vec::new();
-            for node in nodes {
-                ids.push(resolve(client, node).await?);
-            }
-            if *cancel || *force {
-                for &id in &ids {
-                    client
-                        .change_node(id, if *cancel { NodeChange::KeepOn } else { NodeChange::Drain })
-                        .await?;
+        NodesCommand::Drain { nodes, force, accept_archive_gap, wait, cancel, cluster } => {
+            cluster.ask(async |client| {
+                let mut ids = Vec::new();
+                for node in nodes {
+                    ids.push(resolve(client, node).await?);
                 }
-            } else if let Err(mut error) = client.drain_nodes(&ids).await {
-                if let evenkeel_client_core::Error::Invalid { message, .. } = &mut error {
-                    *message = NodeNames::read(client).await.annotate(message);
+                if *cancel || *force {
+                    for &id in &ids {
+                        client
+                            .change_node(id, if *cancel { NodeChange::KeepOn } else { NodeChange::Drain })
+                            .await?;
+                    }
+                } else if let Err(mut error) = client.drain_nodes(&ids).await {
+                    if let evenkeel_client_core::Error::Invalid { message, .. } = &mut error {
+                        *message = NodeNames::read(client).await.annotate(message);
+                    }
+                    return Err(error.into());
                 }
-                return Err(error.into());
-            }
-            let state = if *wait { until_empty(client, &ids).await? } else { client.cluster_state().await? };
-            print_changed(&state, &ids, cluster.output)?;
-            if *wait { require_drained(&state, &ids) } else { Ok(()) }
-        }),
+                if *accept_archive_gap || *cancel {
+                    accept_gaps(client, &ids, *accept_archive_gap).await?;
+                }
+                let state =
+                    if *wait { until_empty(client, &ids).await? } else { client.cluster_state().await? };
+                print_changed(&state, &ids, cluster.output)?;
+                if *wait { require_drained(&state, &ids) } else { Ok(()) }
+            })
+        }
         NodesCommand::Remove { node, keep_router, directory, cluster } => cluster.ask(async |client| {
             let node = resolve(client, node).await?;
             let machines = Machines::of_cluster(cluster.file(), directory.as_deref())?;
@@ -112,6 +123,20 @@ pub fn run(command: &NodesCommand) -> Result<(), CommandError> {
             print_changed(&client.cluster_state().await?, &[node], cluster.output)
         }),
     }
+}
+
+/// Sets whether these nodes' drains may finish without the archive.
+async fn accept_gaps(
+    client: &Client,
+    ids: &[NodeId],
+    is_accepted: bool,
+) -> Result<(), evenkeel_client_core::Error> {
+    for name in ids.iter().copied().map(health::archive_gap_setting) {
+        if client.security_row(&name).await?.is_some() != is_accepted {
+            client.change_security(&name, is_accepted.then(Vec::new), None).await?;
+        }
+    }
+    Ok(())
 }
 
 /// The node with this id, or the latest one with this name.
@@ -125,20 +150,20 @@ async fn resolve(client: &Client, node: &str) -> Result<NodeId, evenkeel_client_
     found.map(|(id, _)| id).ok_or(evenkeel_client_core::Error::invalid(message))
 }
 
-/// The cluster's state and, during a drain, its lines about partitions that cannot move.
+/// The cluster's state and, during a drain, its lines about what holds that up.
 async fn drain_state(client: &Client) -> Result<(ClusterState, Vec<String>), evenkeel_client_core::Error> {
     let state = client.cluster_state().await?;
     if state.waiting.is_empty() || !state.nodes.iter().any(is_still_draining) {
         return Ok((state, Vec::new()));
     }
-    let blocked = placement_lines(health::waits(client, &state).await?);
+    let blocked = drain_lines(health::waits(client, &state).await?);
     Ok((state, blocked))
 }
 
-fn placement_lines(waits: Vec<(Option<WaitCause>, String)>) -> Vec<String> {
+fn drain_lines(waits: Vec<(Option<WaitCause>, String)>) -> Vec<String> {
     waits
         .into_iter()
-        .filter(|(cause, _)| *cause == Some(WaitCause::Placement))
+        .filter(|(cause, _)| matches!(cause, Some(WaitCause::Placement | WaitCause::Unarchived)))
         .map(|(_, line)| line)
         .collect()
 }
@@ -196,7 +221,7 @@ fn obstacles(state: &ClusterState, blocked: &[String], node: &NodeState) -> BTre
         let line = kept(node, &awaited);
         (awaited, line)
     });
-    // A line opens with a count that falls as replicas move, which is no reason to print it again.
+    // A line may open with a count that falls as replicas move, which is no reason to print it again.
     let key = |line: &str| line.split_once(": ").map_or(line, |(_, reason)| reason).to_owned();
     awaited.into_iter().chain(blocked.iter().map(|line| (key(line), line.clone()))).collect()
 }
@@ -387,7 +412,7 @@ pub mod tests {
     #[test]
     fn the_list_shows_what_blocks_a_drain() {
         let full = "partition 4 and 2 more are waiting: no other node in zone a has space for a replica";
-        let blocked = placement_lines(vec![
+        let blocked = drain_lines(vec![
             (Some(WaitCause::Placement), full.to_owned()),
             (Some(WaitCause::Capacity), "node 2 has no space for more replicas".to_owned()),
             (Some(WaitCause::Restore), "table t is being restored: 0 of 3 partitions".to_owned()),

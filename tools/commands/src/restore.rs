@@ -23,6 +23,7 @@ use evenkeel_model::catalogue::{
 use evenkeel_model::{NodeStatus, Part, Timestamp};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 pub use cluster::missing_features;
@@ -39,6 +40,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the archive may take to get the last entries of a table.
 const CUT_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a restore waits for the archive before it asks why.
+const WAIT_SHOWN_AFTER: Duration = Duration::from_secs(3);
 /// Nodes check once per second whether an on-demand archive was started, so one poll proves nothing.
 const ARCHIVE_START_POLLS: usize = 5;
 
@@ -105,6 +108,7 @@ async fn restore_table(
     let waiting_client = client.within(CUT_TIMEOUT);
     let cut = tokio::select! {
         cut = waiting_client.cut_table(source, at) => cut?,
+        never = explain_wait(client, source, at) => match never {},
         true = is_archive_idle(client) => {
             return Err(failure!(
                 "table {source} cannot be restored, because the archive has not started; create a backup or enable \
@@ -118,6 +122,21 @@ async fn restore_table(
     index_tables::restore(client, order, capacity).await?;
     until_active(client, target).await?;
     print_restored((source, target), cut.time, output)
+}
+
+/// Prints what a restore point waits for, whenever that changes. Only a request that gives up learns it.
+async fn explain_wait(client: &Client, table: &str, at: Option<Timestamp>) -> Infallible {
+    let mut shown = String::new();
+    loop {
+        tokio::time::sleep(WAIT_SHOWN_AFTER).await;
+        if let Err(Error::Overloaded { message, .. }) =
+            client.within(2 * WAIT_SHOWN_AFTER).cut_table(table, at).await
+            && message != shown
+        {
+            eprint(&message);
+            shown = message;
+        }
+    }
 }
 
 /// Whether every shard still waits for the first use of an on-demand archive, so that no restore point can complete.

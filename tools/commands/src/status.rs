@@ -13,7 +13,7 @@ use crate::secrets::{CA_REPLACEMENT, CA_WARNING};
 use crate::{policy, region, replication, security, versions};
 use clap::Args;
 use evenkeel_client_core::global_tables::GlobalTableRow;
-use evenkeel_client_core::health::{self, ClusterHealth, Problems, WaitCause};
+use evenkeel_client_core::health::{self, ClusterHealth, Problems, Restorable, WaitCause};
 use evenkeel_client_core::{
     Blame, Client, ClusterState, CoreArchive, EndangeredPartition, HealingState, MetadataReport, NodeState,
     NodeVersions,
@@ -21,7 +21,7 @@ use evenkeel_client_core::{
 use evenkeel_console::json_view::{self, awaited, is_unreplicated, present};
 use evenkeel_console::names::NodeNames;
 use evenkeel_console::outage::RECOVER;
-use evenkeel_console::{problems, regions};
+use evenkeel_console::{problems, regions, restorable};
 use evenkeel_model::catalogue::SINGLE_REPLICA;
 use evenkeel_model::{NodeId, NodeStatus};
 use evenkeel_process::samples::{missing_issuer_keys, routers_without_archive};
@@ -64,6 +64,7 @@ pub struct Report {
     servers: Vec<MetadataReport>,
     versions: Vec<NodeVersions>,
     archive: Vec<CoreArchive>,
+    restorable: Restorable,
     encryption: EncryptionReport,
     global_tables: Vec<GlobalTableRow>,
     now_ms: u64,
@@ -80,10 +81,11 @@ impl Report {
         let servers = client.metadata_servers().await.unwrap_or_default();
         let rows = client.security_rows().await?;
         let (is_enforced, trusts_old_ca) = (rows.is_enforced(), rows.get(CA_REPLACEMENT).is_some());
-        let (waits, details, archive, encryption, versions) = tokio::try_join!(
+        let (waits, details, archive, restorable, encryption, versions) = tokio::try_join!(
             health::waits(client, &state),
             async { Ok(health::recent_details(client, &state).await) },
             client.archive_states(),
+            health::restorable(client, true),
             EncryptionReport::read(client),
             client.node_versions()
         )?;
@@ -102,6 +104,7 @@ impl Report {
             servers,
             versions,
             archive,
+            restorable,
             encryption,
             global_tables: client.global_tables().await?,
             now_ms: now_ms(),
@@ -113,6 +116,7 @@ impl Report {
         let mut shown = json_view::cluster(&self.state, &self.servers);
         self.names.add_to(&mut shown);
         shown["archive"] = archive::as_json(&self.archive);
+        shown["restorable"] = restorable::as_json(&self.restorable);
         shown["problems"] = problems::as_json(&self.problems);
         shown["security"] = security::as_json(self.is_enforced);
         shown["security"]["trusts_old_ca"] = self.trusts_old_ca.into();
@@ -134,7 +138,7 @@ impl Report {
         text(state, problems)
             + &warning_lines(self.unaccepted_risk().as_slice())
             + &faulty(state, servers)
-            + &archive::text(archive, state, *now_ms)
+            + &archive::text(archive, &self.restorable, state, *now_ms)
             + &self.encryption.summary()
             + if self.is_enforced { "" } else { security::WARNING }
             + if self.trusts_old_ca { CA_WARNING } else { "" }

@@ -19,6 +19,7 @@ use crate::restore::Loads;
 use crate::shutdown::Shutdown;
 use crate::snapshots::Snapshots;
 use crate::store_proxy::StoreProxy;
+use crate::survey::Surveys;
 use crate::upload::Uploader;
 use crate::verification::Verifications;
 use crate::waiters::Waiters;
@@ -40,6 +41,8 @@ pub struct Archiver<D: Disk, R: Runtime> {
     uploader: Rc<Uploader<D, R>>,
     /// Uploads on request.
     pub waiters: Rc<Waiters<D, R>>,
+    /// Responses to the control plane's surveys.
+    pub surveys: Surveys<D, R>,
     /// Comparisons of replicas with the archive.
     pub verifications: Rc<Verifications<D, R>>,
     /// Restores of partitions.
@@ -65,6 +68,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             log: RefCell::new(Collector::new(runtime.clone(), settings.every)),
             failed_ns: Cell::new(None),
             is_failing: Cell::new(false),
+            trusted_clocks_ns: Cell::new(None),
             closing: Shutdown::default(),
             runtime,
             settings,
@@ -73,7 +77,8 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         let uploader = Uploader::new(context.clone(), waiters.clone(), snapshots.clone());
         let verifications = Verifications::new(context.clone(), waiters.clone(), snapshots.clone());
         let loads = Loads::new(context.clone());
-        Rc::new(Archiver { context, snapshots, uploader, waiters, verifications, loads })
+        let surveys = Surveys::new(uploader.clone(), waiters.clone());
+        Rc::new(Archiver { context, snapshots, uploader, waiters, surveys, verifications, loads })
     }
 
     /// Runs until [closed](Self::close). All its tasks end within a second of that, even if the store hangs.

@@ -17,7 +17,7 @@ use crate::limits::BUFFER_BYTES_MAX;
 use crate::log_run::{LogRun, continues};
 use crate::mutants;
 use evenkeel_host::Runtime;
-use evenkeel_model::{Generation, PartitionId, Slot, TableId};
+use evenkeel_model::{Generation, PartitionId, Slot, TableId, Timestamp};
 use evenkeel_partition::row_of;
 use evenkeel_storage::wal::record::{RecordKind, RecordView};
 use evenkeel_storage::{Position, read_split};
@@ -111,7 +111,7 @@ impl<R: Runtime> Collector<R> {
                 }
             }
             RecordKind::Created | RecordKind::CreatedLog | RecordKind::Begin => self.close(of.0),
-            RecordKind::Dropped => self.end(of.0),
+            RecordKind::Dropped => self.end(of.0, row_of(record.payload).map(|row| row.table)),
             RecordKind::Promise => {}
         }
     }
@@ -162,11 +162,10 @@ impl<R: Runtime> Collector<R> {
     }
 
     fn choose_upto(&mut self, id: PartitionId, upto: Slot) {
-        let now_ns = self.runtime.now_ns();
         if let Some(log_run) = self.open.get_mut(&id) {
-            log_run.choose(upto, now_ns);
+            log_run.choose(upto, Timestamp(self.runtime.wall_ns()));
             if log_run.has_work() && log_run.due_ns == u64::MAX {
-                log_run.due_ns = now_ns + self.every_ns;
+                log_run.due_ns = self.runtime.now_ns() + self.every_ns;
             }
         }
     }
@@ -178,15 +177,12 @@ impl<R: Runtime> Collector<R> {
         let children =
             read_split(record.payload).map(|(_, children)| children.map(|child| row_of(child.meta)));
         let children: Vec<_> = children.into_iter().flatten().flatten().collect();
-        if let (Some(log_run), Some(child)) = (self.open.get_mut(&id), children.first()) {
-            log_run.table = Some(child.table);
-        }
-        self.end(id);
+        self.end(id, children.first().map(|child| child.table));
         for child in children {
             let of = (child.id, child.generation);
             let mut log_run = LogRun::new(of, Some(child.table), Some(end), end.slot.next(), frame);
             log_run.parent = Some(id);
-            (log_run.since_ns, log_run.due_ns) = (now_ns, now_ns + self.every_ns);
+            (log_run.since, log_run.due_ns) = (Timestamp(self.runtime.wall_ns()), now_ns + self.every_ns);
             self.open.insert(child.id, log_run);
         }
     }
@@ -204,9 +200,12 @@ impl<R: Runtime> Collector<R> {
         }
     }
 
-    /// The partition has left this shard.
-    fn end(&mut self, id: PartitionId) {
+    /// The partition has left this shard. Entries that were read after that have no table yet.
+    fn end(&mut self, id: PartitionId, table: Option<TableId>) {
         self.close(id);
+        for log_run in self.over.iter_mut().filter(|log_run| log_run.partition == id) {
+            log_run.table = log_run.table.or(table);
+        }
         if self.over.iter().all(|log_run| log_run.partition != id) {
             self.forget(id);
         }
@@ -246,12 +245,16 @@ impl<R: Runtime> Collector<R> {
         self.over.iter().chain(self.open.values())
     }
 
+    pub fn runs_mut(&mut self) -> impl Iterator<Item = &mut LogRun> {
+        self.over.iter_mut().chain(self.open.values_mut())
+    }
+
     /// Marks the runs whose gap may be a closed run of their parent: an older partition that ends where they begin.
     pub fn note_parents(&mut self) {
         let ends: Vec<_> =
             self.over.iter().map(|run| (run.partition, (run.table, run.upto().next()))).collect();
-        for run in self.over.iter_mut().chain(self.open.values_mut()) {
-            run.awaits_parent = run.gap_since_ns.is_some()
+        for run in self.runs_mut() {
+            run.awaits_parent = run.hole.is_some()
                 && ends.iter().any(|&(id, end)| id < run.partition && end == (run.table, run.first()));
         }
     }
@@ -316,8 +319,7 @@ impl<R: Runtime> Collector<R> {
     /// Drops buffers until at most `bytes_max` remain.
     pub fn shed(&mut self, bytes_max: usize) {
         let longest = self.longest(bytes_max);
-        let all = self.over.iter_mut().chain(self.open.values_mut());
-        all.filter(|log_run| longest.contains(&log_run.partition)).for_each(LogRun::forget);
+        self.runs_mut().filter(|log_run| longest.contains(&log_run.partition)).for_each(LogRun::forget);
     }
 
     /// The run of entries to which a partition's next record is added.

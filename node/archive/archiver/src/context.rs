@@ -2,7 +2,7 @@
 
 use crate::collector::{Buffering, Collector, PartitionInfo};
 use crate::counts::{Counts, add};
-use crate::limits::POLL_EVERY;
+use crate::limits::{POLL_EVERY, WATERMARK_CLOCK_MARGIN};
 use crate::names::Folder;
 use crate::request::{RebuildError, RebuildLimit, RebuildRequest};
 use crate::shutdown::Shutdown;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{ClusterId, Generation, MemberKind, PartitionId, TableId};
+use evenkeel_model::{ClusterId, Generation, MemberKind, PartitionId, TableId, Timestamp};
 use evenkeel_partition::{Partition, Redirect, Shard};
 use evenkeel_storage::Engine;
 use evenkeel_wire::refusal::RestoreProgress;
@@ -58,6 +58,8 @@ pub(crate) struct ArchiveContext<D: Disk, R: Runtime> {
     /// When the store last failed, and whether no request has succeeded since.
     pub failed_ns: Cell<Option<u64>>,
     pub is_failing: Cell<bool>,
+    /// The monotonic clock, and a wall clock at that moment that is free of recent forward jumps.
+    pub trusted_clocks_ns: Cell<Option<(u64, u64)>>,
     pub closing: Shutdown,
 }
 
@@ -78,6 +80,15 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
 
     pub(crate) fn pause_ns(&self) -> u64 {
         self.every_ns().min(POLL_EVERY.as_nanos() as u64)
+    }
+
+    /// The time that a sample may close. Closing a time of a clock that has jumped would move the partition into the future.
+    pub(crate) fn closable_time(&self) -> Timestamp {
+        let (now_ns, wall_ns) = (self.runtime.now_ns(), self.shard.wall_ns());
+        let trusted_ns =
+            self.trusted_clocks_ns.get().map(|(then_ns, then_wall_ns)| then_wall_ns + (now_ns - then_ns));
+        let wall_ns = trusted_ns.map_or(wall_ns, |trusted_ns| trusted_ns.min(wall_ns));
+        Timestamp(wall_ns.saturating_sub(WATERMARK_CLOCK_MARGIN.as_nanos() as u64))
     }
 
     /// The collector's information on a partition with new WAL records.

@@ -1,11 +1,14 @@
-//! Rejects restore points and final backups that fall in a gap.
+//! Lists gaps, and rejects the restore points and final backups that fall in one.
 
 use crate::archiver::Archiver;
 use crate::context::ArchiverError;
-use crate::gaps::{Gap, gap_spans};
+use crate::gaps::{Gap, gap_spans, losses_since};
+use crate::limits::{COMMAND_TIMEOUT, GETS_MAX};
+use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::time::time_text;
 use evenkeel_model::{Backup, TableId, Timestamp};
+use evenkeel_wire::message::RestorableTable;
 
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -20,6 +23,18 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         }
         let stored = self.context.store_proxy.store_final_backup(self.context.cluster, backup.clone()).await;
         stored.map_err(|error| ArchiverError::Failed(error.to_string()))
+    }
+
+    /// Adds the gaps of the tables that have a recovery window, as far as the store lists them in time.
+    pub async fn read_gaps(&self, tables: &mut [RestorableTable]) {
+        let list = async |folder: String, after: String| self.context.store_proxy.list(folder, after).await;
+        let read = async |table: &mut RestorableTable| {
+            if let Some(earliest_ms) = table.earliest_ms {
+                let spans = gap_spans((self.context.cluster, table.id), &list).await;
+                table.gaps = spans.ok().map(|spans| losses_since(earliest_ms, spans));
+            }
+        };
+        self.context.runtime.within(COMMAND_TIMEOUT, at_most(GETS_MAX, tables.iter_mut().map(read))).await;
     }
 
     /// Rejects a restore point that falls in a gap. If `is_now`, the same command can succeed later: once a partition's

@@ -8,10 +8,12 @@
 
 use crate::buffer_pool::BufferPool;
 use crate::record_buffer::RecordBuffer;
-use evenkeel_model::{Generation, PartitionId, Slot, TableId};
+use evenkeel_model::{Generation, PartitionId, Slot, TableId, Timestamp};
 use evenkeel_storage::Position;
 use evenkeel_storage::wal::record::{RecordView, read_record, stored_checksum};
+use evenkeel_wire::message::ArchiveHole;
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 /// An entry that is not known to be chosen.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +23,8 @@ struct PendingEntry {
     frame: u64,
     /// The length of its buffered record; 0 if not buffered.
     bytes: usize,
+    /// 0 if it has none.
+    timestamp: Timestamp,
 }
 
 /// The chosen position at some time, which other replicas should have uploaded soon after.
@@ -29,7 +33,17 @@ struct ChosenSample {
     slot: Slot,
     /// Later entries start at this WAL frame.
     frame: u64,
-    since_ns: u64,
+    since: Timestamp,
+}
+
+/// The entry that the archive lacks before a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Hole {
+    pub slot: Slot,
+    /// When it was found, or another shard last had the entry.
+    pub since_ns: u64,
+    /// Whether a survey has found no shard that still has it. Its holder may have uploaded it just before.
+    pub is_unheld: bool,
 }
 
 /// Consecutive entries of one partition.
@@ -42,14 +56,16 @@ pub struct LogRun {
     pub parent: Option<PartitionId>,
     /// Whether the run is closed.
     pub is_over: bool,
-    /// When the first of these entries was read.
-    pub since_ns: u64,
+    /// When the first of these entries was written.
+    pub since: Timestamp,
     /// When it is due.
     pub due_ns: u64,
     /// The earliest time to process it, even if urgent.
     pub not_before_ns: u64,
-    /// Since when a gap before this run has been known.
-    pub gap_since_ns: Option<u64>,
+    /// Whether to process it at once, without waiting for the leader or after a failure.
+    pub is_wanted: bool,
+    /// What blocked its last upload.
+    pub hole: Option<Hole>,
     /// Whether this core still held its parent's last entries when the current round of uploads began.
     pub awaits_parent: bool,
     /// The preceding entry; `None` if it is not in the WAL.
@@ -66,6 +82,43 @@ pub struct LogRun {
     chosen_bytes: usize,
     /// The slot before the first of these records.
     kept_after: Slot,
+}
+
+/// What the reports need of a run. It remains available while the run is being uploaded.
+#[derive(Clone, Debug)]
+pub(crate) struct RunSummary {
+    pub partition: PartitionId,
+    pub generation: Generation,
+    pub table: Option<TableId>,
+    /// Its chosen entries.
+    pub slots: RangeInclusive<Slot>,
+    /// The first WAL frame with anything to upload.
+    pub frame: Option<u64>,
+    /// When its first chosen entry was written.
+    pub since: Option<Timestamp>,
+    pub is_over: bool,
+    /// Whether it has yet to record its partition's parent.
+    pub links_parent: bool,
+    pub hole: Option<Hole>,
+}
+
+impl RunSummary {
+    /// Whether its upload may fill a hole.
+    pub fn may_fill(&self, hole: &ArchiveHole) -> bool {
+        // An ancestor has a lower id, and a closed run. Other such runs only delay the verdict until they are uploaded.
+        let is_related = self.partition == hole.partition || self.is_over && self.partition < hole.partition;
+        // The WAL has recycled the entry, or the archive has another history.
+        let has_failed = self.hole.is_some_and(|own| own.slot == hole.slot);
+        is_related
+            && self.table.is_none_or(|table| table == hole.table)
+            && (self.links_parent || self.slots.contains(&hole.slot) && !has_failed)
+    }
+
+    /// The hole before it, unless that is known to stay.
+    pub fn open_hole(&self) -> Option<ArchiveHole> {
+        let hole = self.hole.filter(|hole| !hole.is_unheld)?;
+        Some(ArchiveHole { table: self.table?, partition: self.partition, slot: hole.slot })
+    }
 }
 
 /// A run's entries after a position.
@@ -96,10 +149,11 @@ impl LogRun {
             table,
             parent: None,
             is_over: false,
-            since_ns: 0,
+            since: Timestamp(0),
             due_ns: u64::MAX,
             not_before_ns: 0,
-            gap_since_ns: None,
+            is_wanted: false,
+            hole: None,
             awaits_parent: false,
             before,
             first,
@@ -146,6 +200,25 @@ impl LogRun {
     /// Whether the archive may lack anything of it.
     pub fn has_work(&self) -> bool {
         self.has_entries() || self.parent.is_some()
+    }
+
+    /// Makes it due at once, unless there is nothing to upload or to check.
+    pub fn want(&mut self) {
+        self.is_wanted = self.due_ns < u64::MAX;
+    }
+
+    pub(crate) fn summary(&self) -> RunSummary {
+        RunSummary {
+            partition: self.partition,
+            generation: self.generation,
+            table: self.table,
+            slots: self.first..=self.upto(),
+            frame: self.has_work().then_some(self.frame),
+            since: self.has_entries().then_some(self.since),
+            is_over: self.is_over,
+            links_parent: self.parent.is_some(),
+            hole: self.hole,
+        }
     }
 
     /// The first WAL frame to retain.
@@ -212,7 +285,7 @@ impl LogRun {
             self.kept_after = at.slot;
             0
         };
-        self.tail.push_back(PendingEntry { at, frame, bytes });
+        self.tail.push_back(PendingEntry { at, frame, bytes, timestamp: record.header.timestamp });
     }
 
     fn drop_last(&mut self) {
@@ -231,11 +304,12 @@ impl LogRun {
     }
 
     /// Marks everything up to a slot as chosen.
-    pub fn choose(&mut self, slot: Slot, now_ns: u64) {
+    pub fn choose(&mut self, slot: Slot, now: Timestamp) {
         while let Some(next) = self.tail.front().copied().filter(|next| next.at.slot <= slot) {
             self.tail.pop_front();
             if !self.has_work() {
-                (self.frame, self.since_ns) = (next.frame, now_ns);
+                self.frame = next.frame;
+                self.since = if next.timestamp == Timestamp(0) { now } else { next.timestamp.min(now) };
             }
             self.frame = self.frame.min(next.frame);
             self.chosen = Some(next.at);
@@ -254,9 +328,9 @@ impl LogRun {
     }
 
     /// Sets the chosen position as the expected upload progress. The WAL was read up to frame `read_upto`.
-    pub fn mark(&mut self, read_upto: u64, now_ns: u64) {
+    pub fn mark(&mut self, read_upto: u64, now: Timestamp) {
         let frame = self.tail_frame().unwrap_or(read_upto);
-        self.mark = Some(ChosenSample { slot: self.upto(), frame, since_ns: now_ns });
+        self.mark = Some(ChosenSample { slot: self.upto(), frame, since: now });
     }
 
     /// Clears the expectation: even the newest chosen entries must be archived.
@@ -279,8 +353,8 @@ impl LogRun {
         if let Some(mark) = self.mark.take() {
             assert!(mark.slot <= archived.slot, "only archived entries release the WAL");
             (self.before, self.first) = (Some(archived), archived.slot.next());
-            (self.frame, self.since_ns) = (mark.frame, mark.since_ns);
-            self.gap_since_ns = None;
+            (self.frame, self.since) = (mark.frame, mark.since);
+            self.hole = None;
         }
     }
 
@@ -291,7 +365,7 @@ impl LogRun {
             (self.before, self.first) = (Some(chosen), chosen.slot.next());
             self.kept_after = self.kept_after.max(chosen.slot);
         }
-        (self.due_ns, self.not_before_ns, self.gap_since_ns) = (u64::MAX, 0, None);
+        (self.due_ns, self.not_before_ns, self.hole) = (u64::MAX, 0, None);
         self.mark = None;
     }
 
@@ -382,7 +456,7 @@ mod tests {
         add(&mut log_run, lost, b"lost too", true).unwrap();
         let second = add(&mut log_run, first, b"6", true).unwrap();
         assert_eq!(add(&mut log_run, Position { slot: Slot(7), checksum: 1 }, b"8", true), None);
-        log_run.choose(Slot(9), 0);
+        log_run.choose(Slot(9), Timestamp(0));
         assert_eq!((log_run.place(), log_run.upto()), (Some(second), Slot(6)));
         assert_eq!(slots(log_run.behind(begin)), [5, 6]);
         assert_eq!(slots(log_run.behind(first)), [6]);
@@ -403,12 +477,12 @@ mod tests {
         for _ in 0..6 {
             at.push(add(&mut log_run, *at.last().unwrap(), &vec![1; 400_000], true).unwrap());
         }
-        log_run.choose(Slot(5), 0);
+        log_run.choose(Slot(5), Timestamp(0));
         for archived in &at[..5] {
             assert_eq!(slots(log_run.behind(*archived)), Vec::from_iter(archived.slot.0 + 1..=5));
         }
         log_run.pass(&mut BufferPool::new(0));
-        log_run.choose(Slot(6), 0);
+        log_run.choose(Slot(6), Timestamp(0));
         assert_eq!(slots(log_run.behind(at[5])), [6]);
     }
 
@@ -420,14 +494,14 @@ mod tests {
         for keeps in [true, false, true, true] {
             at.push(add(&mut log_run, *at.last().unwrap(), b"entry", keeps).unwrap());
         }
-        log_run.choose(Slot(3), 0);
+        log_run.choose(Slot(3), Timestamp(0));
         assert!(!log_run.is_buffered());
         assert_eq!((log_run.behind(at[0]), log_run.behind(at[1])), (Suffix::InLog, Suffix::InLog));
         assert_eq!(slots(log_run.behind(at[2])), [3], "the last one is not chosen");
         assert_eq!(log_run.frame(), Some(1));
         log_run.pass(&mut BufferPool::new(0));
         assert_eq!((log_run.frame(), log_run.has_entries()), (Some(4), false));
-        log_run.choose(Slot(4), 0);
+        log_run.choose(Slot(4), Timestamp(0));
         assert_eq!(slots(log_run.behind(at[3])), [4]);
         log_run.forget();
         assert_eq!((log_run.behind(at[3]), log_run.record_bytes()), (Suffix::InLog, 0));
@@ -451,12 +525,12 @@ mod tests {
         for _ in 0..4 {
             at.push(add(&mut log_run, *at.last().unwrap(), b"entry", false).unwrap());
         }
-        log_run.choose(Slot(2), 5);
-        log_run.mark(9, 7);
-        log_run.choose(Slot(4), 8);
+        log_run.choose(Slot(2), Timestamp(5));
+        log_run.mark(9, Timestamp(7));
+        log_run.choose(Slot(4), Timestamp(8));
         assert!(!log_run.is_on_time(at[1]) && log_run.is_on_time(at[2]));
         log_run.pass_mark(at[3]);
-        assert_eq!((log_run.frame(), log_run.since_ns, log_run.is_marked()), (Some(3), 7, false));
+        assert_eq!((log_run.frame(), log_run.since, log_run.is_marked()), (Some(3), Timestamp(7), false));
         assert_eq!((log_run.behind(at[3]), log_run.behind(at[4])), (Suffix::InLog, Suffix::Nothing));
     }
 }

@@ -7,7 +7,7 @@ use crate::buffer_pool::BufferPool;
 use crate::context::ArchiveContext;
 use crate::format::{encode_log_in, log_object_bytes};
 use crate::limits::{LOG_BYTES_MAX, OBJECT_POOL_BYTES_MAX, PARTITIONS_AT_ONCE, READ_BYTES_MAX};
-use crate::log_run::{LogRun, Suffix};
+use crate::log_run::{Hole, LogRun, RunSummary, Suffix};
 use crate::mutants;
 use crate::names::{Folder, LogName};
 use crate::request::RebuildError;
@@ -16,7 +16,8 @@ use crate::waiters::Waiters;
 use bytes::Bytes;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, ObjectError, Runtime};
-use evenkeel_model::{Generation, PartitionId, Slot};
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{Generation, PartitionId, Slot, Timestamp};
 use evenkeel_partition::Job;
 use evenkeel_storage::limits::ROTATION_INTERVAL;
 use evenkeel_storage::wal::record::read_record;
@@ -32,6 +33,8 @@ const LATE_PART: u64 = 8;
 const LATE_FOLLOWER_PART: u64 = 5;
 /// Store failures that last for this many milliseconds count as an outage.
 const OUTAGE_MS_MIN: u64 = 2000;
+/// The first WAL version whose control plane searches for the entries that the archive lacks.
+const HOLE_SEARCH_FROM: u16 = 10;
 
 /// Reads the WAL and uploads logs.
 pub(crate) struct Uploader<D: Disk, R: Runtime> {
@@ -44,8 +47,8 @@ pub(crate) struct Uploader<D: Disk, R: Runtime> {
     /// The WAL is retained from this frame on.
     held_from: Cell<u64>,
     object_buffers: RefCell<BufferPool>,
-    /// When the oldest possibly unarchived entry was read.
-    waits_since_ns: Cell<Option<u64>>,
+    /// The runs that are being uploaded, which the collector does not have meanwhile.
+    uploading: RefCell<Vec<RunSummary>>,
 }
 
 /// Reasons to upload early.
@@ -65,8 +68,8 @@ pub(crate) enum UploadDecision {
     Others,
     /// Entries after this position must be reread from the WAL.
     InLog(Position),
-    /// The archive has a gap before it.
-    Disjoint,
+    /// The archive lacks the entry in this slot, which the run does not have either.
+    Disjoint(Slot),
     /// The partition is not archived, and this run is not its start.
     Unarchived,
 }
@@ -82,7 +85,7 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
             upto: Cell::default(),
             held_from: Cell::default(),
             object_buffers: RefCell::new(BufferPool::new(OBJECT_POOL_BYTES_MAX)),
-            waits_since_ns: Cell::default(),
+            uploading: RefCell::default(),
             context,
             waiters,
             snapshots,
@@ -97,7 +100,10 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
     pub(crate) fn has_pending_work(&self) -> bool {
         let now_ns = self.context.runtime.now_ns();
         let is_due = |log_run: &LogRun| {
-            log_run.due_ns <= now_ns || self.has_advanced(log_run) || self.delays_rotation(log_run)
+            log_run.is_wanted
+                || log_run.due_ns <= now_ns
+                || self.has_advanced(log_run)
+                || self.delays_rotation(log_run)
         };
         self.context.engine.wal().next_frame() != self.upto()
             || self.waiters.has_any()
@@ -134,9 +140,7 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
             has_more = self.is_full() || self.read().await;
             self.context.log.borrow_mut().advance_tails(|id, generation| self.applied(id, generation));
             self.waiters.begin_requested(self.upto());
-            self.note_waiting();
             self.settle().await;
-            self.note_waiting();
             self.hold();
             if self.is_full() {
                 if self.context.is_failing.get() {
@@ -186,11 +190,11 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         self.context.engine.wal().hold_log(if mutant_enabled { read_upto } else { held_from });
     }
 
-    /// Records since when entries have been waiting. The collector does not show those being uploaded.
-    fn note_waiting(&self) {
-        let log = self.context.log.borrow();
-        let waits = log.runs().filter(|log_run| log_run.has_entries());
-        self.waits_since_ns.set(waits.map(|log_run| log_run.since_ns).min());
+    /// The runs that the archive may lack, including those being uploaded.
+    pub(crate) fn unsent_runs(&self) -> Vec<RunSummary> {
+        let mut runs = self.uploading.borrow().clone();
+        runs.extend(self.context.log.borrow().runs().map(LogRun::summary));
+        runs
     }
 
     /// Estimated WAL bytes not yet archived.
@@ -198,22 +202,23 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         self.context.engine.wal().log_bytes_from(self.held_from.get())
     }
 
-    /// The Unix time in milliseconds before which all writes are archived or can be at once; 0 if not known yet.
+    /// The Unix time in milliseconds before which all writes are archived; 0 if not known yet.
     pub(crate) fn sent_ms(&self) -> u64 {
         if self.upto() == 0 {
             return 0;
         }
-        let (now_ns, now_ms) = (self.context.runtime.now_ns(), self.context.runtime.wall_ns() / 1_000_000);
+        let now_ms = self.context.runtime.wall_ns() / 1_000_000;
         // A request is retried for a long time before the archiver sees it fail.
         let failing_since_ms = self.context.store_proxy.failing().map(|(since_ms, _)| since_ms);
         let outage_since_ms = failing_since_ms.filter(|since_ms| since_ms + OUTAGE_MS_MIN <= now_ms);
-        if !self.context.is_failing.get() && outage_since_ms.is_none() {
-            // Entries that are merely not due yet are uploaded on demand.
-            return now_ms;
-        }
-        let since_ns = self.waits_since_ns.get().unwrap_or(now_ns);
-        let unsent_since_ms = now_ms.saturating_sub(now_ns.saturating_sub(since_ns) / 1_000_000);
-        unsent_since_ms.min(failing_since_ms.unwrap_or(now_ms))
+        let is_failing = self.context.is_failing.get() || outage_since_ms.is_some();
+        // A follower learns of its leader's uploads only long afterwards.
+        let is_own = |run: &&RunSummary| {
+            is_failing || run.is_over || self.context.led_here(run.partition, run.generation).is_some()
+        };
+        let oldest = self.unsent_runs().iter().filter(is_own).filter_map(|run| run.since).min();
+        let oldest_ms = oldest.map(|since| since.0 / 1_000_000);
+        oldest_ms.into_iter().chain(failing_since_ms.filter(|_| is_failing)).fold(now_ms, u64::min)
     }
 
     /// What must be uploaded early.
@@ -226,6 +231,9 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
 
     fn is_due(&self, log_run: &LogRun, urgent: &Urgency) -> bool {
         let now_ns = self.context.runtime.now_ns();
+        if log_run.is_wanted {
+            return true;
+        }
         if now_ns < log_run.not_before_ns || log_run.due_ns == u64::MAX {
             return false;
         }
@@ -254,6 +262,7 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
             let urgent = self.urgent();
             let due =
                 self.context.log.borrow_mut().take_due(is_over, |log_run| self.is_due(log_run, &urgent));
+            self.uploading.borrow_mut().extend(due.iter().map(LogRun::summary));
             let settling = due.into_iter().map(|mut log_run| async move {
                 let settled = self.settle_one(&mut log_run).await;
                 (log_run, settled)
@@ -268,6 +277,7 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         if !in_log.is_empty() {
             self.catch_up(in_log).await;
         }
+        self.uploading.borrow_mut().clear();
         self.waiters.wake();
     }
 
@@ -279,6 +289,7 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
     ) {
         let (id, generation) = (log_run.partition, log_run.generation);
         self.context.shard.health().record(Job::Archive, id, &settled);
+        log_run.is_wanted = false;
         match settled {
             Ok(UploadDecision::Stored) if log_run.is_over => {
                 self.snapshots.logs.forget(id);
@@ -297,14 +308,14 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
             Ok(UploadDecision::Others) => {
                 self.reschedule(log_run, self.context.every_ns() + 2 * self.context.pause_ns())
             }
-            // Every archive starts this way, so do not wait for other replicas.
-            Ok(UploadDecision::Unarchived) => self.handle_gap(log_run, true),
+            Ok(UploadDecision::Unarchived) => self.handle_hole(log_run, Slot(1), true),
+            Ok(UploadDecision::Disjoint(slot)) => self.handle_hole(log_run, slot, false),
             // Entries that had to be reread are no longer in the WAL.
-            Ok(UploadDecision::Disjoint | UploadDecision::InLog(_)) => self.handle_gap(log_run, false),
+            Ok(UploadDecision::InLog(archived)) => self.handle_hole(log_run, archived.slot.next(), false),
             Err(error) => {
                 self.context.failed(&error);
                 // Other replicas could not upload the missing entries either.
-                log_run.gap_since_ns = None;
+                log_run.hole = None;
                 self.reschedule(log_run, self.context.pause_ns());
             }
         }
@@ -317,25 +328,26 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         self.context.log.borrow_mut().put_back(log_run);
     }
 
-    /// Handles a gap before a run. Other members may still upload the missing entries. If none does, the leader
-    /// restarts the archive from its own content.
-    fn handle_gap(self: &Rc<Self>, mut log_run: LogRun, is_first: bool) {
+    /// Handles a hole before a run. Other shards may still upload the missing entries, and the control plane searches for
+    /// them. If none has them, the leader restarts the archive from its own content.
+    fn handle_hole(self: &Rc<Self>, mut log_run: LogRun, slot: Slot, is_unarchived: bool) {
         let (now_ns, every_ns) = (self.context.runtime.now_ns(), self.context.every_ns());
-        let since_ns = *log_run.gap_since_ns.get_or_insert(now_ns);
-        // Longer than followers wait for their leader before uploading. Entries that this core has yet to upload are
-        // not lost, however long that takes.
+        // If the hole has moved, its holder has uploaded since the search, and another may have the rest.
+        let hole = log_run.hole.filter(|hole| hole.slot == slot);
+        let hole = *log_run.hole.insert(hole.unwrap_or(Hole { slot, since_ns: now_ns, is_unheld: false }));
+        // Without a search, wait longer than followers wait for their leader before uploading. Entries that this core has
+        // yet to upload are not lost, however long that takes.
         let is_late =
-            !log_run.awaits_parent && now_ns >= since_ns + 3 * every_ns + 8 * self.context.pause_ns();
+            !log_run.awaits_parent && now_ns >= hole.since_ns + 3 * every_ns + 8 * self.context.pause_ns();
         let (id, generation) = (log_run.partition, log_run.generation);
-        if self.context.led_here(id, generation).is_some() {
-            if is_late || is_first {
-                self.snapshots.start_local(
-                    id,
-                    generation,
-                    if is_late { LostInterval::Missing } else { LostInterval::All },
-                );
+        if let Some(partition) = self.context.led_here(id, generation) {
+            if is_late || hole.is_unheld {
+                self.snapshots.start_local(id, generation, LostInterval::Missing);
+            } else if is_unarchived && !self.may_continue_parent(partition.row()) {
+                // Every archive starts this way, and no time before it was restorable.
+                self.snapshots.start_local(id, generation, LostInterval::All);
             }
-        } else if is_late {
+        } else if is_late || hole.is_unheld && log_run.is_over {
             // The leader handles it.
             self.context.log.borrow_mut().forget(id);
             return self.context.log.borrow_mut().pass(log_run);
@@ -343,22 +355,34 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         self.reschedule(log_run, every_ns);
     }
 
+    /// Whether a partition without any object may be the child of an archived one. Only the replicas that took part in
+    /// the split record that, and they may all have been replaced since.
+    fn may_continue_parent(&self, row: &PartitionRow) -> bool {
+        row.parent.is_some() && self.context.engine.log_version() >= HOLE_SEARCH_FROM
+    }
+
     async fn settle_one(&self, log_run: &mut LogRun) -> Result<UploadDecision, RebuildError> {
         let id = log_run.partition;
         log_run.table = log_run.table.or_else(|| self.context.info(id, log_run.generation).table);
-        // A dropped replica whose table is unknown here: the other replicas have its entries.
-        let Some(table) = log_run.table else { return Ok(UploadDecision::Stored) };
+        let Some(table) = log_run.table else {
+            // The record of the replica's drop names its table. One without such a record is damaged, and is replaced.
+            let is_read = self.upto() >= self.context.engine.wal().next_frame();
+            return Ok(if is_read { UploadDecision::Stored } else { UploadDecision::Others });
+        };
         let folder = self.context.folder(table, id);
         if let Some(parent) = log_run.parent {
             self.context.put(folder.parent(parent), Bytes::new()).await?;
             log_run.parent = None;
         }
-        if log_run.is_over || log_run.is_buffered() || self.context.led_here(id, log_run.generation).is_some()
+        if log_run.is_over
+            || log_run.is_wanted
+            || log_run.is_buffered()
+            || self.context.led_here(id, log_run.generation).is_some()
         {
             log_run.unmark();
         } else if !log_run.is_marked() {
             // The leader uploads it. Check later that it has got this far.
-            log_run.mark(self.upto(), self.context.runtime.now_ns());
+            log_run.mark(self.upto(), Timestamp(self.context.runtime.wall_ns()));
             return Ok(UploadDecision::Others);
         }
         // The uploader must know the log size since the last snapshot.
@@ -374,14 +398,13 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
                 return Ok(settled);
             }
         }
-        let (archived, divergent) = match self.snapshots.reach(folder).await? {
-            ArchivedExtent::Upto(at, _) => (at, UploadDecision::Disjoint),
-            ArchivedExtent::Nothing => (Position::default(), UploadDecision::Unarchived),
-            ArchivedExtent::Unknown => return Ok(UploadDecision::Disjoint),
-        };
-        match self.resume(log_run, folder, archived).await? {
-            UploadDecision::Disjoint => Ok(divergent),
-            settled => Ok(settled),
+        match self.snapshots.reach(folder).await? {
+            ArchivedExtent::Upto(archived, _) => Ok(self.resume(log_run, folder, archived).await?),
+            ArchivedExtent::Unknown => Ok(UploadDecision::Disjoint(Slot(1))),
+            ArchivedExtent::Nothing => match self.resume(log_run, folder, Position::default()).await? {
+                UploadDecision::Disjoint(_) => Ok(UploadDecision::Unarchived),
+                settled => Ok(settled),
+            },
         }
     }
 
@@ -394,7 +417,7 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
     ) -> Result<UploadDecision, ObjectError> {
         match log_run.behind(archived) {
             Suffix::Nothing => self.context.log.borrow_mut().record_archived(folder.partition, archived),
-            Suffix::Disjoint => return Ok(UploadDecision::Disjoint),
+            Suffix::Disjoint => return Ok(UploadDecision::Disjoint(archived.slot.next())),
             _ if log_run.is_on_time(archived) => return Ok(UploadDecision::Enough(archived)),
             Suffix::Records(blocks) => {
                 let mut at = archived;

@@ -85,6 +85,23 @@ impl<D: Disk, R: Runtime> Waiters<D, R> {
         self.polled.notify_waiters();
     }
 
+    /// Has the uploader poll until a condition holds.
+    pub(crate) async fn poll_until(&self, mut is_done: impl FnMut() -> bool) {
+        let mut is_due = true;
+        while !is_done() {
+            if is_due {
+                self.new.notify_one();
+            }
+            // An unsuccessful poll must not trigger the next one at once, or they would spin.
+            is_due = self.context.runtime.within(REPOLL_INTERVAL, self.polled.notified()).await.is_none();
+        }
+    }
+
+    /// Has the uploader poll once.
+    pub(crate) fn poll_soon(&self) {
+        self.new.notify_one();
+    }
+
     /// The closed time's last slot, if cached from an earlier command.
     fn end_of(&self, order: &ArchiveUpTo) -> Option<Slot> {
         let ended = self.ended.borrow();
@@ -114,17 +131,26 @@ impl<D: Disk, R: Runtime> Waiters<D, R> {
                 Err(ArchiverError::InProgress(error.to_string()))
             }
             Some(Err(error)) => Err(ArchiverError::Failed(error.to_string())),
-            None => Err(ArchiverError::InProgress(match self.context.store_proxy.failing() {
-                Some((_, words)) => {
-                    format!("partition {} is waiting for its archive: {words}", order.partition)
-                }
-                None if self.end_of(order).is_none()
-                    && !partition.transactions().open_transactions().is_empty() =>
-                {
-                    format!("partition {} is waiting for an open transaction", order.partition)
-                }
-                None => format!("partition {} is being uploaded to the archive", order.partition),
-            })),
+            None => Err(ArchiverError::InProgress(self.wait_reason(&partition, order))),
+        }
+    }
+
+    /// Why a partition is not archived up to a time yet.
+    fn wait_reason(&self, partition: &Partition<D, R>, order: &ArchiveUpTo) -> String {
+        let id = order.partition;
+        if let Some((_, words)) = self.context.store_proxy.failing() {
+            return format!("partition {id} is waiting for its archive: {words}");
+        }
+        if self.end_of(order).is_none() && !partition.transactions().open_transactions().is_empty() {
+            return format!("partition {id} is waiting for an open transaction");
+        }
+        match self.context.log.borrow().current(id).and_then(|log_run| log_run.hole) {
+            Some(hole) if hole.is_unheld => format!("partition {id} is uploading a full snapshot"),
+            Some(hole) => format!(
+                "partition {id} is waiting for another replica to upload its log from slot {}",
+                hole.slot
+            ),
+            None => format!("partition {id} is being uploaded to the archive"),
         }
     }
 
@@ -143,17 +169,17 @@ impl<D: Disk, R: Runtime> Waiters<D, R> {
         // A WAL failure stops the shard, including this task.
         let _ = self.context.engine.until_written().await;
         let frame = self.context.engine.wal().next_frame();
-        let mut is_due = true;
-        while self.context.log.borrow().known(row.id).is_none_or(|known| known.slot < slot) {
-            let until_ns = self.context.runtime.now_ns() + REQUESTED_NS;
-            let waiter = Waiter { generation: row.generation, table: row.table, applied, frame, until_ns };
-            self.wanted.borrow_mut().insert(row.id, waiter);
-            if is_due {
-                self.new.notify_one();
+        let is_archived_or_renew = || {
+            let is_archived = self.context.log.borrow().known(row.id).is_some_and(|known| known.slot >= slot);
+            if !is_archived {
+                let until_ns = self.context.runtime.now_ns() + REQUESTED_NS;
+                let waiter =
+                    Waiter { generation: row.generation, table: row.table, applied, frame, until_ns };
+                self.wanted.borrow_mut().insert(row.id, waiter);
             }
-            // An unsuccessful poll must not trigger the next one at once, or they would spin.
-            is_due = self.context.runtime.within(REPOLL_INTERVAL, self.polled.notified()).await.is_none();
-        }
+            is_archived
+        };
+        self.poll_until(is_archived_or_renew).await;
     }
 
     /// Requests an immediate upload of those of these partitions that are led here, without waiting for it.

@@ -52,6 +52,27 @@ impl fmt::Display for Gap {
     }
 }
 
+/// The lost periods that reach into a recovery window, merged and in order. The time before an archive began is not lost.
+pub fn losses_since(earliest_ms: u64, mut spans: Vec<Span>) -> Vec<Span> {
+    spans.retain(|&(from_ms, to_ms)| from_ms > 0 && to_ms > earliest_ms);
+    spans.sort_unstable();
+    let mut merged: Vec<Span> = Vec::new();
+    for (from_ms, to_ms) in spans {
+        match merged.last_mut() {
+            Some((_, end_ms)) if from_ms <= *end_ms => *end_ms = to_ms.max(*end_ms),
+            _ => merged.push((from_ms, to_ms)),
+        }
+    }
+    merged
+}
+
+impl GapName {
+    /// From the last restorable millisecond before the gap to the first after it.
+    pub fn span(&self) -> Span {
+        (self.from.0 / NS_PER_MS, self.to.0.div_ceil(NS_PER_MS))
+    }
+}
+
 /// A table's gaps, each from the last restorable time before it to the first after it. `list` lists a folder after a
 /// given name.
 pub async fn gap_spans(
@@ -63,7 +84,7 @@ pub async fn gap_spans(
     loop {
         let listed = list(folder.clone(), after).await?;
         let names = listed.objects.iter().filter_map(|object| GapName::parse(&object.name));
-        gap_spans.extend(names.map(|gap| (gap.from.0 / NS_PER_MS, gap.to.0.div_ceil(NS_PER_MS))));
+        gap_spans.extend(names.map(|gap| gap.span()));
         match listed.objects.into_iter().next_back().filter(|_| listed.more) {
             Some(last) => after = last.name,
             None => return Ok(gap_spans),

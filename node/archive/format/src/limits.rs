@@ -45,6 +45,12 @@ pub const TAIL_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const PARTITIONS_AT_ONCE: usize = 64;
 /// How long an archive command blocks before it returns its progress instead.
 pub const COMMAND_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long a shard waits for urgent uploads before it responds to a survey.
+pub const SURVEY_WAIT: Duration = Duration::from_secs(1);
+/// Holes that a shard reports in one survey.
+pub const HOLES_REPORTED_MAX: usize = 256;
+/// Samples of a partition that await their upload. More would make its restorable time more exact.
+pub const SAMPLES_PENDING_MAX: usize = 16;
 /// How long a comparison waits for its entries to be archived.
 pub const UPLOAD_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a restore retries when objects are missing or corrupt.
@@ -60,6 +66,8 @@ pub const ABANDON_AFTER: Duration = Duration::from_secs(60);
 
 /// How far a watermark stays behind the wall clock: the clock offset that it tolerates when leadership moves.
 pub const WATERMARK_CLOCK_MARGIN: Duration = Duration::from_millis(500);
+/// A partition that takes longer to close a time is left to the next scan.
+pub const SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a shard keeps the watermark of a partition that has left it.
 pub const WATERMARK_RETENTION: Duration = Duration::from_secs(24 * 3600);
 

@@ -23,3 +23,10 @@ pub const PARENT_COLLECTED: Mutant =
 
 /// A gap starts after the prepare of a transaction whose outcome it has lost.
 pub const GAP_IGNORES_PREPARED: Mutant = Mutant("archive: a gap ignores open transactions");
+/// A leaving shard reports that it has uploaded everything, without checking.
+pub const LEAVES_UNFLUSHED: Mutant = Mutant("archive: a node is drained before its entries are uploaded");
+/// A shard denies that it has the entries that another one waits for.
+pub const HOLDER_SILENT: Mutant = Mutant("archive: a partition is reseeded while a replica has its entries");
+/// A membership change does not count as unfinished while the archive is behind it.
+pub const HANDOVER_IGNORED: Mutant =
+    Mutant("archive: a replacement is complete before the archive reaches it");

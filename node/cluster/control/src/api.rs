@@ -119,6 +119,9 @@ requests! {
     /// resumes the work.
     backups.cut_table(table: &'a str, time: Option<Timestamp>, max_wait: Duration) -> TableRestorePoint;
 
+    /// The newest restorable time of each table, without its gaps. With `is_fresh`, the shards are surveyed first.
+    backups.describe_restorable(is_fresh: bool) -> evenkeel_wire::message::Restorable;
+
     /// Handles a shard's heartbeat with its health report.
     ///
     /// # Errors
@@ -200,6 +203,11 @@ impl Control {
     /// Summary counts of the cluster. `None` if this member does not lead the catalogue or has no census yet.
     pub fn overview(self: &Rc<Self>) -> Option<Overview> {
         self.health().overview()
+    }
+
+    /// The restorable times that the last survey found. `None` if this member does not lead the catalogue.
+    pub fn last_restorable(self: &Rc<Self>) -> Option<Rc<evenkeel_wire::message::Restorable>> {
+        self.backups().findings().map(|findings| Rc::clone(&findings.restorable))
     }
 
     /// The rows of all tables that are or were global.

@@ -7,14 +7,13 @@
 mod final_backup;
 mod missing_archives;
 pub(crate) mod restore_points;
+mod survey;
 
 use crate::catalogue::Tenure;
 use crate::control::controller;
 use crate::drop_guard::DropGuard;
 use crate::error::{ControlError, StepError};
-use crate::limits::{
-    ARCHIVE_POLL_INTERVAL, ARCHIVE_TIMEOUT, GROUPS_AT_ONCE, RECOVERY_DAYS_MAX, RESTORABLE_LAG, RETRY_PAUSE,
-};
+use crate::limits::{ARCHIVE_TIMEOUT, GROUPS_AT_ONCE, RECOVERY_DAYS_MAX, RETRY_PAUSE};
 use crate::members::CallError;
 use crate::state::recoveries::Recoveries;
 use crate::table_spec::validation::table_name;
@@ -122,29 +121,10 @@ impl BackupController<'_> {
         let has_archive = self.require_archive().await.is_ok();
         let earliest_ms = earliest_ms(&row, self.control.now_ms()).filter(|_| has_archive);
         let latest_ms = match earliest_ms {
-            Some(earliest_ms) => Some(self.latest_ms().await.max(earliest_ms)),
+            Some(earliest_ms) => Some(self.latest_ms(table).await.unwrap_or(0).max(earliest_ms)),
             None => None,
         };
         Recovery { table, days: Some(row.days), earliest_ms, latest_ms }
-    }
-
-    /// The latest restorable time: a moment ago, unless the object store is failing.
-    async fn latest_ms(self) -> u64 {
-        let now_ns = self.runtime.now_ns();
-        let is_new = |probed_ns: u64| now_ns - probed_ns < ARCHIVE_POLL_INTERVAL.as_nanos() as u64;
-        let known = self.recoveries.last_poll.get().filter(|(probed_ns, _)| is_new(*probed_ns));
-        let fails_since_ms = match known {
-            Some((_, fails_since_ms)) => fails_since_ms,
-            None => {
-                let states = self.archive_states().await;
-                let states = states.into_iter().filter_map(|(_, state)| state.ok());
-                let failing = states.filter(|state| state.is_on && state.failure.is_some());
-                let fails_since_ms = failing.map(|state| state.sent_ms).min();
-                self.recoveries.last_poll.set(Some((now_ns, fails_since_ms)));
-                fails_since_ms
-            }
-        };
-        fails_since_ms.unwrap_or(self.control.now_ms().saturating_sub(RESTORABLE_LAG.as_millis() as u64))
     }
 
     /// The archive state of every core on the nodes that are up.

@@ -88,12 +88,18 @@ pub const SPLIT_BLOCKED_AFTER: u32 = 12;
 pub const RETURN_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum point-in-time recovery window, in days.
 pub const RECOVERY_DAYS_MAX: u16 = 35;
-/// The latest restorable time lags by this much, to allow for clock skew.
-pub const RESTORABLE_LAG: Duration = Duration::from_secs(1);
 /// Timeout for archiving all partitions of a table up to one time. After it, a new time is picked.
 pub const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often nodes are polled for the health of their object store.
 pub const ARCHIVE_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// A large cluster's archivers are surveyed less often, at this time per shard.
+pub const ARCHIVE_SURVEY_PAUSE_PER_SHARD: Duration = Duration::from_millis(2);
+/// The pause between surveys while something waits for them.
+pub const ARCHIVE_SURVEY_PAUSE_MIN: Duration = Duration::from_millis(100);
+/// How long a request waits for a survey before it uses the previous one.
+pub const ARCHIVE_SURVEY_TIMEOUT: Duration = Duration::from_millis(2500);
+/// The holes that one survey searches for.
+pub const ARCHIVE_HOLES_MAX: usize = 1024;
 /// How often the control plane polls the progress of a restore.
 pub const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum failed restores whose reasons are retained.

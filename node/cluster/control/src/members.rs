@@ -6,9 +6,9 @@ use evenkeel_model::{Backup, PartitionId, ShardAddr};
 use evenkeel_partition::Membership;
 use evenkeel_paxos::MemberId;
 use evenkeel_wire::message::{
-    ArchiveState, ArchiveUpTo, AskFeed, BeginWithContent, CreatePartition, DropPartition, FeedState,
-    GrowGroup, PartitionState, PartitionStatistics, PassLead, RenewDuties, RenewSettings, ReplaceMember,
-    SplitPartition, SplitResponse, TakeBack,
+    ArchiveProgress, ArchiveState, ArchiveUpTo, AskFeed, BeginWithContent, CreatePartition, DropPartition,
+    FeedState, GrowGroup, PartitionState, PartitionStatistics, PassLead, RenewDuties, RenewSettings,
+    ReplaceMember, SplitPartition, SplitResponse, SurveyArchive, TakeBack,
 };
 use evenkeel_wire::refusal::RestoreProgress;
 use std::future::ready;
@@ -124,6 +124,12 @@ pub trait Members {
     /// Queries the WAL version of a shard on another node.
     fn query_log_version(&self, at: ShardAddr) -> Reply<'_, u16> {
         Box::pin(ready(Err(CallError::Unknown { place: at })))
+    }
+
+    /// Surveys a shard's archiver.
+    fn survey_archive<'a>(&'a self, at: ShardAddr, request: &'a SurveyArchive) -> Reply<'a, ArchiveProgress> {
+        let _ = request;
+        no_archive(at)
     }
 
     /// Queries how much of a shard's WAL is archived.

@@ -68,6 +68,7 @@ impl Control {
         self.groups().complete_in_background(tenure);
         self.cleanup().sweep_in_background(tenure);
         self.health().count_in_background(tenure);
+        self.backups().survey_in_background(tenure);
         self.repair().heal_in_background(tenure);
         if has_origins {
             self.restores().forget_origins_in_background(tenure);

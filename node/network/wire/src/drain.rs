@@ -25,6 +25,14 @@ pub fn awaited(state: &ClusterState, node: &NodeState) -> Option<String> {
     }
 }
 
+/// The start of the names of the settings that [`archive_gap_setting`] returns.
+pub const ARCHIVE_GAP_PREFIX: &str = "archive-gap/";
+
+/// The setting whose presence lets a node finish its drain with writes that the archive lacks.
+pub fn archive_gap_setting(node: NodeId) -> String {
+    format!("{ARCHIVE_GAP_PREFIX}{node}")
+}
+
 /// Checks that all replicas have a destination if these nodes are drained together. `full` nodes take no replicas.
 ///
 /// # Errors

@@ -259,6 +259,8 @@ kinds! {
         ArchiveUpTo = 0x0054, Node;
         BeginWithContent<'_> = 0x0055, Node;
         AskArchive = 0x0056, Monitor;
+        SurveyArchive = 0x0380, Node;
+        DescribeRestorable = 0x0381, Monitor;
         HealthReport = 0x005C, Node, open_to_removed;
         RenewSettings = 0x0060, Node;
         AskSettings = 0x0061, Monitor;
@@ -377,6 +379,8 @@ kinds! {
         Waits = 0x82C1;
         RecordedSteps = 0x82E0;
         StreamDiscarded = 0x8340;
+        ArchiveProgress = 0x8380;
+        Restorable = 0x8381;
         Redirect = 0xFFFE;
         Refusal = 0xFFFF;
     }

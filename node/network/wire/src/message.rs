@@ -11,6 +11,7 @@ use rkyv::ser::allocator::ArenaHandle;
 use rkyv::{Archive, Portable, Serialize, rancor};
 
 mod admission;
+mod archive_survey;
 mod audit;
 mod batch;
 mod changes;
@@ -47,6 +48,7 @@ mod versions;
 pub use crate::encoder::encode;
 pub use crate::kinds::Kind;
 pub use admission::*;
+pub use archive_survey::*;
 pub use audit::*;
 pub use batch::*;
 pub use changes::*;

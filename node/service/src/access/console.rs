@@ -30,6 +30,7 @@ pub(super) fn monitors(kind: Kind) -> bool {
             | Kind::AskVersions
             | Kind::DescribeCluster
             | Kind::DescribeHealth
+            | Kind::DescribeRestorable
             | Kind::DescribeWaits
             | Kind::FindTrace
             | Kind::PartitionState

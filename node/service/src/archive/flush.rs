@@ -19,11 +19,13 @@ use std::time::Duration;
 
 /// Leaves time for the rest of a shutdown within the 10 s that Docker allows by default.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(8);
+/// The leaders have the entries in memory, and a follower would upload them a second time.
+const LEADERS_FIRST_FOR: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How many partitions a failure names.
 const NAMED_MAX: usize = 10;
 
-/// Has every write so far of every local replica archived, and logs an error if that fails.
+/// Has every write so far of every present or former local replica archived, and logs an error if that fails.
 pub async fn flush_archive<D: Disk, R: Runtime>(context: &ShardContext<D, R>) {
     let Ok(archiver) = context.archive.archiver() else { return };
     let (time, partitions) = (Timestamp(context.shard.wall_ns()), context.shard.partitions());
@@ -33,17 +35,33 @@ pub async fn flush_archive<D: Disk, R: Runtime>(context: &ShardContext<D, R>) {
             left.borrow_mut().remove(&partition.row().id.0);
         }
     });
+    let mut is_flushed = true;
     // A node that has never found the store would only wait for the timeout.
     if uses_store(&context.archive.state()) {
-        context.runtime.within(FLUSH_TIMEOUT, at_most(PARTITIONS_AT_ONCE, flushes)).await;
+        let by_leaders = async {
+            // A leader may be waiting for entries that only this shard has.
+            let help = async {
+                loop {
+                    context.runtime.sleep(LEADERS_FIRST_FOR).await;
+                    context.runtime.within(LEADERS_FIRST_FOR, archiver.surveys.flush()).await;
+                }
+            };
+            unless(help, at_most(PARTITIONS_AT_ONCE, flushes)).await;
+        };
+        let all = async {
+            by_leaders.await;
+            // This adds the entries of replicas that have left the shard.
+            while context.runtime.within(LEADERS_FIRST_FOR, archiver.surveys.flush()).await.is_none() {}
+        };
+        is_flushed = context.runtime.within(FLUSH_TIMEOUT, all).await.is_some();
     }
     let left = left.take();
-    if !left.is_empty() {
+    if !left.is_empty() || !is_flushed {
         let cause = context
             .archive
             .state()
             .failure
-            .unwrap_or_else(|| format!("no leader confirmed it within {FLUSH_TIMEOUT:?}"));
+            .unwrap_or_else(|| format!("it was not confirmed within {FLUSH_TIMEOUT:?}"));
         tracing::error!(
             node = context.identity.place.node.0,
             count = left.len(),

@@ -376,6 +376,8 @@ fn setting(name: &str) -> ([&'static str; 2], &'static str, &str) {
         (["PutRole", "DeleteRole"], "role", role)
     } else if let Some(issuer) = name.strip_prefix(evenkeel_policy::ISSUER_PREFIX) {
         (["PutIssuerKeys", "DeleteIssuerKeys"], "issuer", issuer)
+    } else if let Some(node) = name.strip_prefix(evenkeel_wire::drain::ARCHIVE_GAP_PREFIX) {
+        (["AcceptArchiveGap", "RejectArchiveGap"], "node", node)
     } else if name == ENFORCEMENT {
         (["EnableEnforcement", "DisableEnforcement"], "setting", name)
     } else {

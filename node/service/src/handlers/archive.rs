@@ -9,8 +9,12 @@ use crate::response::{Rejection, Response, reply};
 use evenkeel_archive::ArchiverError;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
-use evenkeel_wire::message::{ArchiveUpTo, AskArchive, BeginWithContent, CompareReference, CutTable, Done};
+use evenkeel_wire::message::{
+    ArchiveUpTo, AskArchive, BeginWithContent, CompareReference, CutTable, DescribeRestorable, Done,
+    SurveyArchive,
+};
 use evenkeel_wire::{Cause, Frame, Refusal, decode};
+use std::time::Duration;
 
 impl From<ArchiverError> for Rejection {
     fn from(unfinished: ArchiverError) -> Rejection {
@@ -63,6 +67,23 @@ pub(super) fn archive_state<D: Disk, R: Runtime>(context: &ShardContext<D, R>, f
     Ok(reply(&frame.header, &context.archive.reported_state()?))
 }
 
+pub(super) async fn survey<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
+    let request = SurveyArchive::from(decode::<SurveyArchive>(frame)?);
+    Ok(reply(&frame.header, &context.archive.survey(&request).await?))
+}
+
+pub(super) async fn describe_restorable<D: Disk, R: Runtime>(
+    host: &ControlHost<D, R>,
+    frame: &Frame,
+) -> Response {
+    let is_thorough = decode::<DescribeRestorable>(frame)?.is_thorough;
+    let mut restorable = host.get()?.describe_restorable(is_thorough).await?;
+    if is_thorough && let Ok(archiver) = host.context.archive.archiver() {
+        archiver.read_gaps(&mut restorable.tables).await;
+    }
+    Ok(reply(&frame.header, &restorable))
+}
+
 pub(super) fn compare_reference<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     frame: &Frame,
@@ -78,7 +99,9 @@ pub(super) fn compare_reference<D: Disk, R: Runtime>(
 pub(super) async fn cut_table<D: Disk, R: Runtime>(host: &ControlHost<D, R>, frame: &Frame) -> Response {
     let request = decode::<CutTable>(frame)?;
     let time = request.time.as_ref().map(Timestamp::from);
-    let cut = host.get()?.cut_table(&request.table, time, table_timeout(&frame.header)).await?;
+    // A repeated request picks a later time, which a slow store would never reach. So this waits as long as it can.
+    let max_wait = (Duration::from_micros(frame.header.timeout_us) * 2 / 3).max(table_timeout(&frame.header));
+    let cut = host.get()?.cut_table(&request.table, time, max_wait).await?;
     // A gap is recorded before the data after it is archived. The table's archive may have only just started.
     if let Some(part) = cut.parts.first() {
         host.context.archive.archiver()?.reject_gap(part.source.table, cut.time, time.is_none()).await?;

@@ -12,10 +12,10 @@ use evenkeel_model::{Backup, PartitionId, ShardAddr};
 use evenkeel_partition::Shard;
 use evenkeel_paxos::MemberId;
 use evenkeel_wire::message::{
-    ArchiveState, ArchiveUpTo, AskArchive, AskFeed, AskVersions, BeginWithContent, CreatePartition,
-    DropPartition, FeedState, Get, GetResponse, GrowGroup, PartitionCounts, PartitionState,
+    ArchiveProgress, ArchiveState, ArchiveUpTo, AskArchive, AskFeed, AskVersions, BeginWithContent,
+    CreatePartition, DropPartition, FeedState, Get, GetResponse, GrowGroup, PartitionCounts, PartitionState,
     PartitionStatistics, PassLead, RenewDuties, RenewSettings, ReplaceMember, ReplicaState, SplitPartition,
-    SplitResponse, TakeBack, Versions,
+    SplitResponse, SurveyArchive, TakeBack, Versions,
 };
 use evenkeel_wire::{DecodeError, Frame, Kind, Message, Refusal, RefusalCode, decode};
 use std::rc::Rc;
@@ -204,6 +204,17 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
             let reply = self.transport.call(at, &AskVersions {}, Kind::Versions).await?;
             let malformed = |error: DecodeError| CallError::Refused { place: at, message: error.to_string() };
             decode::<Versions>(&reply).map(|versions| versions.log.into()).map_err(malformed)
+        })
+    }
+
+    fn survey_archive<'a>(&'a self, at: ShardAddr, request: &'a SurveyArchive) -> Reply<'a, ArchiveProgress> {
+        Box::pin(async move {
+            if at == self.own {
+                return self.archive.survey(request).await.map_err(|none| none.at(at));
+            }
+            let reply = self.result_of(at, request, Kind::ArchiveProgress).await?;
+            let malformed = |error: DecodeError| CallError::Refused { place: at, message: error.to_string() };
+            decode::<ArchiveProgress>(&reply).map(ArchiveProgress::from).map_err(malformed)
         })
     }
 

@@ -64,6 +64,8 @@ pub const PACKED_ROWS_FROM: u16 = 7;
 pub const COMPACT_ITEMS_FROM: u16 = 8;
 /// The first version with the messages and stored states that let a cluster recover from full disks. Frames are unchanged.
 pub const DISK_SPACE_FROM: u16 = 9;
+/// The first version in which the record of a dropped partition has its description.
+pub(crate) const DESCRIBED_DROPS_FROM: u16 = 10;
 /// Flag of the first frame of a session.
 pub const FLAG_SESSION_START: u16 = 1;
 /// Flag of the first frame of a session that resumes the segment of the session before.

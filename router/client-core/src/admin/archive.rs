@@ -5,7 +5,7 @@ use crate::admin::tables::{CreateTable, response_row, table_row};
 use crate::api::indexes::{IndexCapacity, billings, has_vectors, index_settings};
 use crate::client::Client;
 use bytes::Bytes;
-use evenkeel_caller::{Error, Target};
+use evenkeel_caller::{Blame, Error, Target};
 use evenkeel_model::catalogue::{Restored, SettingsChange, TableFeatures, TableRow};
 use evenkeel_model::{Part, PartitionId, ShardAddr, Timestamp};
 use evenkeel_wire::message::{self, AskArchive, CompareReference};
@@ -82,15 +82,23 @@ impl Client {
     }
 
     /// Creates a restore point of a table at this time, or now. Waits until its data is archived.
+    ///
+    /// # Errors
+    /// [`Error::Overloaded`] with what it still waits for, if the deadline passes.
     pub async fn cut_table(&self, table: &str, time: Option<Timestamp>) -> Result<TableRestorePoint, Error> {
         let request = message::CutTable { table: self.local_name(table).await?.to_owned(), time };
-        let deadline = self.deadline();
+        let (deadline, mut waiting) = (self.deadline(), None);
         let cut = loop {
             match self.inner().call(&Control(&request), deadline).await {
                 // The next attempt resumes the work.
-                Err(Error::Overloaded { .. }) if Instant::now() + ARCHIVE_POLL_INTERVAL < deadline => {
+                Err(error @ Error::Overloaded { .. })
+                    if Instant::now() + ARCHIVE_POLL_INTERVAL < deadline =>
+                {
+                    waiting = Some(error);
                     sleep(ARCHIVE_POLL_INTERVAL).await;
                 }
+                // The last attempt had too little time to say why.
+                Err(error) if error.blame() == Blame::Network => return Err(waiting.unwrap_or(error)),
                 cut => break cut?,
             }
         };

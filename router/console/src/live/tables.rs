@@ -3,6 +3,7 @@
 use super::lock;
 use super::series::rounded;
 use evenkeel_availability::is_own;
+use evenkeel_client_core::health;
 use evenkeel_client_core::{Client, TableRow, TableStatus};
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::features::{IndexStatus, is_hidden};
@@ -20,6 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub struct Catalogue {
     tables: BTreeMap<TableId, Table>,
+    /// The age of each archived table's newest restorable time, in milliseconds.
+    restorable_age_ms: BTreeMap<TableId, u64>,
     /// Whether the last attempt to list them succeeded.
     is_current: bool,
 }
@@ -48,7 +51,9 @@ pub async fn refresh(client: Client, catalogue: Arc<Mutex<Catalogue>>) {
     let due = lock(&catalogue).update(rows);
     let tasks: JoinSet<()> =
         due.into_iter().map(|table| measure(client.clone(), table, catalogue.clone())).collect();
-    tasks.join_all().await;
+    let (_, restorable) = tokio::join!(tasks.join_all(), health::restorable(&client, false));
+    let tables = restorable.unwrap_or_default().tables;
+    lock(&catalogue).restorable_age_ms = tables.iter().map(|table| (table.id, table.age_ms)).collect();
 }
 
 async fn measure(client: Client, Table { row, mut size }: Table, catalogue: Arc<Mutex<Catalogue>>) {
@@ -98,6 +103,7 @@ impl Catalogue {
                 "items": size.counts.map(|(items, _)| items),
                 "bytes": size.counts.map(|(_, bytes)| bytes),
                 "rates": rates,
+                "restorable_age_ms": self.restorable_age_ms.get(&row.id),
             }));
             jobs.extend(table.jobs());
         }

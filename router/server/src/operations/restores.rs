@@ -16,6 +16,7 @@ use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::catalogue::{Restored, TableFeatures, TableRow, TableStatus};
 use evenkeel_model::{Part, Timestamp};
+use evenkeel_process::system::now_ms;
 
 pub async fn to_point_in_time(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::RestoreTableToPointInTime::parse).await?;
@@ -29,7 +30,7 @@ pub async fn to_point_in_time(call: &Call<'_>) -> Result<ApiResponse, ApiError> 
     let source = &*request.source;
     let backups = recovery::pitr_status(call, source, None).await?;
     require_pitr(&backups, source)?;
-    let time = request.at_ms.map(|at_ms| restorable(&backups, source, at_ms)).transpose()?;
+    let time = request.at_ms.map(|at_ms| restorable(&backups, source, at_ms, now_ms())).transpose()?;
     check_absent(call, &request.target).await?;
     let cut = call.client.within(ARCHIVE_TIMEOUT).cut_table(source, time).await;
     let cut = cut.map_err(|error| match error {
@@ -75,8 +76,13 @@ pub(super) fn require_pitr(backups: &ContinuousBackups, table: &str) -> Result<(
     }
 }
 
-/// A time to which a table can be restored.
-fn restorable(backups: &ContinuousBackups, table: &str, at_ms: i64) -> Result<Timestamp, ApiError> {
+/// A time to which a table can be restored. Writes after the latest restorable time are uploaded on demand.
+fn restorable(
+    backups: &ContinuousBackups,
+    table: &str,
+    at_ms: i64,
+    now_ms: u64,
+) -> Result<Timestamp, ApiError> {
     let refused = |text: String| Err(ApiError::new(ErrorKind::InvalidRestoreTime, text));
     let Some((earliest_ms, latest_ms)) = backups.window else {
         return refused(format!(
@@ -86,7 +92,7 @@ fn restorable(backups: &ContinuousBackups, table: &str, at_ms: i64) -> Result<Ti
     };
     let at_ms = u64::try_from(at_ms).unwrap_or(0);
     let at = time_text(at_ms);
-    if !(earliest_ms..=latest_ms).contains(&at_ms) && Gap::at(&backups.gaps, at_ms).is_none() {
+    if !(earliest_ms..=latest_ms.max(now_ms)).contains(&at_ms) && Gap::at(&backups.gaps, at_ms).is_none() {
         return refused(format!(
             "RestoreDateTime '{at}' must be within EarliestRestorableDateTime '{}' and LatestRestorableDateTime '{}' for table \
              '{table}'",
@@ -203,15 +209,18 @@ mod tests {
             window: Some((10_000, 90_000)),
             gaps: vec![(20_000, 30_000)],
         };
-        for at_ms in [10_000, 20_000, 30_000, 90_000] {
-            assert_eq!(restorable(&backups, "ships", at_ms).unwrap(), Timestamp(at_ms as u64 * 1_000_000));
+        for at_ms in [10_000, 20_000, 30_000, 90_000, 95_000] {
+            assert_eq!(
+                restorable(&backups, "ships", at_ms, 95_000).unwrap(),
+                Timestamp(at_ms as u64 * 1_000_000)
+            );
         }
         let refused = |backups: &ContinuousBackups, at_ms| {
-            let error = restorable(backups, "ships", at_ms).unwrap_err();
+            let error = restorable(backups, "ships", at_ms, 95_000).unwrap_err();
             assert_eq!(error.kind, ErrorKind::InvalidRestoreTime);
             error.message
         };
-        for at_ms in [-1, 9_999, 90_001] {
+        for at_ms in [-1, 9_999, 95_001] {
             assert!(
                 refused(&backups, at_ms).contains("must be within EarliestRestorableDateTime '1970-01-01")
             );

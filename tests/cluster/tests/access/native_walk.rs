@@ -32,7 +32,7 @@ const BY_ROLE: [(&str, &str); 11] = [
     (
         "admin router node metadata console",
         "AskPeerTrust PartitionState DescribeCluster DescribeHealth AskArchive AskHeat AskVersions FindTrace AskSlowest \
-         ReadSamples AskEncryption AskMembership DescribeWaits",
+         ReadSamples AskEncryption AskMembership DescribeWaits DescribeRestorable",
     ),
     (
         "admin router node metadata",
@@ -52,7 +52,7 @@ const BY_ROLE: [(&str, &str); 11] = [
         "node",
         "AskKeyProof CallRegion PollRegionCall CreatePartition DropPartition RegisterNode ReplaceMember Rejoin GrowGroup TakeBack PassLead SplitPartition \
          ShardReport HealthReport ShardWishes RequestBatch ArchiveUpTo BeginWithContent RenewSettings RenewDuties \
-         ConfigureReplication \
+         ConfigureReplication SurveyArchive \
          TakeChanges ToPartition AskPartitionReport ReplicaCall Join",
     ),
 ];

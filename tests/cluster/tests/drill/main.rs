@@ -6,6 +6,7 @@
 
 mod cost;
 mod outage;
+mod replacement;
 mod restore;
 mod wipe;
 

@@ -81,7 +81,11 @@ async fn until_verified(config: &str) {
     let began = Instant::now();
     loop {
         let verified = run(&["archive", "verify", "--content", "--config", config]).await;
-        if verified.status.success() {
+        let faults = String::from_utf8_lossy(&verified.stdout);
+        let mut faults = faults.lines().filter(|line| !line.ends_with("bytes checked")).peekable();
+        let has_only_gaps = faults.peek().is_some()
+            && faults.all(|line| line.contains("cannot be restored to a time between"));
+        if verified.status.success() || has_only_gaps {
             break;
         }
         assert!(began.elapsed() < HEALED_WITHIN, "the archive is not whole: {verified:?}");

@@ -90,7 +90,7 @@ fn connect(archive: &Archive, runtime: &TestRuntime) -> archive::Archive {
     archive::Archive {
         cluster: CLUSTER,
         store_proxy: archive.store_proxy(runtime),
-        every: Duration::from_millis(500),
+        every: archive.interval(),
         // So little that records have to be read from disk again.
         kept_bytes: 64 * 1024,
         fresh_bytes: 16 * 1024,

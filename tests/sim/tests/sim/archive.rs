@@ -6,9 +6,11 @@ use evenkeel_archive::names::{Folder, SnapshotName};
 use evenkeel_archive::{RebuildLimit, StoreProxy, mutants};
 use evenkeel_history::Request;
 use evenkeel_host::Mutant;
+use evenkeel_host::memory::StoreFaults;
 use evenkeel_model::Slot;
 use evenkeel_sim::CoreAddr;
 use evenkeel_sim::items::{VALUE, number_in};
+use evenkeel_sim::scripted::maintenance::Maintenance;
 use evenkeel_sim::scripted::{KEYS, ScriptedCluster};
 use std::time::Duration;
 
@@ -204,4 +206,78 @@ fn children_outlive_parent(mutants: &'static [Mutant]) -> bool {
 #[test]
 fn a_partition_that_was_split_stays_until_its_children_can_do_without() {
     passes_unless(&[mutants::PARENT_COLLECTED], children_outlive_parent);
+}
+
+#[test]
+fn every_time_is_restored_exactly_after_random_maintenance() {
+    let seeds = std::env::var("EVENKEEL_MAINTENANCE_SEEDS").map_or(3, |count| count.parse().unwrap());
+    for seed in 0..seeds {
+        println!("seed={seed}");
+        let mut cluster = Maintenance::new(seed, &[]);
+        (0..6).for_each(|_| cluster.step());
+        assert_eq!(cluster.restore(10), 0, "no write was lost, so there is no gap");
+    }
+}
+
+/// A cluster with writes that only the current replicas have.
+fn with_unarchived_writes(faults: StoreFaults, mutants: &'static [Mutant]) -> Maintenance {
+    let mut cluster = Maintenance::new(1, mutants);
+    cluster.set_store(faults);
+    cluster.lengthen_log(KEY);
+    cluster.write(5);
+    cluster
+}
+
+fn away() -> StoreFaults {
+    StoreFaults { is_away: true, ..StoreFaults::default() }
+}
+
+fn drains_without_a_gap(mutants: &'static [Mutant]) -> bool {
+    let mut cluster = with_unarchived_writes(away(), mutants);
+    cluster.drain(KEY, 3);
+    cluster.restore(3) == 0
+}
+
+#[test]
+fn a_drain_waits_for_the_archive() {
+    passes_unless(&[mutants::LEAVES_UNFLUSHED], drains_without_a_gap);
+}
+
+fn replaces_without_a_gap(mutants: &'static [Mutant]) -> bool {
+    let mut cluster = with_unarchived_writes(away(), mutants);
+    cluster.replace(KEY, 3, true);
+    cluster.restore(3) == 0
+}
+
+#[test]
+fn a_replacement_is_complete_once_the_archive_reaches_it() {
+    passes_unless(&[mutants::HANDOVER_IGNORED], replaces_without_a_gap);
+}
+
+/// Two replicas are replaced during an outage of the store, and a new one may lead.
+fn the_last_holder_fills_the_hole(mutants: &'static [Mutant]) -> bool {
+    let mut cluster = with_unarchived_writes(away(), mutants);
+    cluster.replace(KEY, 2, false);
+    cluster.lead_by_new_replica(KEY);
+    cluster.restore(3) == 0
+}
+
+#[test]
+fn a_partition_is_not_reseeded_while_a_replica_has_its_entries() {
+    passes_unless(&[mutants::HOLDER_SILENT], the_last_holder_fills_the_hole);
+}
+
+#[test]
+fn repair_ignores_the_store_and_a_real_loss_is_reseeded_at_once() {
+    let mut cluster = with_unarchived_writes(away(), &[]);
+    cluster.replace(KEY, 3, false);
+    let age_ms = |cluster: &mut Maintenance| cluster.restorable(true).tables[0].age_ms;
+    assert!(age_ms(&mut cluster) > 15_000, "nothing was confirmed since the outage began");
+    cluster.check_claim();
+    cluster.set_store(StoreFaults::default());
+    cluster.pass(3 * SETTLE);
+    assert!(cluster.has_gaps(), "without a backup that asks for it");
+    cluster.write(1);
+    assert_eq!(cluster.restore(20), 1);
+    assert!(age_ms(&mut cluster) < 2000, "an idle table is current");
 }

@@ -2,6 +2,7 @@
 
 use super::alarm::{Aggregation, Alarm, DisplayUnit, Severity, Term, Threshold, TimeRange, Value};
 use Severity::{Critical, Warning};
+use evenkeel_client_core::health::Restorable;
 
 const MINUTE: u32 = 60;
 const HOUR: u32 = 60 * MINUTE;
@@ -531,15 +532,15 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelArchiveBehind",
-        value: max(&[gauge("evenkeel_archive_unsent_seconds")]).by(NODE),
+        value: max(&[gauge("evenkeel_cluster_restorable_overdue_seconds")]),
         per: None,
-        when: Threshold::Above(900.0),
+        when: Threshold::Above(Restorable::OVERDUE_MS_MAX as f64 / 1e3),
         lasts_s: 0,
         severity: Warning,
         shown: DisplayUnit::Number,
-        summary: "Node {node} has sent nothing to the archive for {value} seconds",
-        remedy: "The node retains unarchived WAL up to a quarter of its WAL space; beyond that, point-in-time \
-             recovery has gaps. `evenkeel status` shows the object store's error.",
+        summary: "A table's newest restorable time is {value} seconds older than the upload interval",
+        remedy: "`evenkeel status` names the table and shows the object store's error. A node retains unarchived WAL up \
+             to a quarter of its WAL space; beyond that, point-in-time recovery has gaps.",
         page: "metrics.md#archive",
     },
     Alarm {

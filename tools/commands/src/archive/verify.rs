@@ -3,11 +3,13 @@
 use super::{Archive, Catalogue, ReadArguments, shown_moment, snapshots_of};
 use crate::error::{CommandError, failure};
 use crate::output::{Output, print, print_json};
+use evenkeel_archive::gaps::losses_since;
 use evenkeel_archive::names::{Folder, GapName, LogName, SnapshotName, backups, table_folder, tables};
 use evenkeel_archive::{
     Group, MissingData, RebuildError, RebuildLimit, RebuildRequest, Walk, check_chain, check_content, format,
     plan,
 };
+use evenkeel_console::restorable::gaps_text;
 use evenkeel_host::{ObjectError, ObjectInfo, Objects};
 use evenkeel_model::catalogue::RecoveryRow;
 use evenkeel_model::{Backup, PartitionId, Slot, TableId, Timestamp};
@@ -84,6 +86,7 @@ impl VerifyReport<'_> {
         while let Some(group) = walk.next().await? {
             listed.extend(group.folder.map(|folder| folder.partition));
             if table != Some(group.table) {
+                self.report_gaps(table, &gaps);
                 (table, gaps) = (Some(group.table), Vec::new());
             }
             match group.folder {
@@ -92,8 +95,21 @@ impl VerifyReport<'_> {
                 None => gaps.extend(group.objects.iter().filter_map(|gap| GapName::parse(&gap.name))),
             }
         }
+        self.report_gaps(table, &gaps);
         self.check_absent(&listed, only);
         Ok(())
+    }
+
+    /// Records a fault if a table's recovery window has gaps.
+    fn report_gaps(&mut self, table: Option<TableId>, gaps: &[GapName]) {
+        let recovery = self.catalogue.recoveries.iter().find(|row| Some(row.table) == table);
+        let Some((table, from)) = table.zip(recovery.and_then(|row| window(row, self.now_ms))) else {
+            return;
+        };
+        let losses = losses_since(from.0 / NS_PER_MS, gaps.iter().map(GapName::span).collect());
+        if !losses.is_empty() {
+            self.faults.push(format!("table {} {}", self.name_of(table), gaps_text(&losses)));
+        }
     }
 
     async fn partition(
@@ -226,9 +242,16 @@ impl VerifyReport<'_> {
     }
 
     fn fault(&mut self, folder: Folder, what: String) {
-        let table = self.catalogue.tables.iter().find(|table| table.id == folder.table);
-        let name = table.map_or_else(|| folder.table.to_string(), |table| table.name.clone());
-        self.faults.push(format!("table {name}, partition {}: {what}", folder.partition));
+        self.faults.push(format!(
+            "table {}, partition {}: {what}",
+            self.name_of(folder.table),
+            folder.partition
+        ));
+    }
+
+    fn name_of(&self, id: TableId) -> String {
+        let table = self.catalogue.tables.iter().find(|table| table.id == id);
+        table.map_or_else(|| id.to_string(), |table| table.name.clone())
     }
 }
 
@@ -309,7 +332,13 @@ mod tests {
         assert!(found.len() == 1 && found[0].contains("state at 1970-01-01T00:00:50Z"), "{found:?}");
         let gap = GapName { from: Timestamp(0), to: time, partition };
         archive.store.put(&gap.in_folder(folder), Default::default()).await.unwrap();
-        assert!(faults(50_000).await.is_empty());
+        assert!(faults(50_000).await.is_empty(), "the archive began later, and has lost nothing");
+        let lost =
+            GapName { from: Timestamp(91_000 * NS_PER_MS), to: Timestamp(93_000 * NS_PER_MS), partition };
+        archive.store.put(&lost.in_folder(folder), Default::default()).await.unwrap();
+        let found = faults(90_000).await;
+        assert!(found.len() == 1 && found[0].contains("a time between 1970-01-01T00:01:31"), "{found:?}");
+        assert!(faults(93_000).await.is_empty());
     }
 
     #[test]

@@ -422,6 +422,12 @@ const STORAGE: &[Panel] = &[
 
 const ARCHIVE: &[Panel] = &[
     panel(
+        "Age of the newest restorable time",
+        "The ten oldest tables. A table that takes writes is behind by up to the upload interval.",
+        "s",
+        &[("topk(10, max by (table) (evenkeel_table_restorable_age_seconds))", "{{table}}")],
+    ),
+    panel(
         "Archive lag",
         "A few minutes is normal. It rises while the object store is unavailable, and nodes retain their WAL.",
         "s",

@@ -1,7 +1,10 @@
 //! The archive section of `evenkeel status`.
 
+use super::partitions;
 use crate::output::{size, span};
+use evenkeel_client_core::health::Restorable;
 use evenkeel_client_core::{ArchiveState, ClusterState, CoreArchive, legacy};
+use evenkeel_console::restorable::{gap_lines, oldest_line, overdue};
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,11 +13,8 @@ const NOT_CONFIGURED: &str = "no archive is configured, so there are no backups:
 const NOT_STARTED: &str =
     "no archive yet: it starts with the first backup, or when point-in-time recovery is enabled\n";
 
-/// The upload lag that counts as a fault, as for the alarm `EvenkeelArchiveBehind`.
-const LAG_MS_MAX: u64 = 900_000;
-
-/// One line if all is well, and one for each fault.
-pub fn text(cores: &[CoreArchive], cluster: &ClusterState, now_ms: u64) -> String {
+/// Two lines if all is well, and one for each fault.
+pub fn text(cores: &[CoreArchive], restorable: &Restorable, cluster: &ClusterState, now_ms: u64) -> String {
     let kept = archiving(cores);
     if kept.is_empty() {
         let explain = |core: &CoreArchive| match &core.state {
@@ -26,6 +26,8 @@ pub fn text(cores: &[CoreArchive], cluster: &ClusterState, now_ms: u64) -> Strin
     }
     let unsent_bytes = kept.iter().map(|(_, state)| state.unsent_bytes).sum();
     let mut lines = vec![format!("archiving is on, with {} of WAL left to upload", size(unsent_bytes))];
+    let times = oldest_line(restorable).into_iter().chain(handovers(restorable)).chain(gap_lines(restorable));
+    lines.extend(times.map(|line| format!("  {line}")));
     lines.extend(failing(&kept, now_ms));
     lines.extend(unreachable(cores, cluster));
     let gaps: u64 = kept.iter().map(|(_, state)| state.gaps).sum();
@@ -49,22 +51,33 @@ fn archiving(cores: &[CoreArchive]) -> Vec<(ShardAddr, &ArchiveState)> {
 }
 
 /// The current faults. Gaps and differences are counted since startup, so they do not describe the present.
-pub fn faults(cores: &[CoreArchive], cluster: &ClusterState, now_ms: u64) -> Vec<String> {
-    match &archiving(cores)[..] {
+pub fn faults(
+    cores: &[CoreArchive],
+    restorable: &Restorable,
+    cluster: &ClusterState,
+    now_ms: u64,
+) -> Vec<String> {
+    let mut lines = match &archiving(cores)[..] {
         [] => Vec::new(),
         kept => [failing(kept, now_ms), unreachable(cores, cluster)].concat(),
-    }
+    };
+    lines.extend(oldest_line(restorable).filter(|_| overdue(restorable)));
+    lines.extend(handovers(restorable));
+    lines
+}
+
+/// Until this line has gone, replacing the next node may lose the last copy of a write.
+fn handovers(restorable: &Restorable) -> Option<String> {
+    let count = restorable.handover_count;
+    (count > 0)
+        .then(|| format!("the archive has not caught up with the new replicas of {}", partitions(count)))
 }
 
 /// One line per distinct object store error.
 fn failing(kept: &[(ShardAddr, &ArchiveState)], now_ms: u64) -> Vec<String> {
     let mut reasons: BTreeMap<&str, (BTreeSet<NodeId>, u64)> = BTreeMap::new();
     for (core, state) in kept {
-        let is_behind =
-            state.unsent_bytes > 0 && (1..now_ms.saturating_sub(LAG_MS_MAX)).contains(&state.sent_ms);
-        let Some(reason) = state.failure.as_deref().or(is_behind.then_some("uploads are pending")) else {
-            continue;
-        };
+        let Some(reason) = state.failure.as_deref() else { continue };
         let (nodes, sent_ms) = reasons.entry(reason).or_insert((BTreeSet::new(), now_ms));
         nodes.insert(core.node);
         // A core that has just started does not know.
@@ -130,7 +143,7 @@ mod tests {
         };
         let kept =
             ArchiveState { is_on: true, sent_ms: 999_000, unsent_bytes: 1 << 20, ..Default::default() };
-        let render = |cores: &[CoreArchive]| text(cores, &cluster, 1_000_000);
+        let render = |cores: &[CoreArchive]| text(cores, &Restorable::default(), &cluster, 1_000_000);
         let whole = "archiving is on, with 1.0 MiB of WAL left to upload\n";
         assert_eq!(render(&[core(1, Ok(kept.clone()))]), whole);
         assert_eq!(render(&[core(1, Err("no section [archive]"))]), NOT_CONFIGURED);

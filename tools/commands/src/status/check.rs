@@ -48,7 +48,7 @@ pub fn reasons(report: &Report) -> Vec<Reason> {
         match cause {
             // A restore is planned work, and an empty node is not a member yet.
             Some(WaitCause::Restore | WaitCause::EmptyNode) => {}
-            Some(WaitCause::MissingArchive) => add("archive", line),
+            Some(WaitCause::MissingArchive | WaitCause::Unarchived) => add("archive", line),
             Some(WaitCause::LostQuorum) => add("quorum", line),
             Some(WaitCause::Capacity | WaitCause::Placement) => add("capacity", line),
             _ => add("problem", line),
@@ -56,7 +56,7 @@ pub fn reasons(report: &Report) -> Vec<Reason> {
     }
     report.issuer_faults.iter().for_each(|line| add("issuer", line));
     faulty(state, servers).lines().for_each(|line| add("metadata", line));
-    archive::faults(archive, state, *now_ms).iter().for_each(|line| add("archive", line));
+    archive::faults(archive, &report.restorable, state, *now_ms).iter().for_each(|line| add("archive", line));
     report.archive_faults.iter().for_each(|line| add("archive", line));
     encryption.faults().iter().for_each(|line| add("encryption", line));
     regions::problems(global_tables).iter().for_each(|line| add("region", line));
@@ -80,11 +80,11 @@ fn node_fault(node: &NodeState) -> Option<String> {
 mod tests {
     use super::*;
     use crate::nodes::tests::{node, state};
-    use evenkeel_client_core::health::PreparedTransaction;
+    use evenkeel_client_core::health::{PreparedTransaction, RestorableTable};
     use evenkeel_client_core::{
         ArchiveState, CoreArchive, EndangeredPartition, MetadataReport, MetadataServer,
     };
-    use evenkeel_model::{NodeId, PartitionId};
+    use evenkeel_model::{NodeId, PartitionId, TableId};
 
     fn kinds(change: impl FnOnce(&mut Report)) -> String {
         let (problems, servers, archive, encryption) = Default::default();
@@ -92,6 +92,7 @@ mod tests {
         let mut report = Report {
             versions: Vec::new(),
             names: Default::default(),
+            restorable: Default::default(),
             waits: Vec::new(),
             accepts_single_replica: true,
             issuer_faults: Vec::new(),
@@ -183,6 +184,13 @@ mod tests {
             Ok(ArchiveState { is_on: true, sent_ms, unsent_bytes: 1, gaps: 1, differences: 0, failure })
         };
         assert_eq!([on(999_000, None), Err("no section [archive]".to_owned())].map(archive), [""; 2]);
-        assert_eq!([on(1, None), on(999_000, Some("denied".to_owned()))].map(archive), ["archive"; 2]);
+        assert_eq!(archive(on(999_000, Some("denied".to_owned()))), "archive");
+        assert_eq!(kinds(|report| report.restorable.handover_count = 1), "archive");
+        let aged = |age_ms| {
+            let (id, name) = (TableId(1), "orders".to_owned());
+            let table = RestorableTable { id, name, earliest_ms: None, latest_ms: 1, age_ms, gaps: None };
+            kinds(|report| report.restorable.tables.push(table))
+        };
+        assert_eq!([600_000, 600_001].map(aged), ["", "archive"]);
     }
 }

@@ -362,13 +362,13 @@ groups:
           description: "Availability is not measured from their machines. Restart `evenkeel-canary` there. A removed machine's canary is dropped after a day."
           manual: "docs/observing.md#canaries"
       - alert: EvenkeelArchiveBehind
-        expr: "max by (cluster, instance, node) (evenkeel_archive_unsent_seconds) > 900"
+        expr: "max by (cluster) (evenkeel_cluster_restorable_overdue_seconds) > 600"
         for: 0m
         labels:
           severity: warning
         annotations:
-          summary: "Node {{ $labels.node }} has sent nothing to the archive for {{ $value }} seconds"
-          description: "The node retains unarchived WAL up to a quarter of its WAL space; beyond that, point-in-time recovery has gaps. `evenkeel status` shows the object store's error."
+          summary: "A table's newest restorable time is {{ $value }} seconds older than the upload interval"
+          description: "`evenkeel status` names the table and shows the object store's error. A node retains unarchived WAL up to a quarter of its WAL space; beyond that, point-in-time recovery has gaps."
           manual: "docs/metrics.md#archive"
       - alert: EvenkeelIssuerUnreachable
         expr: "max by (cluster, instance, issuer) (evenkeel_router_issuer_up) == 0"

@@ -6,7 +6,7 @@
 use super::{Watermark, Watermarks, object_name};
 use crate::archiver::Archiver;
 use crate::counts::add;
-use crate::limits::{PARTITIONS_AT_ONCE, WATERMARK_CLOCK_MARGIN, WATERMARK_RETENTION};
+use crate::limits::{PARTITIONS_AT_ONCE, SAMPLE_TIMEOUT, WATERMARK_RETENTION};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::{Generation, PartitionId, ShardAddr, Timestamp};
@@ -17,8 +17,6 @@ use std::time::Duration;
 
 /// First pause while uploads are pending, in nanoseconds. It doubles each time.
 const POLL_NS_MIN: u64 = 50_000_000;
-/// A partition that takes longer to sample is retried in the next scan.
-const SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time between the first two readings of the wall clock.
 const START_DELAY: Duration = Duration::from_secs(1);
 
@@ -103,7 +101,8 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
             (self.archiver.context.runtime.now_ns(), self.archiver.context.shard.wall_ns());
         let (then_ns, then_wall_ns) = std::mem::replace(&mut self.clocks_ns, (now_ns, wall_ns));
         let wall_ns = wall_ns.min(then_wall_ns + (now_ns - then_ns));
-        Timestamp(wall_ns.saturating_sub(WATERMARK_CLOCK_MARGIN.as_nanos() as u64))
+        self.archiver.context.trusted_clocks_ns.set(Some((now_ns, wall_ns)));
+        self.archiver.context.closable_time()
     }
 
     /// Stores a gap for each partition that is newly in the future, and tracks when its transactions end.

@@ -130,6 +130,8 @@ impl BackupController<'_> {
                 let text = format!("table {} is not archived up to that time yet: {waits}", table.name);
                 return Err(ControlError::InProgress(text));
             }
+            // A leader may be waiting for entries that another shard has.
+            self.request_survey();
             self.runtime.sleep(RETRY_PAUSE).await;
         }
     }
@@ -162,7 +164,7 @@ impl BackupController<'_> {
             match self.control.members.archive_up_to(at, &order).await {
                 Ok(()) => return Ok(()),
                 // The leader has received the request.
-                Err(error @ CallError::InProgress { .. }) => return Err(error.into()),
+                Err(CallError::InProgress { message, .. }) => return Err(StepError::Waiting(message)),
                 Err(error) => last = error.into(),
             }
         }

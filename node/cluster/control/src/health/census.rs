@@ -94,6 +94,13 @@ impl HealthController<'_> {
                 self.reports.nodes(now_ns).iter().filter_map(no_capacity_message).collect(),
             ),
             (WaitCause::MissingArchive, Vec::from_iter(self.control.backups().missing_archives())),
+            (
+                WaitCause::Unarchived,
+                self.control
+                    .backups()
+                    .findings()
+                    .map_or(Vec::new(), |findings| findings.waiting_drains.clone()),
+            ),
             (WaitCause::EmptyNode, self.reports.applicants(now_ns)),
             (WaitCause::Restore, self.control.restores.lines()),
         ];
@@ -108,7 +115,11 @@ impl HealthController<'_> {
             life: node.status,
             life_ms: (node.row.since_ms > 0).then(|| now_ms.saturating_sub(node.row.since_ms)),
             silent_ms: node.silent_ns / 1_000_000,
-            copies: census.totals.on_node(node.row.id).all,
+            copies: match census.totals.on_node(node.row.id).all {
+                // Everything that waits for a drain waits for this count, also in earlier releases.
+                0 => self.control.backups().awaits_archive(&node).into(),
+                copies => copies,
+            },
             load: node.shards.iter().fold(ShardLoad::default(), |sum, shard| ShardLoad {
                 used_bytes: sum.used_bytes.saturating_add(shard.used_bytes),
                 free_bytes: sum.free_bytes.saturating_add(shard.free_bytes),

@@ -83,8 +83,13 @@ impl HealthController<'_> {
         let awaited = match status {
             NodeStatus::Gone => return Err(ControlError::Removed(request.node)),
             NodeStatus::Draining => None,
-            _ => self.first_awaited(&candidate).await?,
+            _ => match self.first_awaited(&candidate).await? {
+                // The next machine to stop may have the last copy of the entries before a new replica's snapshot.
+                None => self.control.backups().pending_handover()?,
+                awaited => awaited,
+            },
         };
+        self.control.backups().request_survey();
         self.catalogue.check(tenure)?;
         let running =
             candidate.peers.keys().copied().filter(|&id| candidate.presence(id) == Presence::Running);

@@ -207,6 +207,8 @@ impl NodeController<'_> {
                 "it holds {}; run `evenkeel node drain {id}` to move its replicas to other nodes",
                 count(copies.all, "replica", "replicas")
             )
+        } else if copies.all == 0 && self.control.backups().awaits_archive(&known) {
+            format!("it may have writes that the archive lacks; run `evenkeel node drain {id} --wait`")
         } else if copies.last > 0 {
             format!(
                 "it holds the last replica of {}; bring the node back, or delete the affected tables",

@@ -158,6 +158,8 @@ numbered! {
         Placement = 5,
         /// Tables have point-in-time recovery, but a node has no archive.
         MissingArchive = 6,
+        /// A draining node has writes that the archive lacks.
+        Unarchived = 7,
     }
 }
 

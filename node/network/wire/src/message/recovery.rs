@@ -45,7 +45,7 @@ pub struct AskArchive {}
 pub struct ArchiveState {
     /// Whether archiving is on.
     pub is_on: bool,
-    /// The Unix time in milliseconds before which all the core's writes are archived or can be at once.
+    /// The Unix time in milliseconds before which all the core's writes are archived.
     pub sent_ms: u64,
     /// Estimated WAL bytes not yet archived.
     pub unsent_bytes: u64,
