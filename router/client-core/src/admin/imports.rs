@@ -22,7 +22,7 @@ impl Client {
         sse_key: Option<String>,
     ) -> Result<TableRow, Error> {
         let (table, encoded, billings) =
-            (table.into_message(), features.encode(), billings(capacity.throughputs));
+            (table.into_message(self).await?, features.encode(), billings(capacity.throughputs));
         let table = CreateFullTable { table, settings: settings.into(), features: &encoded, billings };
         let request = TableRequest::Create(CreateTableWithPolicy { table, policy, sse_key });
         let request = WithIndexSettings { request, settings: index_settings(capacity.settings) };

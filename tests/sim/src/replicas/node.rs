@@ -27,7 +27,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// What a shard with a large disk reports that it may still store.
 const FREE_BYTES: u64 = 32 << 20;

@@ -107,8 +107,7 @@ impl BackupController<'_> {
                             .await;
                     }
                 };
-                unless(async { drop(control.catalogue.partition().until_leading(false).await) }, pauses)
-                    .await;
+                unless(async { _ = control.catalogue.partition().until_leading(false).await }, pauses).await;
             }
         });
     }
