@@ -287,7 +287,7 @@ impl Machines {
         }
         let (file, text) =
             (self.directory.join(DEPARTED_FILE), HEADER.to_owned() + &toml::to_string(&self.departed)?);
-        evenkeel_driver::write_file(&file, text.as_bytes(), 0o600).context(file.display())
+        evenkeel_driver::write_file(&file, text.as_bytes()).context(file.display())
     }
 }
 

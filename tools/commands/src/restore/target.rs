@@ -1,7 +1,7 @@
 //! The object store of the cluster that is restored into. Its nodes read from no other store.
 
 use super::RETRY_TIMEOUT;
-use crate::archive::{Archive, RetryingStore, StoredBackup, list_all, open_store, section_of};
+use crate::archive::{Archive, Backups, RetryingStore, StoredBackup, list_all, open_store, section_of};
 use crate::cluster::ClusterArguments;
 use crate::encryption::RootKeyOptions;
 use crate::error::{CommandError, failure};
@@ -134,20 +134,32 @@ impl Target<'_> {
     }
 
     /// Adds the source cluster's backups, or those of one table, to the target's. Returns how many were new.
-    pub async fn adopt_backups(&self, only: Option<&str>) -> Result<usize, ObjectError> {
-        let Some(cluster) = self.cluster else {
-            eprint(format_args!(
-                "warning: backups are skipped, because the client configuration has no cluster id"
-            ));
-            return Ok(0);
-        };
+    ///
+    /// # Errors
+    /// A backup was left out.
+    pub async fn adopt_backups(&self, only: Option<&str>) -> Result<usize, CommandError> {
+        let Backups { readable: mut backups, unreadable } =
+            StoredBackup::read_all(self.source, &[self.source.cluster]).await?;
+        backups.retain(|found| only.is_none_or(|name| name == found.table.name));
+        let adopted = if backups.is_empty() { 0 } else { self.adopt(backups).await? };
+        // The table of an unreadable backup is unknown, so it concerns only a restore of all tables.
+        if only.is_none() {
+            Backups::check(&unreadable)?;
+        }
+        Ok(adopted)
+    }
+
+    async fn adopt(&self, mut backups: Vec<StoredBackup>) -> Result<usize, CommandError> {
+        let cluster = self.cluster.ok_or_else(|| {
+            failure!(
+                "the backups are not restored; give the target's id as `cluster` in the client configuration, and repeat \
+                 the command"
+            )
+        })?;
         let folder = names::backups(cluster);
         let present = list_all(&self.store, &folder).await?;
         let present: BTreeSet<_> = present.iter().filter_map(|object| names::job_in(&object.name)).collect();
-        let mut backups = StoredBackup::read_all(self.source, &[self.source.cluster]).await?;
-        backups.retain(|found| {
-            !present.contains(&found.backup.id) && only.is_none_or(|name| name == found.table.name)
-        });
+        backups.retain(|found| !present.contains(&found.backup.id));
         let mut copied = BTreeSet::new();
         for StoredBackup { backup, table, cluster } in &backups {
             if copied.insert((*cluster, table.id)) {
