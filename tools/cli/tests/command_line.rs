@@ -53,7 +53,7 @@ fn help_goes_to_standard_output_and_names_every_subcommand() {
 
 #[test]
 fn a_wrong_call_exits_2_and_a_failure_exits_1_both_with_the_reason_on_standard_error() {
-    let cases: [(&[&str], i32, &str); 22] = [
+    let cases: [(&[&str], i32, &str); 23] = [
         (&[], 2, "Usage"),
         (&["nonsense"], 2, "nonsense"),
         (&["dev", "--port", "many"], 2, "many"),
