@@ -75,7 +75,7 @@ async fn users_are_limited_to_their_permissions() {
         assert_eq!(refused.as_deref(), Some("AccessDeniedException"), "{operation}");
     }
 
-    let clerk = access_key(&dev.json_of(&["user", "create", "clerk", "--allow", "read,write:ord*"]));
+    let clerk = access_key(&dev.json_of(&["user", "create", "clerk", "--allow", "read:*,write:ord*"]));
     until(http, &clerk, ("ListTables", &list), None).await;
     let scan = |table: &str| json!({ "TableName": table });
     let put = |table: &str| json!({ "TableName": table, "Item": { "pk": { "S": "a" } } });
@@ -162,13 +162,14 @@ async fn imports_and_exports_need_a_bucket_permission_and_never_reach_the_archiv
     assert_eq!(outcome(http, &reader, (EXPORT, &export("archive", "out"))).await.as_deref(), DENIED);
     assert_eq!(outcome(http, &team, (EXPORT, &export("files", "team"))).await.as_deref(), DENIED);
 
-    let report =
-        String::from_utf8(dev.run(&["user", "allow", "reader", "read,write:orders"]).stderr).unwrap();
-    let shown = dev.text_of(&["user", "show", "reader"]);
+    let ambiguous = dev.run(&["user", "allow", "reader", "read,write:orders"]);
     assert!(
-        report.starts_with("warning: `read` applies to all tables") && report.ends_with(&shown),
-        "{report}"
+        !ambiguous.status.success() && !dev.text_of(&["user", "show", "reader"]).contains("write   orders")
     );
+    let report =
+        String::from_utf8(dev.run(&["user", "allow", "reader", "read:*,write:orders"]).stderr).unwrap();
+    let shown = dev.text_of(&["user", "show", "reader"]);
+    assert_eq!(report, shown);
     assert!(shown.contains("  read    all tables\n  write   orders\n"), "{shown}");
 }
 

@@ -204,9 +204,7 @@ impl Target {
 impl Definition {
     /// The validated role, without an id.
     fn role(&self, home: &Home) -> Outcome<Role> {
-        let permissions = Permissions::parse(self.allow.iter().map(String::as_str));
-        let permissions = permissions.map_err(|error| Error::invalid(error.to_string()))?;
-        crate::user::permissions::warnings(&self.allow).into_iter().for_each(eprint);
+        let permissions = crate::user::permissions::parse(&self.allow)?;
         if !self.policy.is_empty() && permissions != Permissions::Only([].into()) {
             eprint("warning: an Allow in a policy does not restrict the permissions of --allow");
         }

@@ -66,7 +66,7 @@ enum UserCommand {
     ///
     /// `read` allows reading items; `write` putting, updating and deleting items; `manage` creating, updating and
     /// deleting tables. Each applies to all tables, to one (`read:orders`) or to a name prefix (`write:logs-*`). `all`
-    /// grants everything. Note that `read,write:orders` allows reading ALL tables.
+    /// grants everything. Beside a permission that names a table, write `read:*` for all tables.
     ///
     /// `import:BUCKET` allows importing from a bucket, and `export:BUCKET` exporting to it. Each applies to a bucket, a
     /// folder (`export:files/daily/`) or a prefix (`import:files/day-*`, `import:*`), but never to the archive.
@@ -156,12 +156,9 @@ pub fn run(arguments: &UserArguments) -> Result<(), CommandError> {
 
 /// Explains new permissions on standard error, because scripts parse standard output.
 async fn report_change(arguments: &UserArguments, client: &Client) {
-    let (UserCommand::Create { name, allow: words } | UserCommand::Allow { name, rights: words }) =
-        &arguments.command
-    else {
+    let (UserCommand::Create { name, .. } | UserCommand::Allow { name, .. }) = &arguments.command else {
         return;
     };
-    permissions::warnings(words).into_iter().for_each(output::eprint);
     if arguments.output == Output::Table
         && let Ok(effective) = permissions::effective(client, name).await
     {
@@ -173,11 +170,11 @@ async fn execute(arguments: &UserArguments, client: &Client) -> Result<Vec<Value
     let key = || sealing_key(arguments, client);
     match &arguments.command {
         UserCommand::Create { name, allow } => {
-            let created = create_with(client, &key().await?, name, parse(allow)?).await?;
+            let created = create_with(client, &key().await?, name, permissions::parse(allow)?).await?;
             Ok(vec![key_json(name, &created)])
         }
         UserCommand::Allow { name, rights } => {
-            let rights = parse(rights)?;
+            let rights = permissions::parse(rights)?;
             let allowed = vec![json!({ "UserName": name, "Rights": rights.words() })];
             client.set_user(name, UserSettings { rights: Some(rights), ..UserSettings::default() }).await?;
             Ok(allowed)
@@ -231,10 +228,6 @@ async fn execute(arguments: &UserArguments, client: &Client) -> Result<Vec<Value
 /// Validates a permission argument.
 fn right(word: &str) -> Result<String, PermissionsError> {
     Permissions::parse([word]).map(|_| word.to_owned())
-}
-
-fn parse(words: &[String]) -> Result<Permissions, PermissionsError> {
-    Permissions::parse(words.iter().map(String::as_str))
 }
 
 async fn change(

@@ -1,7 +1,8 @@
 //! `evenkeel user apply`: makes a user match a declaration whose secrets are in files.
 
 use super::owner::Ownership;
-use super::{parse, right};
+use super::permissions::parse;
+use super::right;
 use crate::error::{CommandError, failure};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -66,7 +67,6 @@ async fn apply(client: &Client, sealing: &SealingKey, declared: &Declaration) ->
     };
     let pass =
         declared.password_file.as_deref().map(read_secret).transpose()?.map(|text| hash_password(&text));
-    super::permissions::warnings(&declared.allow).into_iter().for_each(crate::output::eprint);
     let users = client.users().await?;
     let owner = users.iter().find(|user| user.keys.iter().any(|row| row.id == key.id));
     if let Some(other) = owner.filter(|owner| owner.name != *name) {

@@ -1,7 +1,7 @@
 //! Explains what a user's permissions allow.
 
 use crate::error::{CommandError, failure};
-use evenkeel_client_core::Client;
+use evenkeel_client_core::{Client, Error};
 use evenkeel_model::catalogue::{Grant, Permission, Permissions, Transfer, user_security_name};
 use evenkeel_policy::generation_setting;
 use serde_json::{Value, json};
@@ -9,19 +9,19 @@ use serde_json::{Value, json};
 const ON_TABLES: [Permission; 3] = [Permission::Read, Permission::Write, Permission::Manage];
 const ON_BUCKETS: [Transfer; 2] = [Transfer::Import, Transfer::Export];
 
-/// A warning for each permission without a table beside one with a table, as in `read,write:orders`.
-pub fn warnings(words: &[String]) -> Vec<String> {
+/// Parses permissions. One without a table beside one with a table, as in `read,write:orders`, is ambiguous.
+pub fn parse(words: &[String]) -> Result<Permissions, Error> {
+    let permissions = Permissions::parse(words.iter().map(String::as_str));
+    let permissions = permissions.map_err(|error| Error::invalid(error.to_string()))?;
     let grants: Vec<Grant> = words.iter().flat_map(|word| word.parse()).collect();
-    let Some((_, table)) = grants.iter().filter_map(Grant::tables).find(|(_, tables)| *tables != "*") else {
-        return Vec::new();
-    };
-    let warning = |word| {
-        format!(
-            "warning: `{word}` applies to all tables, not only to {table}; write `{word}:{table}` to limit it, or \
-             `{word}:*` to confirm"
-        )
-    };
-    words.iter().filter(|word| !word.contains(':')).map(warning).collect()
+    let limited = grants.iter().filter_map(Grant::tables).find(|(_, tables)| *tables != "*");
+    match limited.zip(words.iter().find(|word| !word.contains(':'))) {
+        Some(((_, table), word)) => Err(Error::invalid(format!(
+            "`{word}` names no table, unlike the other permissions; write `{word}:{table}` to limit it, or `{word}:*` for \
+             all tables"
+        ))),
+        None => Ok(permissions),
+    }
 }
 
 /// The tables or objects that each permission of a user covers, as patterns.
@@ -96,12 +96,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_mix_of_bare_and_limited_permissions_gets_a_warning() {
-        let warned = |words: &str| warnings(&words.split(',').map(str::to_owned).collect::<Vec<_>>());
-        assert!(warned("read,write:orders")[0].contains("write `read:orders`"));
-        assert_eq!(warned("read:orders,write,manage").len(), 2);
+    fn only_a_mix_of_bare_and_limited_permissions_is_ambiguous() {
+        let parsed = |words: &str| parse(&words.split(',').map(str::to_owned).collect::<Vec<_>>());
+        assert!(parsed("read,write:orders").unwrap_err().to_string().contains("write `read:orders`"));
+        assert!(parsed("read:orders,write,manage").is_err());
         for clear in ["all", "read,write", "read:*,write:orders", "read:orders", "read,export:files"] {
-            assert!(warned(clear).is_empty(), "{clear}");
+            assert!(parsed(clear).is_ok(), "{clear}");
         }
     }
 
