@@ -8,7 +8,7 @@ use evenkeel_client_core::{Distance, Error, KeyType, TableDefinition, VectorInde
 use evenkeel_cluster_tests::applications::{Applications, TABLE};
 use evenkeel_cluster_tests::cluster::{change_file, console_file, node_file};
 use evenkeel_cluster_tests::processes::ChildGuard;
-use evenkeel_cluster_tests::{Cluster, binary, data_directory, free_port, until};
+use evenkeel_cluster_tests::{Cluster, archive, binary, data_directory, free_port, native, until};
 use evenkeel_model::compact::Format;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -230,45 +230,61 @@ async fn command(line: &str, cluster: &Path) -> Result<(), String> {
 }
 
 #[tokio::test]
-async fn shard_counts_stay_fixed_and_a_console_works_until_the_upgrade_is_finalized() {
+async fn users_a_console_and_recovery_work_throughout_an_upgrade_and_a_rollback() {
     let (former, directory) = (former(), data_directory());
     let data = directory.path();
     let mut cluster = Cluster::start(&former, data, |_| ()).await;
-    let (console, file) = (console_file(data).await, node_file(data, 3));
-    let until_healthy =
-        async || drop(until!(checked = command("status --check", &console).await, checked.is_ok()));
-    until_healthy().await;
-
-    let set_shards =
-        |count: i64| change_file(&file, |config| config["cluster"]["nodes"][2]["shards"] = count.into());
-    let (machines, package) = (data.join("machines.toml"), file.display());
-    let list = format!(
-        "reach = ['sh', '-c']\ncommands.node_config = '{} config show {package} --output json'\n\
-         machines = [{{ host = 'db3', zone = 'c', node = 3, units = ['evenkeel-node'] }}]\n",
-        former.display()
-    );
-    // The other commands must not reach this machine's own packages and services.
-    let stubs = ["bring", "install", "restart", "ready", "status", "environment"]
-        .map(|name| format!("commands.{name} = 'false'\n"));
-    std::fs::write(&machines, list + &stubs.concat()).expect("a file of the test");
-    set_shards(2);
-    let rollout = format!("rollout {package} --rollback-to {package} --machines {}", machines.display());
-    let error = command(&rollout, data).await.expect_err("it would add a shard");
-    assert!(error.contains("no machine was changed: db3: the shard count of node 3 is 1"), "{error}");
-    set_shards(1);
-
-    for at in 0..cluster.process_count() {
-        cluster.stop(at).await;
-        cluster.respawn(at, binary::evenkeel()).await;
-        until_healthy().await;
-        command("rollout --check-shards 1", data).await.expect("the count stays");
-        let error = command("rollout --check-shards 2", data).await.expect_err("it can roll back");
-        assert!(error.contains("can roll back to 0.3.0"), "{error}");
+    let (console, admin, certificates) =
+        (console_file(data).await, data.join("client.toml"), data.join("certs"));
+    let mut http = cluster.http().await;
+    http.create_table(archive::TABLE, &archive::KEYS).await;
+    let on = json!({ "PointInTimeRecoveryEnabled": true });
+    http.call(
+        "UpdateContinuousBackups",
+        json!({ "TableName": archive::TABLE, "PointInTimeRecoverySpecification": on }),
+    )
+    .await;
+    archive::write(&mut http, "before").await;
+    let (before, items) =
+        (archive::restorable(&mut http).await, archive::read(&mut http, archive::TABLE).await);
+    // The former release gives this user every permission.
+    for line in [
+        format!("user create ann --cluster {}", admin.display()),
+        format!(
+            "certs client --user ann --machine ann --dir {} --cluster {}",
+            certificates.display(),
+            admin.display()
+        ),
+    ] {
+        let done = output(&former, &line.split(' ').map(OsStr::new).collect::<Vec<_>>()).await;
+        assert!(done.status.success(), "{line}: {done:?}");
     }
-    let error = command("user list", &console).await.expect_err("it is no longer a router");
-    assert!(error.contains("access denied for console"), "{error}");
+    let ann = data.join("as-ann.toml");
+    let text = std::fs::read_to_string(&admin).expect("`dev` wrote it");
+    std::fs::write(&ann, text.replace("certs/admin.", "certs/ann/client.")).expect("a file of the test");
+    let check = async || {
+        until!(checked = command("status --check", &console).await, checked.is_ok());
+        let orders = native::connect(&ann).await.items(archive::TABLE);
+        orders.put(&json!({ "id": "by ann" })).await.expect("the user keeps her access");
+    };
+
+    for program in [binary::evenkeel(), &former, binary::evenkeel()] {
+        for at in 0..cluster.process_count() {
+            check().await;
+            cluster.stop(at).await;
+            cluster.respawn(at, program).await;
+        }
+    }
+    check().await;
     command("rollout --finish", data).await.expect("all processes are upgraded");
-    command("rollout --check-shards 2", data).await.expect("it cannot roll back");
+    check().await;
+    let mut http = cluster.http().await;
+    let restore =
+        json!({ "SourceTableName": archive::TABLE, "TargetTableName": "before", "RestoreDateTime": before });
+    http.call("RestoreTableToPointInTime", restore).await;
+    http.wait_until_active("before").await;
+    assert_eq!(archive::read(&mut http, "before").await, items);
+    binary::printed(&["archive", "verify", "--config", node_file(data, 1).to_str().expect("text")]).await;
 }
 
 /// Starts this release as an empty fourth node in the first node's zone, and returns the URL of its `/readyz`.
