@@ -111,14 +111,24 @@ impl Maintenance {
                 self.scene.write(key, value);
                 self.content.insert(encoded, value);
             }
-            let time = Timestamp(self.scene.wall_ns().next_multiple_of(NS_PER_MS));
+            // The time must lie between two writes on every node's clock.
+            let (earliest_ns, latest_ns) = self.wall_clocks_ns();
+            let time = Timestamp(latest_ns.next_multiple_of(NS_PER_MS));
             let keys = 0..self.scene.world.shape.key_count();
             let mut parts: Vec<_> =
                 keys.map(|key| self.scene.wanted(key, RebuildLimit::Time(time))).collect();
             parts.dedup_by_key(|part| part.folder.partition);
             self.history.push(Moment { time, content: self.content.clone(), parts });
-            self.scene.pass(Duration::from_millis(20));
+            self.scene.pass(Duration::from_nanos(latest_ns - earliest_ns + 20 * NS_PER_MS));
         }
+    }
+
+    /// The slowest and the fastest node's wall clock.
+    fn wall_clocks_ns(&mut self) -> (u64, u64) {
+        let wall_ns = self.scene.wall_ns().saturating_add_signed(-self.scene.world.wall_error_ns(0));
+        let clocks =
+            (0..NODES).map(|node| wall_ns.saturating_add_signed(self.scene.world.wall_error_ns(node)));
+        clocks.fold((u64::MAX, 0), |(earliest, latest), clock| (earliest.min(clock), latest.max(clock)))
     }
 
     /// Writes one key until its partition's log is too long for any leader to send to a new replica.
