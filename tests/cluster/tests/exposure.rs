@@ -90,6 +90,14 @@ async fn a_restart_keeps_the_mode_and_the_origins_until_a_flag_changes_them() {
     }
 }
 
+/// Fails, instead of hanging, if a server keeps running.
+fn exited(command: &mut Command) -> Output {
+    let mut server = ChildGuard::spawn(command);
+    let status = server.until_exit();
+    let errors = std::io::read_to_string(server.stderr.take().expect("piped")).expect("text");
+    Output { status, stdout: Vec::new(), stderr: errors.into() }
+}
+
 #[track_caller]
 fn assert_refused(output: &Output, reason: &str) {
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -114,17 +122,14 @@ fn plain_http_beyond_loopback_needs_a_choice() {
             command
         };
         let key = format!("{}.allow_plain_http", section.to_lowercase());
-        assert_refused(
-            &exposed(&[server, "--attached", "--config"]).stdin(Stdio::null()).output().unwrap(),
-            &key,
-        );
+        assert_refused(&exited(&mut exposed(&[server, "--config"])), &key);
         assert_refused(&exposed(&["config", "check"]).output().unwrap(), &key);
         for choice in [VARIABLE, &format!("EVENKEEL__{section}__ALLOW_PLAIN_HTTP")] {
             let checked = exposed(&["config", "check"]).env(choice, "true").output().unwrap();
             assert!(checked.status.success(), "{checked:?}");
         }
     }
-    assert_refused(&dev.run(&["console", "--listen", "0.0.0.0:0"]), "--tls-certificate");
+    assert_refused(&exited(&mut dev.command(&["console", "--listen", "0.0.0.0:0"])), "--tls-certificate");
 
     let (machines, file) = (router.with_file_name("machines.toml"), router.display());
     let list = format!(
