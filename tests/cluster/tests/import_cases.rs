@@ -65,7 +65,7 @@ async fn the_command_and_the_api_choose_and_check_files_alike() {
                 let text = text
                     .replace("OWN", &table)
                     .replace("PUT(", r#"{"PutRequest":{"Item":{"p":{"S":""#)
-                    .replace(')', r#""}}}}"#);
+                    .replace(')', if name.ends_with(".json") { r#""}}}}"# } else { ")" });
                 write(&bucket.join(&table), name, text.replace("LARGE", &" ".repeat(43_000_000)).as_bytes());
             }
             table
