@@ -89,10 +89,11 @@ async fn check_arns(eu: &Region) {
     eu.rejects("Scan", &in_account("999999999999"), "belongs to account 999999999999").await;
 
     // An application's certificate may read the names with which its client compares ARNs.
-    let data = eu.data.to_str().unwrap();
+    let certs = eu.data.join("certs");
+    let data = certs.to_str().unwrap();
     let issued = eu.run(&["certs", "client", "--user", "owner", "--machine", "app", "--dir", data]);
     assert!(issued.status.success(), "{issued:?}");
-    let client = Client::from_file(eu.data.join("app")).await.unwrap();
+    let client = Client::from_file(certs.join("app")).await.unwrap();
     let arn = |place: &str| format!("arn:aws:dynamodb:{place}:table/{TABLE}");
     client.table(&arn("eu:111122223333")).await.unwrap();
     for (place, text) in [("us:000000000000", "is in region us"), ("eu:999999999999", "belongs to account")] {
