@@ -108,6 +108,8 @@ impl<D: Disk, R: Runtime> Surveys<D, R> {
 
     /// Acts on what the previous survey found out about this shard's holes.
     fn apply_results(&self, holes: &[(ArchiveHole, HoleSearch)]) {
+        let unheld = holes.iter().filter(|(_, result)| *result == HoleSearch::Unheld);
+        self.uploader.unheld.replace(unheld.map(|(hole, _)| *hole).collect());
         if holes.is_empty() {
             return;
         }
@@ -116,11 +118,7 @@ impl<D: Disk, R: Runtime> Surveys<D, R> {
             let result = log_run.summary().open_hole().and_then(|hole| results.get(&hole));
             match (&mut log_run.hole, result) {
                 (Some(hole), Some(HoleSearch::Held)) => hole.since_ns = self.context.runtime.now_ns(),
-                (Some(hole), Some(HoleSearch::Unheld)) => {
-                    // The uploader reads the archive's end once more before it gives the entries up.
-                    hole.is_unheld = true;
-                    log_run.want();
-                }
+                (_, Some(HoleSearch::Unheld)) => log_run.want(),
                 _ => {}
             }
         }

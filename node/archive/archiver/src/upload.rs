@@ -22,6 +22,7 @@ use evenkeel_partition::Job;
 use evenkeel_storage::limits::ROTATION_INTERVAL;
 use evenkeel_storage::wal::record::read_record;
 use evenkeel_storage::{LogRead, Position};
+use evenkeel_wire::message::ArchiveHole;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -49,6 +50,8 @@ pub(crate) struct Uploader<D: Disk, R: Runtime> {
     object_buffers: RefCell<BufferPool>,
     /// The runs that are being uploaded, which the collector does not have meanwhile.
     uploading: RefCell<Vec<RunSummary>>,
+    /// The holes that no shard could fill in the last survey.
+    pub(crate) unheld: RefCell<BTreeSet<ArchiveHole>>,
 }
 
 /// Reasons to upload early.
@@ -86,6 +89,7 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
             held_from: Cell::default(),
             object_buffers: RefCell::new(BufferPool::new(OBJECT_POOL_BYTES_MAX)),
             uploading: RefCell::default(),
+            unheld: RefCell::default(),
             context,
             waiters,
             snapshots,
@@ -362,6 +366,10 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
     }
 
     async fn settle_one(&self, log_run: &mut LogRun) -> Result<UploadDecision, RebuildError> {
+        // The archive's end is read once more after that result, because the last holder may have just uploaded.
+        if log_run.summary().open_hole().is_some_and(|hole| self.unheld.borrow().contains(&hole)) {
+            log_run.hole.iter_mut().for_each(|hole| hole.is_unheld = true);
+        }
         let id = log_run.partition;
         log_run.table = log_run.table.or_else(|| self.context.info(id, log_run.generation).table);
         let Some(table) = log_run.table else {
