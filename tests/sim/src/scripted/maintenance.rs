@@ -185,6 +185,15 @@ impl Maintenance {
         }
     }
 
+    /// Loses every machine in turn, so that no former replica keeps its WAL either.
+    pub fn lose_all_machines(&mut self) {
+        for node in 0..NODES {
+            self.wait_for_replicas();
+            self.scene.world.replace(node, 500 * NS_PER_MS, true);
+        }
+        self.wait_for_replicas();
+    }
+
     /// Transfers the leadership of a key's partition to a replica that it did not start with.
     pub fn lead_by_new_replica(&mut self, key: usize) {
         while self.scene.leader(key).is_none() || may_be_initial(self.scene.copies(key)[0].1.member) {

@@ -270,12 +270,12 @@ fn a_partition_is_not_reseeded_while_a_replica_has_its_entries() {
 #[test]
 fn repair_ignores_the_store_and_a_real_loss_is_reseeded_at_once() {
     let mut cluster = with_unarchived_writes(away(), &[]);
-    cluster.replace(KEY, 3, false);
+    cluster.lose_all_machines();
     let age_ms = |cluster: &mut Maintenance| cluster.restorable(true).tables[0].age_ms;
     assert!(age_ms(&mut cluster) > 15_000, "nothing was confirmed since the outage began");
     cluster.check_claim();
     cluster.set_store(StoreFaults::default());
-    cluster.pass(3 * SETTLE);
+    cluster.pass(2 * SETTLE);
     assert!(cluster.has_gaps(), "without a backup that asks for it");
     cluster.write(1);
     assert_eq!(cluster.restore(20), 1);
