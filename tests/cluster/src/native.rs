@@ -11,7 +11,7 @@ struct ClientFile {
     cluster: Option<String>,
     /// The key file, which `evenkeel user` needs.
     #[serde(rename = "key_file")]
-    _key_file: PathBuf,
+    _key_file: Option<PathBuf>,
     tls: TlsFiles,
 }
 

@@ -104,7 +104,7 @@ fn every_leaked_secret_is_retired_under_traffic() {
     let (address, bucket) = bucket::start("OLD");
     let mut site = Site::start(address);
     site.run("evenkeel table create orders --partition-key id; cp evenkeel-cluster/ca.pem sdk.pem");
-    let https = Traffic::start(sdk(&site, "create web"));
+    let https = Traffic::start(sdk(&site, "create web --allow all"));
     site.run(
         "for app in app1 app2; do evenkeel certs client --user web --machine $app --dir evenkeel-cluster; done
          cp -r evenkeel-cluster/app1 evenkeel-cluster/app2 .",
@@ -152,7 +152,7 @@ fn is_rejected(result: Result<(), Fault>) -> bool {
 
 fn retire_access_keys(site: &Site) {
     let [rotate, password] = runbook("An access key");
-    let leaked = sdk(site, "create shop");
+    let leaked = sdk(site, "create shop --allow all");
     site.run(rotate);
     block_until!(is_rejected(leaked()));
 

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use evenkeel_client_core::{ClientFile, tls};
+use evenkeel_congestion::ConnectionClass;
 use evenkeel_model::{Generation, PartitionId};
 use evenkeel_wire::message::{Hello, LookUps, Lookup, LookupResponse, LookupTarget, PartitionLocation};
 use evenkeel_wire::{
@@ -38,20 +39,20 @@ impl Peer {
 
     /// The same as a peer that speaks only this request version.
     pub async fn with_version(path: &Path, node: usize, version: u16) -> Option<Peer> {
-        let peer = Peer::open(path, node).await?;
+        let peer = Peer::open(path, node, ConnectionClass::Client).await?;
         let hello = Hello { cluster: None, version_min: version, version_max: version, incarnation: 1 };
         assert_eq!(peer.call(&request(&hello)).await.header.kind, Kind::Welcome as u16);
         Some(peer)
     }
 
-    /// Whether the first seed responds to a request at all, instead of closing the connection.
+    /// Whether the first seed responds to a node's request at all, instead of closing the connection.
     pub async fn gets_response(path: &Path, request: &[u8]) -> bool {
-        let Some(Peer(streams)) = Peer::open(path, 1).await else { return false };
+        let Some(Peer(streams)) = Peer::open(path, 1, ConnectionClass::Peer).await else { return false };
         let (mut sender, mut receiver) = streams.into_inner();
         sender.write_all(request).await.is_ok() && receiver.read_exact(&mut [0; HEADER_BYTES]).await.is_ok()
     }
 
-    async fn open(path: &Path, node: usize) -> Option<Peer> {
+    async fn open(path: &Path, node: usize, class: ConnectionClass) -> Option<Peer> {
         let file: ClientFile = toml::from_str(&fs::read_to_string(path).unwrap()).unwrap();
         let [ca, certificate, key] = [file.tls.ca, file.tls.certificate, file.tls.key]
             .map(|name| fs::read(path.with_file_name(name)).unwrap());
@@ -60,6 +61,7 @@ impl Peer {
         let (mut config, mut transport) = (ClientConfig::new(Arc::new(crypto)), TransportConfig::default());
         transport.keep_alive_interval(Some(Duration::from_secs(1)));
         config.transport_config(Arc::new(transport));
+        class.declare(&mut config);
         let address: SocketAddr = file.seeds[node - 1].parse().unwrap();
         let local = if address.ip().is_loopback() { Ipv4Addr::LOCALHOST } else { Ipv4Addr::UNSPECIFIED };
         let endpoint = Endpoint::client((local, 0).into()).unwrap();
