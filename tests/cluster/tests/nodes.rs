@@ -178,7 +178,13 @@ async fn a_node_joins_through_any_peer_and_is_locked_out_once_it_is_removed() {
     let items = native::connect(&path).await.items("berths");
     items.put(&json!({ "k": "a" })).await.expect("a member's certificate writes");
 
-    dev.text_of(&["certs", "sync", "--dir", &issue_to_fourth_machine(&dev)]);
+    let certs = issue_to_fourth_machine(&dev);
+    binary::printed(&["certs", "console", "--machine", "db4", "--dir", &certs]).await;
+    // Another machine gets that certificate later, so it must outlast the node.
+    fs::create_dir(format!("{certs}/web")).expect("a directory of the test");
+    fs::copy(format!("{certs}/db4/console.pem"), format!("{certs}/web/console.pem"))
+        .expect("a file of the test");
+    dev.text_of(&["certs", "sync", "--dir", &certs]);
     assert!(revoked_names(&dev).is_empty());
 
     signal("STOP", fourth.id());

@@ -236,13 +236,20 @@ impl Machines {
             }
         }
         for row in known.rows.with_prefix(MACHINE_PREFIX) {
-            let is_kept =
-                |(node, key)| self.has_left(node) && self.file_of(key).is_some() && !self.lists(key);
-            if split_machine_setting(&row.name).is_some_and(is_kept) {
+            if split_machine_setting(&row.name).is_some_and(|(node, key)| self.outlasts(node, key)) {
                 client.change_security(&row.name, None, None).await?;
             }
         }
         Ok(())
+    }
+
+    /// Whether a key that was bound to a node must now outlast it: it is kept, or has since come into use elsewhere.
+    fn outlasts(&self, node: NodeId, key: Fingerprint) -> bool {
+        if self.has_left(node) {
+            return self.file_of(key).is_some() && !self.lists(key);
+        }
+        let is_beside_node = self.issued.iter().any(|issued| issued.key == key && issued.node == Some(node));
+        is_beside_node && self.bound_to(node).iter().all(|bound| bound.key != key.to_string())
     }
 
     /// The certificates that only this node's machine has.
@@ -298,6 +305,9 @@ pub async fn remove_node(
     node: NodeId,
     keeps_router: bool,
 ) -> Result<(), CommandError> {
+    if let Some(machines) = &machines {
+        machines.bind(client).await?;
+    }
     let router = Owner::Router.names()?.join(" ");
     let bound = client.security_rows_with_prefix(&format!("{MACHINE_PREFIX}{node}/")).await?;
     for row in bound.iter().filter(|row| keeps_router && row.value == router.as_bytes()) {

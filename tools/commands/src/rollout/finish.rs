@@ -1,7 +1,7 @@
 //! `evenkeel rollout --finish`: switches all nodes to the latest WAL format, which rules out a rollback.
 
 use super::refused;
-use crate::certs::machines::Machines;
+use crate::certs::machines::{Machines, until_revoked};
 use crate::error::CommandError;
 use crate::output::announce;
 use crate::security::enforce_after_upgrade;
@@ -22,6 +22,7 @@ pub async fn run(cluster: &Path, is_sure: bool) -> Result<(), CommandError> {
         // Before enforcement, which may deny this client's certificate.
         if let Some(mut machines) = Machines::of_cluster(cluster, None)? {
             machines.sync(&client).await?;
+            until_revoked(&client).await?;
         }
         enforce_after_upgrade(&client, cluster).await
     }
