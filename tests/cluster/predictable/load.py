@@ -79,7 +79,8 @@ class Load:
     ) -> None:
         self.log, self.report = (cluster.bed.logs / f"{name}.{suffix}" for suffix in ("log", "json"))
         self.seconds = seconds
-        command = [BINARY, "bench", "run", "--plain", f"--json={self.report}", *options.split()]
+        # Some cases create their own tables, and a scan of those would change what is cached.
+        command = [BINARY, "bench", "run", "--plain", "--overwrite", f"--json={self.report}", *options.split()]
         command += [f"--duration={seconds}s", f"--warm-up={math.ceil(warm_up * 1000)}ms" if warm_up else "--warm-up=0"]
         command += [cluster.option] if native else [f"--target={cluster.url}"]
         # On the router's machine, a native client has the router's network faults.
