@@ -2,8 +2,8 @@
 
 use crate::disaster_recovery::assert_fails;
 use evenkeel_cluster_tests::archive::restore_backup;
-use evenkeel_cluster_tests::binary::printed;
-use evenkeel_cluster_tests::{Dev, Http, Wait, data_directory};
+use evenkeel_cluster_tests::binary::{self, printed};
+use evenkeel_cluster_tests::{Cluster, Dev, Http, Wait, data_directory, until};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -58,6 +58,28 @@ async fn a_table_restore_says_how_to_start_an_on_demand_archive() {
     back_up(http, "source").await;
     stderr_of(&dev, &restore, true);
     assert_eq!(counter(http, "copy").await, 1);
+}
+
+#[tokio::test]
+async fn the_first_backup_after_splits_waits_for_no_parent() {
+    let data = data_directory();
+    let split_early = |node: &mut toml::Table| {
+        node["storage"].as_table_mut().unwrap().insert("partition_bytes_max".to_owned(), (1 << 20).into());
+        node["archive"].as_table_mut().unwrap().remove("every_seconds");
+    };
+    let cluster = Cluster::start(binary::evenkeel(), data.path(), split_early).await;
+    let http = &mut cluster.http().await;
+    http.create_table("source", &[("id", "S")]).await;
+    let initial = cluster.client.partitions().await.unwrap().len();
+    let item = |id: u32| json!({ "id": { "S": id.to_string() }, "text": { "S": "x".repeat(20_000) } });
+    http.put_all("source", (0..400).map(item)).await;
+    until!(
+        partitions = cluster.client.partitions().await.unwrap_or_default(),
+        partitions.len() > 2 * initial
+    );
+    let arn = back_up(http, "source").await;
+    restore_backup(http, &arn.into(), "copy").await;
+    assert_eq!(http.count("copy").await, 400);
 }
 
 struct LostCluster {
