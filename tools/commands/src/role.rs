@@ -8,7 +8,7 @@ use crate::user::owner::PruneArguments;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use evenkeel_authentication::AccessKey;
-use evenkeel_client_core::{Client, Error};
+use evenkeel_client_core::Client;
 use evenkeel_model::catalogue::{Permissions, is_user_name};
 use evenkeel_policy::{
     ASSUME_ROLE, Holder, Home, ROLE_PREFIX, Role, StoredPolicy, TAG_SESSION, TrustPolicy, provider,
