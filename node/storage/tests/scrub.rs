@@ -158,8 +158,11 @@ fn a_wal_whose_only_segment_is_being_opened_is_intact() {
     let (runtime, disk, engine) = empty_engine(config());
     let world = World { disk, runtime, engine };
     // With the first frame these fill a segment of eight blocks, and leave nothing in it that is needed.
-    for (id, meta) in [(P1, vec![1; 16_000]), (P2, vec![])] {
+    for (id, meta) in [(P1, vec![1; 6000]), (P2, vec![])] {
         world.run(world.engine.create_partition(id, G1, &meta)).unwrap();
+        if id == P1 {
+            world.run(world.engine.append_next(id, put(1, "k", b"v")).unwrap()).unwrap();
+        }
         world.run(world.engine.drop_partition(id, G1)).unwrap();
     }
     world.disk.set_automatic(false);
