@@ -113,7 +113,7 @@ impl KnownLog {
         let last = self.engine.end(id);
         let dropped = self.engine.drop_partition(id, generation);
         self.runtime.block_on(&self.disk, dropped).unwrap();
-        let summary = RecordSummary::lifecycle(RecordKind::Dropped, id, generation, b"");
+        let summary = RecordSummary::lifecycle(RecordKind::Dropped, id, generation, b"meta");
         self.record_durable(RecordSummary { slot: last.slot, checksum: last.checksum, ..summary });
     }
 
