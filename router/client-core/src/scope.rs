@@ -154,17 +154,26 @@ impl Client {
     /// # Errors
     /// [`Error::Invalid`] for an ARN of another region or account.
     pub async fn local_name<'a>(&self, table: &'a str) -> Result<&'a str, Error> {
-        if table.starts_with("arn:") {
+        if is_arn(table) { self.name_in_arn(table).await } else { Ok(table) }
+    }
+
+    /// Boxed, so that the futures of item requests stay small.
+    pub(crate) fn name_in_arn<'a: 'f, 'f>(&'f self, arn: &'a str) -> BoxFuture<'f, Result<&'a str, Error>> {
+        Box::pin(async move {
             let scope = self.scope().await?;
             if !self.fails_over {
-                scope.check_region(table, None).map_err(Error::invalid)?;
+                scope.check_region(arn, None).map_err(Error::invalid)?;
             }
             if scope.has_account() {
-                scope.check_account(table).map_err(Error::invalid)?;
+                scope.check_account(arn).map_err(Error::invalid)?;
             }
-        }
-        Ok(name_of(table))
+            Ok(name_of(arn))
+        })
     }
+}
+
+pub(crate) fn is_arn(table: &str) -> bool {
+    table.starts_with("arn:")
 }
 
 #[cfg(test)]

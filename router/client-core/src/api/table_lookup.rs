@@ -4,6 +4,7 @@
 use crate::client::Client;
 use crate::erased::BoxFuture;
 use crate::limits::CONFIRM_TIMEOUT;
+use crate::scope::is_arn;
 use evenkeel_caller::{Error, LookupMode, lock};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::compact::Format;
@@ -34,14 +35,15 @@ impl Client {
     /// is called only on a cache miss.
     pub async fn open_table(
         &self,
-        name: &str,
+        mut name: &str,
         hint: impl FnOnce() -> KeyHint,
     ) -> Result<(Client, Arc<TableRow>), Error> {
-        let name = self.local_name(name).await?;
-        let absent = || Error::TableNotFound { table: name.to_owned() };
+        if is_arn(name) {
+            name = self.name_in_arn(name).await?;
+        }
         if name.is_empty() {
             // That name is the catalogue's, which is not accessible.
-            return Err(absent());
+            return Err(Error::TableNotFound { table: String::new() });
         }
         if let Some(table) = self.cached_table(name) {
             return Ok((self.clone(), table));

@@ -157,7 +157,7 @@ async fn nothing_is_written_to_a_bucket_without_the_marker() {
 #[tokio::test]
 async fn every_request_names_the_owner_and_every_write_its_encryption_under_the_signature() {
     let script: Script = |method, _| match method {
-        "POST" => (200, "<DeleteResult></DeleteResult>".into()),
+        "POST" => (200, "<DeleteResult><Deleted><Key>a</Key></Deleted></DeleteResult>".into()),
         _ => (200, "<ListBucketResult></ListBucketResult>".into()),
     };
     let kms = |key: Option<&str>| Encryption::Kms(key.map(str::to_owned));
