@@ -34,8 +34,8 @@ async fn causes_tell_apart_what_one_error_covers() {
 
 #[tokio::test]
 async fn a_request_that_a_node_does_not_know_is_still_an_internal_error() {
-    let (_cluster, client) = rejecting(Kind::DeleteTable, Cause::UnknownRequest).await;
-    let failure = client.detailed().delete_table("plain").await.unwrap_err();
+    let (_cluster, client) = rejecting(Kind::UpdateTable, Cause::UnknownRequest).await;
+    let failure = client.detailed().update_table("plain", Default::default()).await.unwrap_err();
     assert_eq!(failure.cause, Some(Cause::UnknownRequest));
     assert_eq!(failure.to_string(), "internal error: why");
 }

@@ -212,12 +212,28 @@ async fn backup_cannot_be_deleted_during_a_restore() {
     }
 }
 
+/// A cluster with the table `ships`, whose requests a test can intercept.
+async fn with_table() -> (Cluster, Client) {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    client
+        .create_table_if_missing(CreateTable::with_keys("ships", ("name", KeyType::S), None))
+        .await
+        .unwrap();
+    (cluster, client)
+}
+
+/// Deletes that table through a router without an archive.
+async fn delete_table(client: &Client) -> String {
+    run_counted(&throughput(), (client, None), Operation::DeleteTable, r#"{"TableName":"ships"}"#).await.1
+}
+
 #[tokio::test]
 async fn a_deletion_waits_for_its_backup_and_fails_with_it() {
     for (last, is_deleted) in [(Some(Cause::FinalBackupFailed), false), (None, true)] {
-        let (world, calls) = (Fixture::start().await, Arc::new(Mutex::new(Vec::new())));
+        let ((cluster, client), calls) = (with_table().await, Arc::new(Mutex::new(Vec::new())));
         let seen = Arc::clone(&calls);
-        world.cluster.intercept(move |request| {
+        cluster.intercept(move |request| {
             let Ok((_, call)) = DeleteTable::read(request.frame()) else { return Some(request) };
             let mut seen = seen.lock().unwrap();
             seen.push(call.unwrap());
@@ -226,9 +242,9 @@ async fn a_deletion_waits_for_its_backup_and_fails_with_it() {
             request.send(request.reply(&Refusal::new(cause, "no backup")));
             None
         });
-        let answer = world.send(Operation::DeleteTable, json!({ "TableName": "ships" })).await;
-        assert_eq!(answer.to_string().contains("#ServiceUnavailableException"), !is_deleted, "{answer}");
-        assert_eq!(world.client.describe_table("ships").await.is_err(), is_deleted);
+        let answer = delete_table(&client).await;
+        assert_eq!(answer.contains("#ServiceUnavailableException"), !is_deleted, "{answer}");
+        assert_eq!(client.describe_table("ships").await.is_err(), is_deleted);
         let calls = calls.lock().unwrap();
         assert_eq!(*calls, [calls[0]; 3]);
     }
@@ -237,9 +253,9 @@ async fn a_deletion_waits_for_its_backup_and_fails_with_it() {
 #[tokio::test]
 async fn a_leader_that_takes_no_backup_deletes_only_tables_without_recovery() {
     for days in [Some(35), None] {
-        let world = Fixture::start().await;
+        let (cluster, client) = with_table().await;
         let recovery = Recovery { table: TableId(1), days, earliest_ms: None, latest_ms: None };
-        world.cluster.intercept(move |request| {
+        cluster.intercept(move |request| {
             let answer = if request.kind() == Some(Kind::ChangeRecovery) {
                 request.reply(&recovery)
             } else if matches!(DeleteTable::read(request.frame()), Ok((_, Some(_)))) {
@@ -250,9 +266,9 @@ async fn a_leader_that_takes_no_backup_deletes_only_tables_without_recovery() {
             request.send(answer);
             None
         });
-        let answer = world.send(Operation::DeleteTable, json!({ "TableName": "ships" })).await;
-        assert_eq!(answer.to_string().contains("runs an earlier release"), days.is_some(), "{answer}");
-        assert_eq!(world.client.describe_table("ships").await.is_ok(), days.is_some());
+        let answer = delete_table(&client).await;
+        assert_eq!(answer.contains("runs an earlier release"), days.is_some(), "{answer}");
+        assert_eq!(client.describe_table("ships").await.is_ok(), days.is_some());
     }
 }
 
