@@ -121,7 +121,7 @@ impl TableController<'_> {
         if content.is_none() {
             self.check_leader_zone(&table).await?;
         }
-        match self.catalogue.table(&table.name).await?.map(TableRow::for_clients) {
+        match self.catalogue.table(&table.name).await? {
             None => {}
             Some(TableRow { status: TableStatus::Active, .. }) => {
                 return Err(ControlError::Exists(table.name));

@@ -20,6 +20,7 @@ use evenkeel_wire::message::{
     Update, UpdateTable, UpdateTableWith, Watch, Welcome, Written,
 };
 use evenkeel_wire::refusal::phrase;
+use evenkeel_wire::table_command::TableCommand;
 use evenkeel_wire::{Cause, Kind, Refusal, decode};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -73,6 +74,12 @@ impl IncomingRequest {
                 .and_then(|request| self.update_table(&request.change, (&request.settings).into())),
             Some(Kind::DeleteTable) => {
                 DeleteTable::read(frame).map_err(invalid).and_then(|(name, _)| self.delete_table(name))
+            }
+            Some(Kind::WithIndexSettings | Kind::UpdateFullTable)
+                if let Ok(Some(command)) = TableCommand::decode(frame)
+                    && command.is_import() =>
+            {
+                self.import(&command)
             }
             Some(Kind::CreateFullTable) => self.create_full_table(),
             Some(Kind::UpdateFullTable) => self.update_full_table(),

@@ -5,12 +5,13 @@ use super::items::{Answer, invalid};
 use super::nodes::IncomingRequest;
 use evenkeel_model::catalogue::features::index_table;
 use evenkeel_model::catalogue::{
-    SettingsChange, TableFeatures, TableRow, TableSettings, TableStatus, Throughput,
+    ImportStage, SettingsChange, TableFeatures, TableRow, TableSettings, TableStatus, Throughput,
 };
 use evenkeel_model::key::ArchivedKeyAttribute;
 use evenkeel_model::limits::{KEY_ATTRIBUTE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN};
 use evenkeel_model::{KeyAttribute, KeySchema, KeyType, encode_item};
 use evenkeel_wire::message::{ArchivedBilling, ArchivedCreateTable, ArchivedUpdateTable, Table};
+use evenkeel_wire::table_command::{TableAction, TableCommand};
 use evenkeel_wire::{Cause, Refusal};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -59,6 +60,28 @@ impl IncomingRequest {
                 table.deletion_protection = *protection;
             }
             table.change_tags(request.tags_removed.iter().map(|key| key.as_str()), request.tags_set());
+            data.write_table(&table);
+            Ok(table)
+        })
+    }
+
+    /// Begins or completes an import.
+    pub(super) fn import(&self, command: &TableCommand<'_>) -> Answer {
+        let (name, stage) = match command.action {
+            TableAction::Create(table, Some(features)) => {
+                self.create_table(
+                    table,
+                    command.settings,
+                    TableFeatures::decode(features).map_err(invalid)?,
+                )?;
+                (&table.name, ImportStage::Loading)
+            }
+            TableAction::Update(change, _) => (&change.name, ImportStage::Complete),
+            _ => return Err(invalid("this request cannot be part of an import")),
+        };
+        self.change_table(name, |data, mut table| {
+            table.settings.import = Some(stage);
+            table.version += 1;
             data.write_table(&table);
             Ok(table)
         })
