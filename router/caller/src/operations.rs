@@ -76,17 +76,24 @@ impl<T: Transport> Caller<'_, T> {
     }
 
     /// Writes one item. A write without a token gets one, so that it is applied at most once.
-    pub async fn write(self, mut write: WriteItem<'_>, options: Options<'_, T>) -> Result<Written, Error> {
+    pub fn write(
+        self,
+        mut write: WriteItem<'_>,
+        options: Options<'_, T>,
+    ) -> impl Future<Output = Result<Written, Error>> {
         let needs_token = write.options.attempt == Attempt::Unnamed;
-        loop {
-            let guard = needs_token.then(|| self.0.state().tokens.begin());
-            if let Some(guard) = &guard {
-                write.options.attempt = Attempt::First(guard.token());
-            }
-            match self.call_paced(&write, options).await {
-                Err(Error::OutcomeUnknown { .. })
-                    if self.0.mutant_enabled(RESENT_AS_NEW) && self.0.now() < options.deadline => {}
-                result => return result?,
+        // An `async fn` would store the arguments a second time.
+        async move {
+            loop {
+                let guard = needs_token.then(|| self.0.state().tokens.begin());
+                if let Some(guard) = &guard {
+                    write.options.attempt = Attempt::First(guard.token());
+                }
+                match self.call_paced(&write, options).await {
+                    Err(Error::OutcomeUnknown { .. })
+                        if self.0.mutant_enabled(RESENT_AS_NEW) && self.0.now() < options.deadline => {}
+                    result => return result?,
+                }
             }
         }
     }

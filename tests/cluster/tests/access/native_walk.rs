@@ -130,6 +130,11 @@ fn item_cases(route @ (partition, generation): Route, key: &[u8]) -> Vec<Case> {
         (WRITERS, request(&prepare(route, key, true))),
         (WRITERS, request(&finish)),
         (SERVERS, request(&wire::CancelWrite { partition, generation, options, key })),
+        (SERVERS, request(&wire::FindWrite { partition, generation, options, key })),
+        (
+            SERVERS,
+            request(&wire::FindTransaction { partition, generation, request: Default::default(), key }),
+        ),
         (VIEWERS, request(&wire::AskFeed { partition, generation })),
         (DESCRIBERS, request(&wire::PartitionStatistics { partition, generation })),
         (
