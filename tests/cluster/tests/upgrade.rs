@@ -263,7 +263,7 @@ async fn users_a_console_and_recovery_work_throughout_an_upgrade_and_a_rollback(
     let text = std::fs::read_to_string(&admin).expect("`dev` wrote it");
     std::fs::write(&ann, text.replace("certs/admin.", "certs/ann/client.")).expect("a file of the test");
     let check = async || {
-        until!(checked = command("status --check", &console).await, checked.is_ok());
+        drop(until!(checked = command("status --check", &console).await, checked.is_ok()));
         let orders = native::connect(&ann).await.items(archive::TABLE);
         orders.put(&json!({ "id": "by ann" })).await.expect("the user keeps her access");
     };
