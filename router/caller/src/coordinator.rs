@@ -109,6 +109,8 @@ pub struct TransactCall {
     /// Whether this is the first attempt, and other calls may have its token by accident. It is then applied although
     /// one of those was.
     pub is_shared_first: bool,
+    /// Whether the application has chosen the token, so that even a first attempt may repeat a committed call.
+    pub may_be_replay: bool,
     /// Why the caller has not admitted this attempt. The coordinator then only makes that rejection final.
     pub rejection: Option<Error>,
     /// Extends the timeout if the stored items turn out to be large, which the actions do not show.
@@ -261,7 +263,8 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
             Some(rejection) => Err(rejection),
             None => self.claim_and_run(&mut claim).await,
         };
-        let is_busy_retry = self.call.is_retry && matches!(outcome, Err(Error::Overloaded { .. }));
+        let is_unadmitted = matches!(outcome, Err(Error::Overloaded { .. } | Error::Throttled { .. }));
+        let is_busy_retry = is_unadmitted && (self.call.is_retry || self.call.may_be_replay);
         let outcome = if self.needs_marker(&outcome) {
             // Boxed, because retries are rare.
             Box::pin(self.make_final(outcome)).await

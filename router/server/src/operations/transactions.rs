@@ -187,6 +187,9 @@ async fn transact(
                 attempt.is_retry = true;
                 (throttled, attempt.rejection) = (Some(table), Some(error));
             }
+            Err((table, error)) if attempt.may_be_replay => {
+                (throttled, attempt.rejection) = (Some(table), Some(error))
+            }
             Err((table, error)) => return Err(tables.map_error(call, Some(table), error)),
         }
     }
@@ -247,6 +250,7 @@ async fn identity_of(
     let mut attempt =
         invocation.map(|id| TransactCall::attempt(id as u64, call.is_retry())).unwrap_or_default();
     // A client's own token makes even a new call a replay.
+    attempt.may_be_replay = token.is_some();
     attempt.is_shared_first = token.is_none() && call.attempt_hint() == Some(AttemptHint::First);
     let token = token.map(|token| xxh3_128(token.as_bytes())).or(invocation);
     let Some(token) = token else { return (None, attempt) };

@@ -83,17 +83,18 @@ async fn retry(operation: Operation, body: &Value, cause: Cause, is_applied: boo
         request.send(response);
         None
     });
-    send_attempt(&client, operation, body, Some(AttemptHint::Retry))
-        .await
-        .map(drop)
-        .map_err(|error| error.kind)
+    // An application repeats its token in a new call.
+    let attempt = if body["ClientRequestToken"].is_null() { AttemptHint::Retry } else { AttemptHint::First };
+    send_attempt(&client, operation, body, Some(attempt)).await.map(drop).map_err(|error| error.kind)
 }
 
 #[tokio::test]
 async fn a_busy_leader_rejects_only_the_retries_that_were_not_applied() {
     let put = json!({ "TableName": "ships", "Item": { "pk": { "S": "Meteor" } } });
     let transaction = json!({ "TransactItems": [{ "Put": put }] });
+    let replay = json!({ "TransactItems": [{ "Put": put }], "ClientRequestToken": "order-42" });
     for (operation, body, cause, rejection) in [
+        (Operation::TransactWriteItems, &replay, Cause::KeyRangeThroughput, ErrorKind::TransactionCanceled),
         (Operation::PutItem, &put, Cause::Overloaded, ErrorKind::ServiceUnavailable),
         (Operation::TransactWriteItems, &transaction, Cause::Overloaded, ErrorKind::ServiceUnavailable),
         (
