@@ -56,7 +56,10 @@ impl Deletion<'_> {
         let mut renamed = document.to_owned();
         for (json, text) in grants.into_iter().rev() {
             let start = json.as_ptr().addr() - document.as_ptr().addr();
-            let text = format!("{}{name}", text.strip_suffix(self.name()).unwrap_or_default());
+            let text = format!(
+                "{}{name}",
+                text.get(..text.len().saturating_sub(self.name().len())).unwrap_or_default()
+            );
             renamed.replace_range(start..start + json.len(), &serde_json::Value::from(text).to_string());
         }
         renamed
@@ -74,12 +77,17 @@ impl Deletion<'_> {
         }
         let conditions = object.take("Condition").into_iter().flat_map(members);
         let granting = conditions.filter(|(operator, _)| operator.contains("Not") == is_deny);
-        for (key, json) in granting.flat_map(|(_, keys)| members(keys)) {
-            grants.extend(values(json).filter(|(_, text)| match key.to_ascii_lowercase().as_str() {
-                "aws:principalarn" => is_arn(text),
-                "aws:username" => text == self.principal,
-                _ => false,
-            }));
+        for (operator, keys) in granting {
+            let fold = |text: &str| {
+                if operator.contains("IgnoreCase") { text.to_ascii_lowercase() } else { text.to_owned() }
+            };
+            for (key, json) in members(keys) {
+                grants.extend(values(json).filter(|(_, text)| match key.to_ascii_lowercase().as_str() {
+                    "aws:principalarn" => principal_path(&fold(text)).is_ok_and(|found| found == fold(&path)),
+                    "aws:username" => fold(text) == fold(self.principal),
+                    _ => false,
+                }));
+            }
         }
         grants
     }
@@ -134,6 +142,9 @@ mod tests {
             if !principal.starts_with(ROLE_PREFIX) {
                 policies
                     .push(stored("Allow", when("StringEquals", "aws:username", &json!([principal, "eve"]))));
+                let names = json!([principal.to_uppercase(), "eve"]);
+                policies.push(stored("Allow", when("StringEqualsIgnoreCase", "aws:username", &names)));
+                policies.push(stored("Deny", when("StringNotEqualsIgnoreCase", "aws:username", &names)));
                 policies.push(stored(
                     "Deny",
                     when("StringNotEquals", "aws:username", &json!(["eve", principal])),
