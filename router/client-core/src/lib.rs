@@ -92,6 +92,7 @@ pub use evenkeel_wire::message::{
 };
 pub use failover::{FailoverClient, FailoverError};
 pub use file::{ClientFile, ClientFileError, TlsFiles};
+pub use routing::router_seed::check_plain_seed;
 pub use telemetry::latency::{OperationLatencies, disable_metrics};
 pub use telemetry::slow::{RequestTimes, SLOW_REQUEST_DEFAULT, in_router_queue};
 pub use telemetry::slow_record::SlowRecord;

@@ -289,7 +289,7 @@ impl RouterConfig {
         self.archive.iter().try_for_each(ArchiveSection::check)
     }
 
-    /// Checks that the API and Vault have TLS where they need it. Loading a file does not, because commands read it
+    /// Checks that the API, the seeds and Vault have TLS where they need it. Loading a file does not, because commands read it
     /// without the server's environment.
     ///
     /// # Errors
@@ -298,6 +298,9 @@ impl RouterConfig {
         let is_allowed = self.http.tls.is_some() || self.http.allow_plain_http == Some(true);
         let checked = PLAIN_API.check(&self.http.listen.ip().to_string(), is_allowed);
         checked.map_err(|error| fault("http.listen", error.to_string()))?;
+        let checked =
+            self.cluster.seeds.iter().try_for_each(|seed| evenkeel_client_core::check_plain_seed(seed));
+        checked.map_err(|error| fault("cluster.seeds", error.to_string()))?;
         let checked = self.encryption.iter().try_for_each(EncryptionSection::check_plain_http);
         checked.map_err(|error| fault("encryption.vault_address", error.to_string()))
     }

@@ -134,6 +134,11 @@ fn check(file: &Path, overrides: &Overrides) -> Result<String, CommandError> {
         }
         Kind::Client => {
             let config = ClientConfig::from_file(file)?;
+            config
+                .seeds
+                .iter()
+                .try_for_each(|seed| evenkeel_client_core::check_plain_seed(seed))
+                .context(file.display())?;
             Ok(format!("a client of {}", cluster_label(config.cluster)))
         }
     }

@@ -8,7 +8,7 @@ use crate::limits::{CONNECT_TIMEOUT, ROUTER_ANSWER_BYTES_MAX};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_caller::SeedFailure;
-use evenkeel_trust::plain_http::PlainUse;
+use evenkeel_trust::plain_http::{PlainHttpError, PlainUse};
 use rustls::pki_types::ServerName;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -48,6 +48,7 @@ pub(crate) async fn nodes(seed: &str, tls: &ClientTls) -> Result<Vec<String>, Se
     let router = Router { address: address.trim_end_matches('/'), credentials };
     let late = |_| Err(format!("no response within {CONNECT_TIMEOUT:?}"));
     let reply = match scheme {
+        _ if let Err(error) = check_plain_seed(seed) => Err(error.to_string()),
         "http" | "https" => {
             timeout(CONNECT_TIMEOUT, Box::pin(router.fetch((scheme == "https").then_some(tls))))
                 .await
@@ -63,6 +64,17 @@ pub(crate) async fn nodes(seed: &str, tls: &ClientTls) -> Result<Vec<String>, Se
     })
 }
 
+/// Checks that a seed would not disclose its password.
+///
+/// # Errors
+/// It would be sent over plain HTTP beyond loopback, which was not chosen.
+pub fn check_plain_seed(seed: &str) -> Result<(), PlainHttpError> {
+    let Some((_, address)) = seed.strip_prefix("http://").and_then(|rest| rest.rsplit_once('@')) else {
+        return Ok(());
+    };
+    PLAIN.check(address.rsplit_once(':').map_or(address, |(host, _)| host), false)
+}
+
 /// A seed without its user name and password.
 pub(crate) fn without_credentials(seed: &str) -> &str {
     seed.rsplit_once('@').map_or(seed, |(_, address)| address)
@@ -74,9 +86,6 @@ impl Router<'_> {
             return Err(FORM.to_owned());
         }
         let (host, _) = self.address.rsplit_once(':').unwrap_or_default();
-        if tls.is_none() && self.credentials.is_some() {
-            PLAIN.check(host, false).map_err(|error| error.to_string())?;
-        }
         let unreachable = |error| format!("the router cannot be reached: {error}");
         let stream = TcpStream::connect(self.address).await.map_err(unreachable)?;
         let Some(tls) = tls else { return self.exchange(stream).await };
