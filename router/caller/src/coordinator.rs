@@ -263,8 +263,12 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
             Some(rejection) => Err(rejection),
             None => self.claim_and_run(&mut claim).await,
         };
-        let is_unadmitted = matches!(outcome, Err(Error::Overloaded { .. } | Error::Throttled { .. }));
-        let is_busy_retry = is_unadmitted && (self.call.is_retry || self.call.may_be_replay);
+        let is_busy_retry = match outcome {
+            Err(Error::Overloaded { .. }) => self.call.is_retry || self.call.may_be_replay,
+            // A throttled retry gets a marker instead.
+            Err(Error::Throttled { .. }) => self.call.may_be_replay,
+            _ => false,
+        };
         let outcome = if self.needs_marker(&outcome) {
             // Boxed, because retries are rare.
             Box::pin(self.make_final(outcome)).await
