@@ -192,5 +192,5 @@ pub static TABLE: [Row; 83] = [
     row(caller::CANCELLATION_NOT_FINAL, Scenario::Quiet, "tables differ: * its retry was cancelled")
         .focus(Focus::Retries),
     row(partition::LEASE_NOT_CONFIRMED, Scenario::HiddenPauses, "not linearizable").trap(12),
-    row(partition::MARKER_IGNORED, Scenario::LostResponses, "not linearizable").rare(),
+    row(partition::MARKER_IGNORED, Scenario::LostResponses, "not linearizable"),
 ];
