@@ -39,7 +39,7 @@ impl Client {
             // An old leader can only say that it does not know the request.
             Err(error)
                 if (error.is_node_too_old() || matches!(error, Error::Invalid { .. }))
-                    && self.catalogue_predates_tags() =>
+                    && self.catalogue_predates(TAGS_SINCE_VERSION) =>
             {
                 Err(Error::invalid(
                     "vector indexes require all nodes to be on this version; upgrade them, then run \
@@ -50,11 +50,12 @@ impl Client {
         }
     }
 
-    fn catalogue_predates_tags(&self) -> bool {
+    /// Whether a connected replica of the catalogue speaks only earlier request versions.
+    pub(crate) fn catalogue_predates(&self, version: u16) -> bool {
         let Some(route) = self.inner().holders.route() else { return false };
         let mut connections =
             route.replicas.targets().iter().filter_map(|target| self.inner().links.link(target).up());
-        connections.any(|connection| connection.handshake().version < TAGS_SINCE_VERSION)
+        connections.any(|connection| connection.handshake().version < version)
     }
 }
 

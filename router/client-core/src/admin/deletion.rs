@@ -9,6 +9,8 @@ use tokio::time::Instant;
 
 /// No attempt starts with less time than this, because a timeout would leave its outcome unknown.
 const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_millis(750);
+/// From this request version on, the control plane takes the system backup.
+const FINAL_BACKUPS_SINCE_VERSION: u16 = 10;
 
 impl Client {
     /// Deletes a table and what it holds. The row returned is that of a table being deleted. A table with point-in-time
@@ -39,7 +41,7 @@ impl Client {
         let plain = DeleteTable { name: self.local_name(name).await?.to_owned() };
         let tagged = plain.clone().in_call(call);
         match self.change(name, &tagged).await {
-            Err(error) if error.is_node_too_old() => {}
+            Err(error) if self.is_tag_unknown(&error) => {}
             result => return result,
         }
         // A leader of release 0.4.0 takes no backup, so it may only delete a table that needs none.
@@ -53,7 +55,7 @@ impl Client {
         }
         // The old node may have been a follower. The read has found the leader.
         self.change(name, &tagged).await.map_err(|error| {
-            if !error.is_node_too_old() {
+            if !self.is_tag_unknown(&error) {
                 return error;
             }
             let message = format!(
@@ -63,5 +65,11 @@ impl Client {
             );
             Error::TableInUse { cause: Cause::FinalBackupFailed, message }
         })
+    }
+
+    /// An earlier release calls the tagged request invalid, not unknown, if a router sends it on behalf of a user.
+    fn is_tag_unknown(&self, error: &Error) -> bool {
+        error.is_node_too_old()
+            || matches!(error, Error::Invalid { .. }) && self.catalogue_predates(FINAL_BACKUPS_SINCE_VERSION)
     }
 }
