@@ -67,6 +67,7 @@ mod tests {
             latest_ms: 1_000_000 - age_ms,
             age_ms,
             gaps,
+            wait_reason: None,
         };
         let tables = vec![table("idle", 1000, Some(vec![(1000, 2000)])), table("busy", 900_000, None)];
         let on_time = Restorable { tables, handover_count: 0, interval_ms: 300_000 };

@@ -108,7 +108,7 @@ async fn restore_table(
     let waiting_client = client.within(CUT_TIMEOUT);
     let cut = tokio::select! {
         cut = waiting_client.cut_table(source, at) => cut?,
-        never = explain_wait(client, source, at) => match never {},
+        never = explain_wait(client, source) => match never {},
         true = is_archive_idle(client) => {
             return Err(failure!(
                 "table {source} cannot be restored, because the archive has not started; create a backup or enable \
@@ -124,13 +124,12 @@ async fn restore_table(
     print_restored((source, target), cut.time, output)
 }
 
-/// Prints what a restore point waits for, whenever that changes. Only a request that gives up learns it.
-async fn explain_wait(client: &Client, table: &str, at: Option<Timestamp>) -> Infallible {
+/// Prints what a restore point waits for, whenever that changes.
+async fn explain_wait(client: &Client, table: &str) -> Infallible {
     let mut shown = String::new();
     loop {
         tokio::time::sleep(WAIT_SHOWN_AFTER).await;
-        if let Err(Error::Overloaded { message, .. }) =
-            client.within(2 * WAIT_SHOWN_AFTER).cut_table(table, at).await
+        if let Some(message) = client.archive_wait_reason(table).await
             && message != shown
         {
             eprint(&message);

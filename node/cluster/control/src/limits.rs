@@ -98,6 +98,8 @@ pub const ARCHIVE_SURVEY_PAUSE_PER_SHARD: Duration = Duration::from_millis(2);
 pub const ARCHIVE_SURVEY_PAUSE_MIN: Duration = Duration::from_millis(100);
 /// How long a request waits for a survey before it uses the previous one.
 pub const ARCHIVE_SURVEY_TIMEOUT: Duration = Duration::from_millis(2500);
+/// How long the reason for which a restore point waits is reported without being found again.
+pub const WAIT_REASON_TTL: Duration = Duration::from_secs(10);
 /// The holes that one survey searches for.
 pub const ARCHIVE_HOLES_MAX: usize = 1024;
 /// How often the control plane polls the progress of a restore.

@@ -4,8 +4,9 @@ use crate::admin::control::{Control, control_requests};
 use crate::admin::tables::{CreateTable, response_row, table_row};
 use crate::api::indexes::{IndexCapacity, billings, has_vectors, index_settings};
 use crate::client::Client;
+use crate::health;
 use bytes::Bytes;
-use evenkeel_caller::{Blame, Error, Target};
+use evenkeel_caller::{Blame, Cause, Error, Target};
 use evenkeel_model::catalogue::{Restored, SettingsChange, TableFeatures, TableRow};
 use evenkeel_model::{Part, PartitionId, ShardAddr, Timestamp};
 use evenkeel_wire::message::{self, AskArchive, CompareReference};
@@ -19,6 +20,8 @@ pub use evenkeel_wire::message::{
 
 /// Retry interval while a table is not fully archived.
 const ARCHIVE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Short, because the caller's own deadline has passed.
+const WAIT_REASON_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A restore point: where the archive holds a table as of one time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,22 +90,29 @@ impl Client {
     /// [`Error::Overloaded`] with what it still waits for, if the deadline passes.
     pub async fn cut_table(&self, table: &str, time: Option<Timestamp>) -> Result<TableRestorePoint, Error> {
         let request = message::CutTable { table: self.local_name(table).await?.to_owned(), time };
-        let (deadline, mut waiting) = (self.deadline(), None);
+        let deadline = self.deadline();
         let cut = loop {
             match self.inner().call(&Control(&request), deadline).await {
                 // The next attempt resumes the work.
-                Err(error @ Error::Overloaded { .. })
-                    if Instant::now() + ARCHIVE_POLL_INTERVAL < deadline =>
-                {
-                    waiting = Some(error);
+                Err(Error::Overloaded { .. }) if Instant::now() + ARCHIVE_POLL_INTERVAL < deadline => {
                     sleep(ARCHIVE_POLL_INTERVAL).await;
                 }
                 // The last attempt had too little time to say why.
-                Err(error) if error.blame() == Blame::Network => return Err(waiting.unwrap_or(error)),
+                Err(error) if error.blame() == Blame::Network => {
+                    let reason = self.archive_wait_reason(&request.table).await;
+                    return Err(reason
+                        .map_or(error, |message| Error::Overloaded { cause: Cause::InProgress, message }));
+                }
                 cut => break cut?,
             }
         };
         Ok(TableRestorePoint { table: table_row(&cut.row)?, time: cut.time, parts: cut.parts })
+    }
+
+    /// What a restore point of a table waits for, if the cluster says so in time.
+    pub async fn archive_wait_reason(&self, table: &str) -> Option<String> {
+        let restorable = health::restorable(&self.within(WAIT_REASON_TIMEOUT), false).await.ok()?;
+        restorable.tables.into_iter().find(|found| found.name == table)?.wait_reason
     }
 
     /// Restores a table from the archive. The returned row shows whether it is still being created or active.

@@ -201,6 +201,13 @@ impl Maintenance {
         }
     }
 
+    /// Requests a backup that cannot complete, and returns what the cluster says it waits for.
+    pub fn wait_reason(&mut self) -> Option<String> {
+        let reply = self.call(&CutTable { table: table_name(CLIENTS_TABLE), time: None });
+        assert!(decode::<TableRestorePoint>(&reply).is_err());
+        self.restorable(false).tables.pop()?.wait_reason
+    }
+
     pub fn has_gaps(&self) -> bool {
         !self.scene.archive.gaps().is_empty()
     }

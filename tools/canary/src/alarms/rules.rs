@@ -251,7 +251,7 @@ mod tests {
                 "5m",
             ),
             ("EvenkeelCanarySilent", "max(evenkeel_canary_unreachable) > 0", "10m"),
-            ("EvenkeelArchiveBehind", "max(evenkeel_cluster_restorable_overdue_seconds) > 600", "0m"),
+            ("EvenkeelArchiveBehind", "max(evenkeel_cluster_restorable_overdue_seconds) > 600", "5m"),
             ("EvenkeelIssuerUnreachable", "max by (instance, issuer) (evenkeel_router_issuer_up) == 0", "5m"),
             (
                 "EvenkeelSessionsRejected",

@@ -535,7 +535,8 @@ pub const ALARMS: &[Alarm] = &[
         value: max(&[gauge("evenkeel_cluster_restorable_overdue_seconds")]),
         per: None,
         when: Threshold::Above(Restorable::OVERDUE_MS_MAX as f64 / 1e3),
-        lasts_s: 0,
+        // New leaders report old times until they have read the archive.
+        lasts_s: 5 * MINUTE,
         severity: Warning,
         shown: DisplayUnit::Number,
         summary: "A table's newest restorable time is {value} seconds older than the upload interval",

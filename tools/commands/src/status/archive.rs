@@ -27,7 +27,8 @@ pub fn text(cores: &[CoreArchive], restorable: &Restorable, cluster: &ClusterSta
     let unsent_bytes = kept.iter().map(|(_, state)| state.unsent_bytes).sum();
     let mut lines = vec![format!("archiving is on, with {} of WAL left to upload", size(unsent_bytes))];
     let times = oldest_line(restorable).into_iter().chain(handovers(restorable)).chain(gap_lines(restorable));
-    lines.extend(times.map(|line| format!("  {line}")));
+    let waits = restorable.tables.iter().filter_map(|table| table.wait_reason.clone());
+    lines.extend(times.chain(waits).map(|line| format!("  {line}")));
     lines.extend(failing(&kept, now_ms));
     lines.extend(unreachable(cores, cluster));
     let gaps: u64 = kept.iter().map(|(_, state)| state.gaps).sum();

@@ -188,7 +188,15 @@ mod tests {
         assert_eq!(kinds(|report| report.restorable.handover_count = 1), "archive");
         let aged = |age_ms| {
             let (id, name) = (TableId(1), "orders".to_owned());
-            let table = RestorableTable { id, name, earliest_ms: None, latest_ms: 1, age_ms, gaps: None };
+            let table = RestorableTable {
+                id,
+                name,
+                earliest_ms: None,
+                latest_ms: 1,
+                age_ms,
+                gaps: None,
+                wait_reason: None,
+            };
             kinds(|report| report.restorable.tables.push(table))
         };
         assert_eq!([600_000, 600_001].map(aged), ["", "archive"]);

@@ -363,7 +363,7 @@ groups:
           manual: "docs/observing.md#canaries"
       - alert: EvenkeelArchiveBehind
         expr: "max by (cluster) (evenkeel_cluster_restorable_overdue_seconds) > 600"
-        for: 0m
+        for: 5m
         labels:
           severity: warning
         annotations:

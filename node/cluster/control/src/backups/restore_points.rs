@@ -123,11 +123,13 @@ impl BackupController<'_> {
                 }
             }
             if tile(cut.0.values()) {
+                self.recoveries.wait_reasons.borrow_mut().remove(&table.id);
                 return Ok(cut.0.into_values().collect());
             }
+            let text = format!("table {} is not archived up to that time yet: {waits}", table.name);
+            self.recoveries.wait_reasons.borrow_mut().insert(table.id, (self.runtime.now_ns(), text.clone()));
             let is_late = self.runtime.now_ns() - began_ns >= max_wait.as_nanos() as u64;
             if is_late || self.control.is_closing() {
-                let text = format!("table {} is not archived up to that time yet: {waits}", table.name);
                 return Err(ControlError::InProgress(text));
             }
             // A leader may be waiting for entries that another shard has.

@@ -11,7 +11,7 @@ use crate::catalogue::view::Subset;
 use crate::error::ControlError;
 use crate::limits::{
     ARCHIVE_HOLES_MAX, ARCHIVE_POLL_INTERVAL, ARCHIVE_SURVEY_PAUSE_MIN, ARCHIVE_SURVEY_PAUSE_PER_SHARD,
-    ARCHIVE_SURVEY_TIMEOUT, GROUPS_AT_ONCE,
+    ARCHIVE_SURVEY_TIMEOUT, GROUPS_AT_ONCE, WAIT_REASON_TTL,
 };
 use crate::members::CallError;
 use crate::state::recoveries::Findings;
@@ -254,6 +254,7 @@ impl BackupController<'_> {
                 latest_ms,
                 age_ms: 0,
                 gaps: None,
+                wait_reason: None,
             });
             shown.latest_ms = shown.latest_ms.min(latest_ms);
             shown.age_ms = now_ms - shown.latest_ms;
@@ -308,7 +309,13 @@ impl BackupController<'_> {
             None => self.fresh_findings().await,
         };
         let findings = findings.ok_or_else(not_surveyed)?;
-        Ok(Restorable::clone(&findings.restorable))
+        let (mut restorable, now_ns) = (Restorable::clone(&findings.restorable), self.runtime.now_ns());
+        let mut reasons = self.recoveries.wait_reasons.borrow_mut();
+        reasons.retain(|_, (found_ns, _)| now_ns - *found_ns < WAIT_REASON_TTL.as_nanos() as u64);
+        for table in &mut restorable.tables {
+            table.wait_reason = reasons.get(&table.id).map(|(_, reason)| reason.clone());
+        }
+        Ok(restorable)
     }
 
     /// Any partition whose archive is behind a membership change, as of the last survey.

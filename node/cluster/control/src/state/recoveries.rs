@@ -15,6 +15,8 @@ pub(crate) struct Recoveries {
     /// Tables being archived for the first time, each with the tenure of its task.
     pub starting: RefCell<BTreeSet<(Tenure, TableId)>>,
     pub surveys: Surveys,
+    /// Why each table's restore point is incomplete, and when that was last found.
+    pub wait_reasons: RefCell<BTreeMap<TableId, (u64, String)>>,
     /// The system backups that deletions wait for.
     pub final_backups: RefCell<BTreeMap<TableId, Rc<FinalBackup>>>,
     pub missing_archives: RefCell<Option<MissingArchives>>,

@@ -84,6 +84,8 @@ pub struct RestorableTable {
     pub age_ms: u64,
     /// The gaps in the window; `None` if they were not read.
     pub gaps: Option<Vec<(u64, u64)>>,
+    /// What a backup or restore of it waits for at the moment.
+    pub wait_reason: Option<String>,
 }
 
 impl Restorable {
