@@ -203,8 +203,9 @@ impl Maintenance {
 
     /// Requests a backup that cannot complete, and returns what the cluster says it waits for.
     pub fn wait_reason(&mut self) -> Option<String> {
-        let reply = self.call(&CutTable { table: table_name(CLIENTS_TABLE), time: None });
-        assert!(decode::<TableRestorePoint>(&reply).is_err());
+        let time_ns = self.wall_clocks_ns().0;
+        self.scene.world.order(Command::CutTable { time_ns });
+        self.scene.pass(REQUEST_TIMEOUT);
         self.restorable(false).tables.pop()?.wait_reason
     }
 

@@ -273,7 +273,7 @@ fn repair_ignores_the_store_and_a_real_loss_is_reseeded_at_once() {
     cluster.lose_all_machines();
     let age_ms = |cluster: &mut Maintenance| cluster.restorable(true).tables[0].age_ms;
     assert!(age_ms(&mut cluster) > 15_000, "nothing was confirmed since the outage began");
-    assert!(cluster.wait_reason().unwrap().contains("is waiting for its archive"));
+    assert!(cluster.wait_reason().unwrap().contains("not archived up to that time yet: "));
     cluster.check_claim();
     cluster.set_store(StoreFaults::default());
     cluster.pass(2 * SETTLE);
