@@ -72,7 +72,9 @@ pub fn check_plain_seed(seed: &str) -> Result<(), PlainHttpError> {
     let Some((_, address)) = seed.strip_prefix("http://").and_then(|rest| rest.rsplit_once('@')) else {
         return Ok(());
     };
-    PLAIN.check(address.rsplit_once(':').map_or(address, |(host, _)| host), false)
+    // A malformed seed is never contacted, and has an error of its own.
+    let place = address.trim_end_matches('/').rsplit_once(':').filter(|(_, port)| !port.contains('/'));
+    place.map_or(Ok(()), |(host, _)| PLAIN.check(host, false))
 }
 
 /// A seed without its user name and password.
