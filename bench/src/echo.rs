@@ -1,26 +1,18 @@
-//! The transport baseline: a quinn client sends frames, and a core's endpoint echoes them immediately.
-//!
-//! The client is single-threaded, like the native client, and runs a closed loop. Both sides validate frames as usual.
+//! The transport baseline: a core whose endpoint validates frames as usual, and responds immediately.
 
 use crate::error::{BenchError, InPhase};
-use crate::harness::block_on;
-use crate::machine;
-use crate::tally::{PhaseResult, Tally};
-use crate::target::echo::{Echoes, client_endpoint};
-use bytes::Bytes;
+use crate::target::echo::Echoes;
 use evenkeel_client_core::tls;
 use evenkeel_driver::{Core, CoreConfig, CoreHandle, run_core};
 use evenkeel_local::certificates::{self, IdentityFiles};
 use evenkeel_quic::{EchoHandler, Endpoint, EndpointConfig, EndpointLimits, client_tls, server_tls};
-use evenkeel_wire::{FrameDecoder, HEADER_BYTES, Kind, frame};
 use quinn::crypto::rustls::QuicClientConfig;
-use quinn::{MtuDiscoveryConfig, RecvStream, SendStream, TransportConfig, VarInt};
-use std::collections::VecDeque;
+use quinn::{MtuDiscoveryConfig, TransportConfig};
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::oneshot;
 
 const PHASE: &str = "echo";
@@ -90,21 +82,6 @@ impl Echo {
         Echoes { address: self.address, reply_bytes: self.reply_bytes, client: self.client.clone() }
     }
 
-    /// Measures echoes, this many in flight.
-    ///
-    /// # Errors
-    /// The connection failed.
-    pub fn measure(&self, in_flight: u64, lasts: Duration) -> Result<PhaseResult, BenchError> {
-        block_on(async {
-            let endpoint = client_endpoint().phase(PHASE)?;
-            let (connection, send, receive) = self.target().open_stream(&endpoint).await.phase(PHASE)?;
-            let measured = Requester::new(send, receive, self.reply_bytes).run(in_flight, lasts).await;
-            connection.close(VarInt::from_u32(0), b"");
-            endpoint.wait_idle().await;
-            Ok(measured)
-        })
-    }
-
     /// Stops the core.
     ///
     /// # Errors
@@ -155,83 +132,4 @@ async fn serve(
     let _ = stopped.await;
     endpoint.shutdown().await;
     Ok(())
-}
-
-/// Sends requests on one stream and counts the responses, which arrive in order.
-struct Requester {
-    send: SendStream,
-    receive: RecvStream,
-    reply_bytes: usize,
-    tally: Tally,
-    /// The ids of the requests in flight, and when they were sent.
-    sent: VecDeque<(u64, Instant)>,
-    next_id: u64,
-}
-
-impl Requester {
-    fn new(send: SendStream, receive: RecvStream, reply_bytes: usize) -> Requester {
-        Requester { send, receive, reply_bytes, tally: Tally::default(), sent: VecDeque::new(), next_id: 1 }
-    }
-
-    async fn run(mut self, in_flight: u64, lasts: Duration) -> PhaseResult {
-        let before = machine::now();
-        let start = Instant::now();
-        if let Err(reason) = self.exchange(in_flight, start + lasts).await {
-            for _ in 0..self.sent.len().max(1) {
-                self.tally.error(&reason);
-            }
-        }
-        self.tally.measure(start.elapsed(), before.and_then(machine::CpuSample::until_now))
-    }
-
-    async fn exchange(&mut self, in_flight: u64, until: Instant) -> Result<(), String> {
-        let mut decoder = FrameDecoder::default();
-        let mut chunks: [Bytes; CHUNKS_PER_READ] = std::array::from_fn(|_| Bytes::new());
-        let mut frames = Vec::new();
-        self.send_request(in_flight).await?;
-        while !self.sent.is_empty() {
-            let read = self.receive.read_chunks(&mut chunks).await.map_err(|error| error.to_string())?;
-            let count = read.ok_or("the stream ended")?;
-            for chunk in chunks.iter_mut().take(count) {
-                let cut = decoder.push(std::mem::take(chunk), |frame| frames.push(frame));
-                cut.map_err(|error| error.to_string())?;
-            }
-            let on_response = frames.len() as u64;
-            for frame in frames.drain(..) {
-                self.on_response(frame)?;
-            }
-            if Instant::now() < until {
-                self.send_request(on_response).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn send_request(&mut self, count: u64) -> Result<(), String> {
-        if count == 0 {
-            return Ok(());
-        }
-        let mut requests = Vec::new();
-        let now = Instant::now();
-        for _ in 0..count {
-            let mut request = [0; HEADER_BYTES + REQUEST_BYTES];
-            frame::seal(&mut request, Kind::Get as u16, self.next_id, 0);
-            requests.extend_from_slice(&request);
-            self.tally.attempt();
-            self.sent.push_back((self.next_id, now));
-            self.next_id += 1;
-        }
-        self.send.write_all(&requests).await.map_err(|error| error.to_string())
-    }
-
-    fn on_response(&mut self, bytes: Bytes) -> Result<(), String> {
-        let frame = frame::open(bytes).map_err(|error| error.to_string())?;
-        let (id, began) = self.sent.pop_front().ok_or("response without a request")?;
-        if frame.header.request_id == id && frame.body.len() == self.reply_bytes {
-            self.tally.success(began);
-        } else {
-            self.tally.wrong(format_args!("request {id}: {:?}", frame.header));
-        }
-        Ok(())
-    }
 }

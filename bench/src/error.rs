@@ -56,7 +56,7 @@ impl BenchError {
     }
 
     /// Fails if any check has.
-    pub(crate) fn check(faults: Vec<String>) -> Result<(), BenchError> {
+    pub fn check(faults: Vec<String>) -> Result<(), BenchError> {
         if faults.is_empty() { Ok(()) } else { Err(BenchError::Check { faults }) }
     }
 
@@ -67,7 +67,7 @@ impl BenchError {
 }
 
 /// Context for errors.
-pub(crate) trait InPhase<T> {
+pub trait InPhase<T> {
     /// Tags the error with the phase in which it occurred.
     fn phase(self, phase: &'static str) -> Result<T, BenchError>;
 }

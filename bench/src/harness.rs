@@ -42,7 +42,7 @@ impl DataDirectory {
 }
 
 /// Rejects invalid durations and round counts.
-pub(crate) fn check_span(seconds: f64, rounds: u32) -> Result<(), BenchError> {
+pub fn check_span(seconds: f64, rounds: u32) -> Result<(), BenchError> {
     check_seconds("--seconds", seconds)?;
     if rounds == 0 {
         return Err(BenchError::Argument { flag: "--rounds", reason: "at least one is needed".to_owned() });
@@ -51,7 +51,7 @@ pub(crate) fn check_span(seconds: f64, rounds: u32) -> Result<(), BenchError> {
 }
 
 /// Rejects an invalid duration.
-pub(crate) fn check_seconds(flag: &'static str, seconds: f64) -> Result<(), BenchError> {
+pub fn check_seconds(flag: &'static str, seconds: f64) -> Result<(), BenchError> {
     if seconds > 0.0 && seconds <= SECONDS_MAX {
         return Ok(());
     }
@@ -69,7 +69,7 @@ pub(crate) fn check_items(items: u64) -> Result<(), BenchError> {
 }
 
 /// A temporary directory that supports direct I/O: the system default, unless that is in memory.
-pub(crate) fn temporary_directory(parent: Option<&Path>) -> Result<TempDir, BenchError> {
+pub fn temporary_directory(parent: Option<&Path>) -> Result<TempDir, BenchError> {
     let parent = match parent {
         Some(parent) if parent.exists() && !parent.is_dir() => {
             let reason =
@@ -190,7 +190,7 @@ pub fn leader(partition: &PartitionDescription) -> Option<NodeId> {
 }
 
 /// Sends a signal to a process of the cluster.
-pub(crate) fn send(signal: &str, pid_file: &Path) -> Result<(), BenchError> {
+pub fn send(signal: &str, pid_file: &Path) -> Result<(), BenchError> {
     let read = fs::read_to_string(pid_file);
     let pid = read.map_err(|source| BenchError::File { path: pid_file.to_owned(), source })?;
     let sent = Command::new("kill").args([&format!("-{signal}"), pid.trim()]).status();

@@ -48,8 +48,6 @@ pub struct Preloaded {
     pub name: &'static str,
     pub config: ClientConfig,
     pub versions: Arc<Versions>,
-    /// Idle time before each operation.
-    pub pause: Duration,
 }
 
 impl Preloaded {
@@ -70,8 +68,7 @@ impl Preloaded {
         let throughput = partitions.map(|count| Throughput { read_units: 1, write_units: 1000 * count });
         let table = CreateTable { throughput, ..CreateTable::new(name, items::schema()) };
         with_client(&config, async |client| tables::create_one(client, table).await)?;
-        let table =
-            Preloaded { name, config, versions: Arc::new(Versions::of(items::ITEMS)), pause: Duration::ZERO };
+        let table = Preloaded { name, config, versions: Arc::new(Versions::of(items::ITEMS)) };
         let each = RunLength::Operations(items::ITEMS / SLOTS);
         table.measure(Access::Put, SLOTS, each)?.checked().phase("filling the table")?;
         Ok(table)
@@ -103,7 +100,6 @@ impl Preloaded {
             table: Arc::clone(&table),
             keys: Rc::clone(&keys),
             operation,
-            pause: self.pause,
             numbers: Numbers::of(slot, in_flight),
             item: items::encoded_item(),
             versions: Arc::clone(&self.versions),
@@ -142,20 +138,12 @@ pub struct NativeSlot {
     table: Arc<TableRow>,
     keys: Rc<[Vec<u8>]>,
     operation: Access,
-    /// Idle time before each operation.
-    pause: Duration,
     numbers: Numbers,
     item: Template,
     versions: Arc<Versions>,
 }
 
 impl Slot for NativeSlot {
-    async fn rest(&mut self) {
-        if !self.pause.is_zero() {
-            tokio::time::sleep(self.pause).await;
-        }
-    }
-
     async fn operate(&mut self) -> Outcome {
         let number = self.numbers.take();
         let key = &self.keys[number as usize];

@@ -1,7 +1,7 @@
 //! Progress output, final report and result files of `evenkeel bench run`.
 
 mod hdr;
-pub mod html;
+pub(crate) mod html;
 mod lines;
 mod live;
 

@@ -18,7 +18,7 @@ use crate::harness::{check_span, multi_process, with_client, with_cluster};
 use crate::load::RunLength;
 use crate::native::{Access, Preloaded};
 use crate::pace;
-use crate::report::{Goal, Row, median};
+use crate::report::{Goal, median};
 use crate::tally::PhaseResult;
 use evenkeel_client_core::ClientConfig;
 use evenkeel_load::exchange::{self, Load, System};
@@ -279,13 +279,13 @@ fn longest(successes: impl IntoIterator<Item = Duration>) -> f64 {
 
 fn print(Figures { measured, others, gaps }: &Figures) {
     println!("{:<34} {:>9} {:>9} {:>9} {:>10}", "", "in flight", "p50 us", "p99 us", "per second");
-    for (phase, rounds) in PHASES.iter().zip(measured) {
-        let Row { name, in_flight, p50_us, p99_us, per_second, .. } =
-            Row::new(phase.name, phase.in_flight, rounds);
-        if rounds.is_empty() {
-            println!("{name:<34} {in_flight:>9} {:>9}", "NOT RUN");
-        } else {
-            println!("{name:<34} {in_flight:>9} {p50_us:>9.0} {p99_us:>9.0} {per_second:>10.0}");
+    for (Phase { name, in_flight, .. }, rounds) in PHASES.iter().zip(measured) {
+        let of = |figure: fn(&PhaseResult) -> f64| median(rounds.iter().map(figure).collect());
+        match (of(|round| round.p50_us), of(|round| round.p99_us), of(|round| round.per_second)) {
+            (Some(p50_us), Some(p99_us), Some(per_second)) => {
+                println!("{name:<34} {in_flight:>9} {p50_us:>9.0} {p99_us:>9.0} {per_second:>10.0}");
+            }
+            _ => println!("{name:<34} {in_flight:>9} {:>9}", "NOT RUN"),
         }
     }
     print_peers(others);

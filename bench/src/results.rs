@@ -4,16 +4,16 @@
 //!
 //! [`Summary`] builds the results from per-second intervals.
 
-pub mod compare;
+pub(crate) mod compare;
 mod environment;
 mod file;
-pub mod merge;
+pub(crate) mod merge;
 pub(crate) mod report;
 pub mod summary;
 
 pub use evenkeel_load::results::{Figures, Percentiles, Step, TimeSlice, figures};
-pub use file::write;
-pub(crate) use file::{check, write_json};
+pub(crate) use file::check;
+pub use file::{write, write_json};
 pub use summary::{Setup, Summary};
 
 use serde::{Deserialize, Serialize};

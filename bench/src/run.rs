@@ -2,11 +2,10 @@
 //!
 //! [`plan`] defines the load, `target` drives the system, and `output` reports the results.
 
-pub mod ab;
-pub mod knee;
+pub(crate) mod ab;
+pub(crate) mod knee;
 pub mod plan;
-pub mod stalls;
-pub mod ycsb;
+pub(crate) mod ycsb;
 
 use crate::error::BenchError;
 use crate::output::{Output, OutputArguments};
@@ -110,12 +109,14 @@ impl RunArguments {
     }
 }
 
-fn has_success(results: &Results) -> bool {
+/// Whether any measured operation succeeded.
+pub fn has_success(results: &Results) -> bool {
     let mut operations = results.steps.iter().flat_map(|step| step.operations.values());
     operations.any(|figures| figures.successes > 0)
 }
 
-fn no_success(results: &Results) -> BenchError {
+/// The error of a run without a success.
+pub fn no_success(results: &Results) -> BenchError {
     let why = match results.steps.iter().flat_map(|step| &step.faults).next() {
         Some(first) => format!("no operation succeeded, first: {}", describe(first)),
         None if results.steps.iter().any(|step| step.inherited.is_backlog()) => {
@@ -138,8 +139,8 @@ fn preload_error(first: (&String, &Faults)) -> String {
 
 /// The system under test, for any benchmark.
 pub struct Subject {
-    address: Address,
-    access: AccessArguments,
+    pub address: Address,
+    pub access: AccessArguments,
     /// Set on interrupt.
     stop: Arc<AtomicBool>,
     slowest: Arc<Slowest>,

@@ -1,8 +1,8 @@
 //! Load targets: Evenkeel over its native protocol or HTTP, any DynamoDB endpoint, or a peer system.
 
 mod access;
-pub mod echo;
-pub mod http;
+pub(crate) mod echo;
+pub(crate) mod http;
 pub mod native;
 mod ownership;
 mod peer;

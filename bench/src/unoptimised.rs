@@ -1,9 +1,8 @@
 //! Marks results that an unoptimised build took part in, because they say nothing about a release.
 
-use crate::arguments::BenchCommand;
 use crate::results::report::printable;
 use evenkeel_process::build::{IS_UNOPTIMISED, UNOPTIMISED};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The line for a report, if one of these descriptions of a target or a load generator names an unoptimised build.
@@ -28,26 +27,11 @@ pub fn describe(version: &str) -> String {
 }
 
 /// Prints the warning ahead of the report of a benchmark that starts its own servers. `program` describes this binary.
-pub fn announce(command: &BenchCommand, program: &String) {
-    let (others, prints_json) = match command {
-        // `step` is a child process. The others also know their targets, and warn in their reports.
-        BenchCommand::Run(_)
-        | BenchCommand::Ycsb(_)
-        | BenchCommand::Merge(_)
-        | BenchCommand::Ab(_)
-        | BenchCommand::Knee(_)
-        | BenchCommand::Stalls(_)
-        | BenchCommand::Compare(_)
-        | BenchCommand::Step(_) => return,
-        BenchCommand::Cost(cost) => (vec![&cost.binary, &cost.against], cost.json == Some(None)),
-        BenchCommand::Replicated(replicated) => (vec![&replicated.steady.binary], false),
-        BenchCommand::Metadata(metadata) => (vec![&metadata.against], false),
-        BenchCommand::Throughput(throughput) => (vec![&throughput.against], false),
-        BenchCommand::Quick(quick) => (Vec::new(), quick.json),
-        BenchCommand::Scale(scale) => (Vec::new(), scale.output.prints_json()),
-        BenchCommand::Large(large) => (Vec::new(), large.output.prints_json()),
-        _ => (Vec::new(), false),
-    };
+pub fn announce<'a>(
+    program: &String,
+    others: impl IntoIterator<Item = &'a Option<PathBuf>>,
+    prints_json: bool,
+) {
     let others: Vec<String> = others.into_iter().flatten().filter_map(|path| describe_other(path)).collect();
     match warning(others.iter().chain([program])) {
         Some(warning) if prints_json => eprintln!("{warning}"),

@@ -97,6 +97,8 @@ pub struct LocalConfig {
     pub stretch: Option<Stretch>,
     /// Whether nodes and routers run as separate processes.
     pub processes: bool,
+    /// The `evenkeel` binary of those processes; `None` for the running one.
+    pub program: Option<PathBuf>,
     /// Whether the router verifies signatures.
     pub authentication: AuthenticationMode,
     /// Whether the router accepts settings that would protect data although they have no effect.
@@ -166,6 +168,7 @@ impl LocalConfig {
             zone: None,
             stretch: None,
             processes: false,
+            program: None,
             authentication: AuthenticationMode::Off,
             accept_without_effect: false,
             allowed_origins: None,

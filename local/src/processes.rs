@@ -36,17 +36,19 @@ pub struct Program {
     pub command: &'static str,
     pub config: PathBuf,
     pub pid_file: PathBuf,
+    binary: Option<PathBuf>,
     environment: Vec<(OsString, OsString)>,
 }
 
 impl Program {
     pub fn new(cluster: &LocalConfig, name: String, command: &'static str, config: PathBuf) -> Program {
         let pid_file = cluster.data.join(format!("{name}.pid"));
-        Program { name, command, config, pid_file, environment: cluster.environment(command) }
+        let (binary, environment) = (cluster.program.clone(), cluster.environment(command));
+        Program { name, command, config, pid_file, binary, environment }
     }
 
     fn spawn(&self) -> std::io::Result<Child> {
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(self.binary.clone().map_or_else(std::env::current_exe, Ok)?);
         // Overrides are meant for a single process, and would give all nodes the same id.
         for (variable, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_override)) {
             command.env_remove(variable);

@@ -45,7 +45,7 @@ impl Results {
 ///
 /// # Errors
 /// The file cannot be written.
-pub(crate) fn write_json(file: &Path, figures: &impl Serialize) -> Result<(), BenchError> {
+pub fn write_json(file: &Path, figures: &impl Serialize) -> Result<(), BenchError> {
     let json = serde_json::to_string(figures).phase("results")?;
     write(file, &(json + "\n"))
 }

@@ -12,8 +12,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 /// Default in-flight limits for closed and open loops.
-pub(super) const IN_FLIGHT_CLOSED: u32 = 64;
-pub(super) const IN_FLIGHT_OPEN: u32 = 4096;
+pub const IN_FLIGHT_CLOSED: u32 = 64;
+pub const IN_FLIGHT_OPEN: u32 = 4096;
 const WORKLOADS: [&str; 2] = ["ycsb-a", "ycsb-b"];
 
 /// Arguments that say what is asked, and how much of it.
@@ -121,7 +121,7 @@ fn arrivals(name: String) -> Arrivals {
     if name == "even" { Arrivals::Even } else { Arrivals::Poisson }
 }
 
-pub(super) fn span_or_none(text: &str) -> Result<Duration, String> {
+pub fn span_or_none(text: &str) -> Result<Duration, String> {
     if ["0", "0s"].contains(&text) { Ok(Duration::ZERO) } else { duration::parse(text) }
 }
 

@@ -22,6 +22,13 @@ pub fn command(arguments: &[&str]) -> Command {
     command
 }
 
+/// The same for an experiment of `cargo xtask bench`.
+pub fn experiment(arguments: &[&str]) -> Command {
+    let mut command = Command::new(built().join("evenkeel-experiments"));
+    command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+}
+
 /// Runs a subcommand to completion. Dropping the future kills it.
 pub async fn run(arguments: &[&str]) -> Output {
     let mut command = tokio::process::Command::from(command(arguments));
@@ -52,7 +59,7 @@ fn built() -> &'static Path {
     })
 }
 
-/// Builds the program and the examples with the features of `cargo test --workspace`, after which it compiles nothing.
+/// Builds the programs and the examples with the features of `cargo test --workspace`, after which it compiles nothing.
 fn build(profile_directory: &Path) {
     let target_directory = profile_directory.parent().expect("target/<profile>");
     let profile = match profile_directory.file_name().and_then(|name| name.to_str()) {
@@ -72,7 +79,16 @@ fn build(profile_directory: &Path) {
         }
     }
     let status = command
-        .args(["build", "--quiet", "--workspace", "--bin", "evenkeel", "--examples"])
+        .args([
+            "build",
+            "--quiet",
+            "--workspace",
+            "--bin",
+            "evenkeel",
+            "--bin",
+            "evenkeel-experiments",
+            "--examples",
+        ])
         .args(["--profile", profile, "--target-dir"])
         .arg(target_directory)
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))

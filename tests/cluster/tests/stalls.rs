@@ -1,4 +1,4 @@
-//! `evenkeel bench stalls` on a node that it starts itself.
+//! `cargo xtask bench stalls` on a node that it starts itself.
 
 use evenkeel_cluster_tests::{binary, data_directory};
 use serde_json::Value;
@@ -7,8 +7,8 @@ use serde_json::Value;
 fn the_open_loops_follow_the_measured_capacity_and_the_data_is_deleted() {
     let directory = data_directory();
     let (data, file) = (directory.path().join("data"), directory.path().join("stalls.json"));
-    let flags = "bench stalls --memtable-mib 16 --items 200 --duration 300ms --warm-up 0";
-    let mut command = binary::command(&Vec::from_iter(flags.split(' ')));
+    let flags = "stalls --memtable-mib 16 --items 200 --duration 300ms --warm-up 0";
+    let mut command = binary::experiment(&Vec::from_iter(flags.split(' ')));
     let output = command.arg("--data").arg(&data).arg("--json").arg(&file).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let printed = String::from_utf8(output.stdout).unwrap();
@@ -34,7 +34,7 @@ fn data_that_does_not_fit_on_the_disk_is_rejected_before_the_run() {
     let directory = data_directory();
     // Without the check, this binary ends the run before it fills the disk.
     let mut command =
-        binary::command(&["bench", "stalls", "--items", "9000000000", "--binary", "/bin/true", "--data"]);
+        binary::experiment(&["stalls", "--items", "9000000000", "--binary", "/bin/true", "--data"]);
     let output = command.arg(directory.path()).output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && error.contains("of disk space"), "{output:?}");

@@ -32,12 +32,3 @@ fn the_latency_page_matches_the_flags() {
     let run: BTreeSet<&str> = run.filter_map(|line| line.split_whitespace().next()).collect();
     assert!(run.len() > 20 && run.is_subset(&named), "docs/load.md lacks {:?}", run.difference(&named));
 }
-
-#[test]
-fn the_help_lists_the_documented_commands_before_the_experiments() {
-    let help = help("--help");
-    let (commands, experiments) = help.split_once("\nExperiments").expect("a second heading");
-    let lists = |text: &str, name: &str| text.contains(&format!("\n  {name} "));
-    assert!(BENCHES.iter().all(|name| lists(commands, name) && !lists(experiments, name)), "{help}");
-    assert!(lists(experiments, "engine") && !lists(commands, "engine") && !lists(&help, "step"), "{help}");
-}

@@ -188,6 +188,7 @@ impl DevArguments {
             zone: self.zone.clone(),
             stretch: None,
             processes: self.processes,
+            program: None,
             authentication: self.authentication.unwrap_or(AuthenticationMode::Off),
             accept_without_effect: self.accept_without_effect,
             allowed_origins: self.addresses.allowed_origins(None),

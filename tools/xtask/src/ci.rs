@@ -108,7 +108,6 @@ fn program_checks(workspace: &Workspace, program: &Path) -> Result<(), Failure> 
             .under(&[&format!("/proc/{}/exe", std::process::id())])
     };
     in_order(vec![
-        ("bench", built("cargo run -- bench quick --check")),
         ("engine", built("cargo run -- bench engine --quick --check")),
         ("demo", Box::new(|| run(readme_command(workspace, DEMO)?))),
         (

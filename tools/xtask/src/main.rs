@@ -2,6 +2,7 @@
 //!
 //! One file per subcommand. It depends on no workspace crate, so it builds even when they do not.
 
+mod bench;
 mod build_checks;
 mod ci;
 mod compile_times;
@@ -57,6 +58,9 @@ enum Command {
     Release(release::Arguments),
     /// Run a part of the long checks
     Long(long::Arguments),
+    /// Run an experiment on a release build; `cargo xtask bench --help` lists them
+    #[command(disable_help_flag = true)]
+    Bench(bench::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -83,5 +87,6 @@ fn run(line: CommandLine) -> Result<(), Failure> {
         Command::Package(arguments) => package::run(&workspace, arguments),
         Command::Release(arguments) => release::run(&workspace, arguments),
         Command::Long(arguments) => long::run(&workspace, arguments),
+        Command::Bench(arguments) => bench::run(&workspace, arguments),
     }
 }

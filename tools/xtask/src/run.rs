@@ -95,6 +95,11 @@ impl Call {
     /// Runs to the end with the output passed through.
     pub fn run(&self, directory: &Path) -> Result<(), Failure> {
         println!("$ {}", self.line());
+        self.run_silently(directory)
+    }
+
+    /// The same without printing the command.
+    pub fn run_silently(&self, directory: &Path) -> Result<(), Failure> {
         let status = self.command(directory).status();
         self.check_status(status.map_err(|error| Failure::not_run(self.line(), error))?)
     }

@@ -87,6 +87,7 @@ pub const RULES: Rules = Rules {
         level(3, "bench/load", "evenkeel-load"),
         level(0, "bench/report", "evenkeel-report"),
         level(8, "bench", "evenkeel-bench"),
+        level(9, "bench/experiments", "evenkeel-experiments"),
         level(0, "tools/machines", "evenkeel-machines"),
         level(9, "tools/canary", "evenkeel-canary"),
         level(10, "tools/gameday", "evenkeel-gameday"),
@@ -189,6 +190,12 @@ pub const RULES: Rules = Rules {
             packages: &["evenkeel-storage", "evenkeel-bench"],
             in_tests_too: true,
             because: "a game day is a client of a production cluster",
+        },
+        Unreachable {
+            from: "evenkeel",
+            packages: &["evenkeel-experiments"],
+            in_tests_too: true,
+            because: "users do not compile our experiments",
         },
         Unreachable {
             from: "evenkeel-sim",

@@ -66,7 +66,7 @@ impl Selection {
             calls.push(cargo(
                 "build",
                 profile,
-                &format!("--workspace {TEST_FEATURES} --bin evenkeel --examples"),
+                &format!("--workspace {TEST_FEATURES} --bin evenkeel --bin evenkeel-experiments --examples"),
             ));
         }
         let doctests = has_doctests.then(|| cargo("test", profile, &format!("{scope} --doc --")));

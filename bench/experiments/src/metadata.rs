@@ -1,4 +1,4 @@
-//! `evenkeel bench metadata`: measures the cost of a route lookup per request, and checks that it is independent of the
+//! `cargo xtask bench metadata`: measures the cost of a route lookup per request, and checks that it is independent of the
 //! route cache.
 //!
 //! A high hit rate hides the load that a cold cache would cause, so routers look up every route even when it is cached.
@@ -14,8 +14,9 @@ mod quic;
 mod report;
 mod world;
 
+use crate::binary::multi_process;
 use crate::error::BenchError;
-use crate::harness::{DataDirectory, multi_process, with_cluster, write_report};
+use crate::harness::{DataDirectory, with_cluster, write_report};
 use clap::Args;
 use evenkeel_local::LocalConfig;
 use report::{Measurements, Report};
@@ -30,7 +31,7 @@ const SERVERS: u16 = 2;
 const PARTITION_UNITS: u32 = 1_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Arguments of `evenkeel bench metadata`.
+/// Arguments of `cargo xtask bench metadata`.
 #[derive(Args, Clone, Debug)]
 pub struct MetadataArguments {
     #[command(flatten)]

@@ -58,6 +58,7 @@ pub struct Cluster {
     pub settings: Settings,
     running: BTreeMap<u16, Process>,
     resident_bytes_max: u64,
+    program: PathBuf,
     id: String,
     first_port: u16,
     /// Last, so that the directory is deleted after the nodes have exited.
@@ -65,14 +66,19 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster under `parent` and waits until it is healthy. Also returns an operator's client.
-    pub async fn start(parent: &Path, settings: Settings) -> Result<(Cluster, Client), BenchError> {
+    /// Starts a cluster of `program` under `parent` and waits until it is healthy. Also returns an operator's client.
+    pub async fn start(
+        program: &Path,
+        parent: &Path,
+        settings: Settings,
+    ) -> Result<(Cluster, Client), BenchError> {
         let directory = temporary_directory(Some(parent))?;
         let with_replacement = settings.nodes + 1;
         certificates::create(&directory.path().join("certs"), with_replacement.into())?;
         let first_port = servers::free_ports(with_replacement * settings.shards)?.start;
-        let (running, id) = (BTreeMap::new(), new_cluster_id());
-        let mut cluster = Cluster { settings, running, resident_bytes_max: 0, id, first_port, directory };
+        let (running, program, id) = (BTreeMap::new(), program.to_owned(), new_cluster_id());
+        let mut cluster =
+            Cluster { settings, running, resident_bytes_max: 0, program, id, first_port, directory };
         (1..=cluster.settings.nodes).try_for_each(|node| cluster.spawn(node))?;
         let config = cluster.client_config("admin")?;
         let connect = async |_: &Cluster| Client::connect(config.clone()).await.phase(PHASE);
@@ -96,8 +102,7 @@ impl Cluster {
     pub fn spawn(&mut self, node: u16) -> Result<(), BenchError> {
         let file = self.data(node).with_extension("toml");
         servers::write(&file, &self.config(node))?;
-        let program = std::env::current_exe().phase(PHASE)?;
-        let child = servers::command(&program, "node", &file)?.spawn().phase(PHASE)?;
+        let child = servers::command(&self.program, "node", &file)?.spawn().phase(PHASE)?;
         self.running.insert(node, Process(child));
         Ok(())
     }

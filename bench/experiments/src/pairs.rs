@@ -100,7 +100,7 @@ impl Sides {
         now: &[&str],
     ) -> Result<Sides, BenchError> {
         let directory = data.create()?;
-        let own = std::env::current_exe().phase(PHASE)?;
+        let own = crate::binary::evenkeel();
         let start = |program: &Path, name: &str, more: &[&str]| {
             Side::start(program, &directory.path().join(name), &[&["--processes"], more].concat())
         };

@@ -1,4 +1,4 @@
-//! `evenkeel bench regions`: replication lag, backlog drain rate and memory of a global table in two local regions.
+//! `cargo xtask bench regions`: replication lag, backlog drain rate and memory of a global table in two local regions.
 
 mod workload;
 
@@ -22,7 +22,7 @@ const DRAIN_RATIO_MIN: f64 = 2.0;
 /// Below this share of the planned rate, the other figures would flatter.
 const RATE_SHARE_MIN: f64 = 0.95;
 
-/// Arguments of `evenkeel bench regions`.
+/// Arguments of `cargo xtask bench regions`.
 #[derive(Args, Clone, Debug)]
 pub struct RegionsArguments {
     #[command(flatten)]
@@ -77,7 +77,7 @@ pub fn run(arguments: &RegionsArguments) -> Result<(), BenchError> {
             reason: format!("must be from 0 to 20, not {loss}"),
         });
     }
-    let (program, mut measurements) = (std::env::current_exe().phase(PHASE)?, Vec::new());
+    let (program, mut measurements) = (crate::binary::evenkeel(), Vec::new());
     for &loss in &arguments.loss {
         let directory = arguments.data.create()?;
         let data = directory.path().join("regions");
@@ -133,7 +133,7 @@ async fn measure(arguments: &RegionsArguments, data: &Path) -> Result<Measuremen
 }
 
 async fn change_link(action: &str, data: &Path) -> Result<(), BenchError> {
-    let mut command = Command::new(std::env::current_exe().phase(PHASE)?);
+    let mut command = Command::new(crate::binary::evenkeel());
     let output =
         command.args(["dev", "link", action, TARGET, "--data"]).arg(data).output().await.phase(PHASE)?;
     output.status.success().then_some(()).ok_or_else(|| String::from_utf8_lossy(&output.stderr)).phase(PHASE)

@@ -51,6 +51,8 @@ impl Output {
     }
 }
 
+pub type Counts = Result<Vec<Count>, BenchError>;
+
 /// A measured value and its bounds, if it has any.
 #[derive(Serialize)]
 pub struct Count {

@@ -1,4 +1,4 @@
-//! `evenkeel bench control`: the control plane's cost in a large simulated cluster.
+//! `cargo xtask bench control`: the control plane's cost in a large simulated cluster.
 
 use crate::error::{BenchError, InPhase};
 use crate::idle::anonymous_mib;
@@ -7,7 +7,7 @@ use evenkeel_control::simulation::{Cost, Shape, Simulation};
 use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
 
-/// Arguments of `evenkeel bench control`.
+/// Arguments of `cargo xtask bench control`.
 #[derive(Args, Clone, Debug)]
 pub struct ControlArguments {
     /// Simulated nodes; at least two per zone.

@@ -1,4 +1,4 @@
-//! `evenkeel bench throughput`: checks that tables get their provisioned throughput despite key skew and noisy
+//! `cargo xtask bench throughput`: checks that tables get their provisioned throughput despite key skew and noisy
 //! neighbours.
 //!
 //! Runs three nodes and two routers as processes. Each scenario uses its own tables through the DynamoDB API and must
@@ -15,8 +15,9 @@ mod splits;
 mod tenants;
 mod watch;
 
+use crate::binary::multi_process;
 use crate::error::{BenchError, InPhase};
-use crate::harness::{DataDirectory, multi_process, with_client, with_cluster, write_plot};
+use crate::harness::{DataDirectory, with_client, with_cluster, write_plot};
 use crate::native::{self, Access};
 use crate::plot::{Marker, Scale, Series, Timeline};
 use crate::{items, tables};
@@ -40,7 +41,7 @@ const FLOODED_UNITS: RangeInclusive<i64> = 10..=PARTITION_UNITS as i64;
 /// All scenarios, by their letters.
 const SCENARIOS: &str = "abcde";
 
-/// Arguments of `evenkeel bench throughput`.
+/// Arguments of `cargo xtask bench throughput`.
 #[derive(Args, Clone, Debug)]
 pub struct ThroughputArguments {
     #[command(flatten)]
@@ -59,14 +60,13 @@ pub struct ThroughputArguments {
     #[arg(long, value_name = "UNITS", default_value_t = 300, value_parser = clap::value_parser!(u32).range(FLOODED_UNITS))]
     flooded_units: u32,
     /// Instead of the scenarios, measure CPU overhead per request relative to the --against binary.
-    #[arg(long = "overhead", alias = "price")]
-    #[arg(requires = "against", conflicts_with_all = ["plot", "only", "quick", "flooded_units"])]
-    price: bool,
-    /// With --overhead, measure only the cost of a global index per PutItem; --against may be this binary.
-    #[arg(long, requires = "price")]
+    #[arg(long, requires = "against", conflicts_with_all = ["plot", "only", "quick", "flooded_units"])]
+    overhead: bool,
+    /// With --overhead, measure only the cost of a global index per PutItem; --against may be the same build.
+    #[arg(long, requires = "overhead")]
     index: bool,
     /// Baseline `evenkeel` binary without throughput accounting.
-    #[arg(long, value_name = "PROGRAM", requires = "price")]
+    #[arg(long, value_name = "PROGRAM", requires = "overhead")]
     pub(crate) against: Option<PathBuf>,
 }
 
@@ -101,7 +101,7 @@ struct Panel {
 /// # Errors
 /// See [`BenchError`]; [`BenchError::Check`] if a bound is not kept.
 pub fn run(arguments: &ThroughputArguments) -> Result<(), BenchError> {
-    if let Some(against) = arguments.against.as_deref().filter(|_| arguments.price) {
+    if let Some(against) = arguments.against.as_deref().filter(|_| arguments.overhead) {
         return overhead::run(against, &arguments.data, arguments.index);
     }
     let directory = arguments.data.create()?;

@@ -1,16 +1,17 @@
-//! `evenkeel bench idle`: the cost of idle replication groups.
+//! `cargo xtask bench idle`: the cost of idle replication groups.
 //!
 //! Measures three single-core node processes before and after creating many groups; the difference is the groups' cost.
 //! An idle group should need only memory, with no timers or messages of its own.
 //!
 //! Traffic is counted for the entire loopback device, so nothing else should use it during the run.
 
-use crate::arguments::IdleArguments;
+use crate::binary::multi_process;
 use crate::error::{BenchError, InPhase};
-use crate::harness::{block_on, check_span, multi_process, with_cluster};
+use crate::harness::{DataDirectory, block_on, check_span, with_cluster};
 use crate::program::processor_time;
 use crate::report::Goal;
 use crate::{native, tables};
+use clap::Args;
 use evenkeel_client_core::Client;
 use evenkeel_local::{LocalCluster, LocalConfig};
 use std::fs;
@@ -28,6 +29,19 @@ const SETTLE_TIME: Duration = Duration::from_secs(10);
 const GOAL_GROUPS: f64 = 10_000.0;
 const CORE_PERCENT_MAX: f64 = 1.0;
 const MEMORY_MIB_MAX: f64 = 10.0;
+
+/// Arguments of `cargo xtask bench idle`.
+#[derive(Args, Clone, Debug)]
+pub struct IdleArguments {
+    #[command(flatten)]
+    data: DataDirectory,
+    /// Number of replication groups, each with a replica on three single-core nodes.
+    #[arg(long, value_name = "GROUPS", default_value_t = 10_000)]
+    groups: u32,
+    /// Measurement duration, both without and with the groups.
+    #[arg(long, value_name = "SECONDS", default_value_t = 30.0)]
+    seconds: f64,
+}
 
 /// Resource usage, as counters or per-second rates.
 #[derive(Clone, Copy, Debug, PartialEq)]

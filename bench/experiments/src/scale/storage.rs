@@ -19,7 +19,7 @@ const SCRUB_SECONDS: f64 = 8.0;
 pub async fn measure(run: Run<'_>) -> Counts {
     let shape = Shape { partitions: 1, items: run.size(30_000, 6000), item_bytes: 1024 };
     let settings = Settings { wal_bytes: 512 * MIB, ..Settings::default() };
-    let (mut cluster, client) = Cluster::start(run.directory, settings).await?;
+    let (mut cluster, client) = run.start(settings).await?;
     // Its only write must not make a start replay everything since.
     Table::load(&client, "quiet", Shape { items: 1, ..shape }).await?;
     let table = Table::load(&client, TABLE, shape).await?;

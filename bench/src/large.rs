@@ -1,22 +1,26 @@
 //! `evenkeel bench large`: a rolling restart and a node replacement under steady writes, with far more data than memory.
 
-use super::cluster::{Cluster, MIB, Settings};
-use super::report::{Outcome, Output};
-use super::table::{IN_FLIGHT, Shape, Table};
-use super::{Counts, count, until_interrupted};
+pub mod cluster;
+mod failures;
+pub mod report;
+pub mod table;
+
 use crate::error::{BenchError, InPhase};
-use crate::harness::{DataDirectory, temporary_directory};
+use crate::harness::{DataDirectory, temporary_directory, until_interrupted};
 use crate::items::TABLE;
 use crate::random::Random;
 use clap::{Args, value_parser};
+use cluster::{Cluster, MIB, Settings};
 use evenkeel_client_core::Client;
 use evenkeel_model::text::size::size;
 use futures_util::future::try_join_all;
+use report::{Counts, Outcome, Output, count};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::{Duration, Instant};
+use table::{IN_FLIGHT, Shape, Table};
 use tokio::time::{MissedTickBehavior, interval_at, sleep};
 
 const GB: f64 = 1e9;
@@ -85,13 +89,14 @@ struct Writes {
 }
 
 /// Runs it and prints the report. Progress goes to stderr.
-pub fn run(arguments: &LargeArguments) -> Result<(), BenchError> {
+pub(crate) fn run(arguments: &LargeArguments) -> Result<(), BenchError> {
     let plan = Plan::new(arguments)?;
     arguments.output.check()?;
     let directory = temporary_directory(arguments.data.parent.as_deref())?;
     plan.check_space(directory.path())?;
+    let program = std::env::current_exe().phase("cluster")?;
     let counts = until_interrupted(async {
-        let (mut cluster, client) = Cluster::start(directory.path(), plan.settings()).await?;
+        let (mut cluster, client) = Cluster::start(&program, directory.path(), plan.settings()).await?;
         let counts = plan.measure(&mut cluster, &client).await;
         // A crash explains more than the requests that it made fail.
         cluster.check_running().and(counts)

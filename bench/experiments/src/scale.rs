@@ -1,27 +1,24 @@
-//! `evenkeel bench scale`: counts that must stay bounded as clusters and data grow, each at two sizes.
+//! `cargo xtask bench scale`: counts that must stay bounded as clusters and data grow, each at two sizes.
 //!
 //! Every experiment starts its own node processes and reads their metrics. docs/benchmark-methods.md#scale has the methods.
 
-mod cluster;
-mod failures;
-pub mod large;
 mod network;
 mod replication;
-mod report;
 mod storage;
-mod table;
 
 use crate::error::{BenchError, InPhase};
 use crate::harness::{DataDirectory, temporary_directory, until_interrupted};
 use clap::{Args, ValueEnum};
+use evenkeel_bench::large::{cluster, report, table};
+use evenkeel_client_core::Client;
 use futures_util::future::LocalBoxFuture;
-use report::{Count, Outcome, Output, count};
+use report::{Counts, Outcome, Output, count};
 use std::path::Path;
 
 const FACTORS: [u32; 2] = [1, 10];
 const MB: f64 = 1e6;
 
-/// Arguments of `evenkeel bench scale`.
+/// Arguments of `cargo xtask bench scale`.
 #[derive(Args, Clone, Debug)]
 pub struct ScaleArguments {
     #[command(flatten)]
@@ -67,13 +64,16 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
+    async fn start(self, settings: cluster::Settings) -> Result<(cluster::Cluster, Client), BenchError> {
+        cluster::Cluster::start(&crate::binary::evenkeel(), self.directory, settings).await
+    }
+
     /// Scales a quantity, given its small size in a full run and in a quick one.
     fn size(self, full: u32, quick: u32) -> u32 {
         self.factor * if self.quick { quick } else { full }
     }
 }
 
-type Counts = Result<Vec<Count>, BenchError>;
 type Experiment = for<'a> fn(Run<'a>) -> LocalBoxFuture<'a, Counts>;
 
 const EXPERIMENTS: [(Row, &str, Experiment); 11] = [

@@ -26,7 +26,7 @@ pub async fn within_wal(run: Run<'_>, partitions: u32) -> Counts {
     let missed = run.size(3000, 500);
     let shape = Shape { partitions, items: 5 * missed, item_bytes: 1024 };
     let settings = Settings { wal_bytes: 512 * MIB, ..Settings::default() };
-    let (mut cluster, client) = Cluster::start(run.directory, settings).await?;
+    let (mut cluster, client) = run.start(settings).await?;
     let table = Table::load(&client, TABLE, shape).await?;
     cluster.wait_until_healthy(&client).await?;
     cluster.stop(3).await?;
@@ -49,7 +49,7 @@ pub async fn within_wal(run: Run<'_>, partitions: u32) -> Counts {
 /// A node misses more writes than the WAL holds: first to a few items, then to all.
 pub async fn beyond_wal(run: Run<'_>) -> Counts {
     let shape = Shape { partitions: 12, items: run.size(8000, 2000), item_bytes: LARGE_ITEM_BYTES };
-    let (mut cluster, client) = Cluster::start(run.directory, Settings::default()).await?;
+    let (mut cluster, client) = run.start(Settings::default()).await?;
     let table = Table::load(&client, TABLE, shape).await?;
     cluster.wait_until_healthy(&client).await?;
     let miss = async |cluster: &mut Cluster, numbers: &[u32]| {
@@ -81,7 +81,7 @@ pub async fn beyond_wal(run: Run<'_>) -> Counts {
 /// Replaces a node that holds one partition.
 pub async fn window(run: Run<'_>) -> Counts {
     let shape = Shape { partitions: 1, items: run.size(8000, 1500), item_bytes: LARGE_ITEM_BYTES };
-    let (mut cluster, client) = Cluster::start(run.directory, Settings::default()).await?;
+    let (mut cluster, client) = run.start(Settings::default()).await?;
     Table::load(&client, TABLE, shape).await?;
     let receiver = cluster.replace_last().await?;
     cluster.wait_until_healthy(&client).await?;
@@ -103,7 +103,7 @@ pub async fn parallelism(run: Run<'_>) -> Counts {
     let shape = Shape { partitions: 2 * shards, items: run.size(3000, 2500), item_bytes: LARGE_ITEM_BYTES };
     let mut settings = network::sparse(3, shards as u16);
     settings.storage.insert("snapshot_bytes_per_second", (RATE_LIMIT as i64).into());
-    let (mut cluster, client) = Cluster::start(run.directory, settings).await?;
+    let (mut cluster, client) = run.start(settings).await?;
     Table::load(&client, TABLE, shape).await?;
     let receiver = cluster.replace_last().await?;
     let (began, mut concurrent) = (Instant::now(), 0.0_f64);

@@ -1,4 +1,4 @@
-//! `evenkeel bench heal`: recovery from permanent node loss, and its impact on clients.
+//! `cargo xtask bench heal`: recovery from permanent node loss, and its impact on clients.
 //!
 //! Runs six nodes in three zones and a router as processes, under a fixed-rate mixed load. One node is killed; once its
 //! replicas are rebuilt, a node in another zone is killed. Both also host the catalogue.
@@ -8,10 +8,11 @@ mod report;
 mod traffic;
 mod watch;
 
-use crate::arguments::HealArguments;
+use crate::binary::multi_process;
 use crate::error::{BenchError, InPhase};
-use crate::harness::{block_on, multi_process, send, with_cluster, write_report};
+use crate::harness::{DataDirectory, block_on, send, with_cluster, write_report};
 use crate::native;
+use clap::Args;
 use evenkeel_client_core::NodeId;
 use evenkeel_load::Session;
 use evenkeel_local::{LocalCluster, LocalConfig};
@@ -19,6 +20,7 @@ use recovery::{NodeLoss, Recovery};
 use report::Report;
 use serde::Serialize;
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout_at;
@@ -45,6 +47,34 @@ const DURATION_MAX: Duration = Duration::from_secs(29 * 60);
 
 const QUICK_PARTITIONS: u32 = 30;
 const QUICK_GIGABYTES: f64 = 0.05;
+
+/// Arguments of `cargo xtask bench heal`.
+#[derive(Args, Clone, Debug)]
+pub struct HealArguments {
+    #[command(flatten)]
+    data: DataDirectory,
+    /// Minimum number of partitions.
+    #[arg(long, value_name = "PARTITIONS", default_value_t = 1_000)]
+    partitions: u32,
+    /// Total item size; needs ten times as much free disk space.
+    #[arg(long, value_name = "GB", default_value_t = 4.0)]
+    gigabytes: f64,
+    /// Operations per second [default: a third of the measured maximum].
+    #[arg(long, value_name = "RATE")]
+    rate: Option<f64>,
+    /// Stop after recovery from the first node loss.
+    #[arg(long)]
+    one_loss: bool,
+    /// Also write the results as JSON.
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    /// Also plot replication and client latency over time as SVG.
+    #[arg(long, value_name = "FILE")]
+    plot: Option<PathBuf>,
+    /// A small run of about a minute.
+    #[arg(long, conflicts_with_all = ["partitions", "gigabytes"])]
+    quick: bool,
+}
 
 struct Plan {
     partitions: u32,

@@ -1,18 +1,18 @@
-//! `evenkeel bench stalls`: write stalls, measured in the two phases of Luo and Carey (PVLDB 13(4)).
+//! `cargo xtask bench stalls`: write stalls, measured in the two phases of Luo and Carey (PVLDB 13(4)).
 //!
 //! A closed loop finds the capacity of one node, and open loops below it show whether writes stall. The machine's own
 //! stalls delay gets and puts alike, so the tail that only puts have is the node's.
 
-use super::plan::{IN_FLIGHT_CLOSED, IN_FLIGHT_OPEN, span_or_none};
-use super::{Subject, has_success, no_success};
 use crate::error::{BenchError, InPhase};
 use crate::harness::{DataDirectory, block_on, with_client};
-use crate::output::{Output, OutputArguments};
 use crate::report::Goal;
-use crate::results::{Percentiles, Results, Setup, Step, write_json};
 use crate::servers::{NodeSettings, Nodes};
 use crate::target::{AccessArguments, Address, Protocol, about, items, stop_on_signal};
 use clap::{Args, value_parser};
+use evenkeel_bench::output::{Output, OutputArguments};
+use evenkeel_bench::results::{Percentiles, Results, Setup, Step, write_json};
+use evenkeel_bench::run::plan::{IN_FLIGHT_CLOSED, IN_FLIGHT_OPEN, span_or_none};
+use evenkeel_bench::run::{Subject, has_success, no_success};
 use evenkeel_client_core::{CreateTable, Throughput};
 use evenkeel_load::{Arrivals, Dataset, Kind, Pace, Plan, Stage, Workload};
 use evenkeel_model::KeyType;
@@ -40,7 +40,7 @@ const WRITTEN_TO_MEMTABLE_MIN: u64 = 2;
 const WAL_BYTES_MIN: u64 = 512 << 20;
 const WAL_BYTES_MAX: u64 = 4 << 30;
 
-/// Arguments of `evenkeel bench stalls`.
+/// Arguments of `cargo xtask bench stalls`.
 #[derive(Args, Clone, Debug)]
 pub struct StallsArguments {
     #[command(flatten)]
@@ -57,7 +57,7 @@ pub struct StallsArguments {
     /// Warm-up before each step; 0 disables it.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = span_or_none)]
     warm_up: Duration,
-    /// Binary that runs the node [default: this one].
+    /// Binary that runs the node [default: that of the other experiments].
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     #[command(flatten)]
@@ -176,7 +176,7 @@ impl StallsArguments {
 
     /// Starts the node on one CPU and moves this thread to another. Also returns a description of that.
     fn start_node(&self) -> Result<(Nodes, String), BenchError> {
-        let binary = self.binary.clone().map_or_else(std::env::current_exe, Ok).phase(PHASE)?;
+        let binary = self.binary.clone().unwrap_or_else(crate::binary::evenkeel);
         let binary =
             binary.canonicalize().map_err(|source| BenchError::File { path: binary.clone(), source })?;
         let directory = self.data.create()?;

@@ -6,8 +6,9 @@
 use super::counts::{self, Count};
 use super::gets::Gets;
 use super::{PHASE, until};
+use crate::binary::multi_process;
 use crate::error::{BenchError, InPhase};
-use crate::harness::{Background, block_on, multi_process, send, with_client, with_cluster};
+use crate::harness::{Background, block_on, send, with_client, with_cluster};
 use crate::recording::{Faults, Figures, Recording};
 use crate::{native, tables};
 use evenkeel_load::Kind;

@@ -23,8 +23,7 @@ const SMALL_TABLE: Shape = Shape { partitions: 3, items: GETS_PER_CLIENT, item_b
 pub async fn clients(run: Run<'_>) -> Counts {
     let (wanted, memory_mib) = (run.size(200, 20), run.size(400, 400));
     let node = vec![format!("memory_bytes = {}", u64::from(memory_mib) * MIB)];
-    let (mut cluster, operator) =
-        Cluster::start(run.directory, Settings { node, ..Settings::default() }).await?;
+    let (mut cluster, operator) = run.start(Settings { node, ..Settings::default() }).await?;
     Table::load(&operator, items::TABLE, SMALL_TABLE).await?;
     let _clients = connect(&cluster, wanted).await?;
     cluster.stop(3).await?;
@@ -45,7 +44,7 @@ pub async fn clients(run: Run<'_>) -> Counts {
 
 /// Counts the connections that are not replication links, as the same nodes get more cores.
 pub async fn control_connections(run: Run<'_>) -> Counts {
-    let (cluster, client) = Cluster::start(run.directory, sparse(3, run.factor as u16)).await?;
+    let (cluster, client) = run.start(sparse(3, run.factor as u16)).await?;
     tables::create(&client, items::TABLE, 0..1).await?;
     client.close().await;
     let Settings { nodes, shards, .. } = cluster.settings;
@@ -69,7 +68,7 @@ pub async fn control_connections(run: Run<'_>) -> Counts {
 /// Counts links and datagrams with many on-demand tables.
 pub async fn batching(run: Run<'_>) -> Counts {
     let (nodes, shards) = if run.factor == 1 { (3, 1) } else { (9, 4) };
-    let (mut cluster, client) = Cluster::start(run.directory, sparse(nodes, shards)).await?;
+    let (mut cluster, client) = run.start(sparse(nodes, shards)).await?;
     let table_count = run.size(10, 1);
     let mut tables = Vec::new();
     for number in 0..table_count {
@@ -104,7 +103,7 @@ pub async fn batching(run: Run<'_>) -> Counts {
 /// Counts the route lookups that each node serves while one client reads one key.
 pub async fn lookups(run: Run<'_>) -> Counts {
     let nodes = run.size(3, 3) as u16;
-    let (mut cluster, operator) = Cluster::start(run.directory, sparse(nodes, 1)).await?;
+    let (mut cluster, operator) = run.start(sparse(nodes, 1)).await?;
     Table::load(&operator, items::TABLE, SMALL_TABLE).await?;
     let connect = async |cluster: &Cluster| {
         let client = Client::connect(cluster.client_config("client")?).await.phase(PHASE)?;
