@@ -13,6 +13,7 @@ mod fan_out;
 mod first_request;
 #[cfg(unix)]
 mod fork;
+mod guide;
 mod in_memory;
 mod item_formats;
 mod items;
