@@ -62,7 +62,7 @@ pub async fn write_through_failover(
 pub(crate) async fn until_healthy(client: &Client) -> Result<PartitionDescription, BenchError> {
     let began = Instant::now();
     loop {
-        let partitions = client.partitions().await.unwrap_or_default();
+        let partitions = client.admin().partitions().await.unwrap_or_default();
         let is_whole = |partition: &PartitionDescription| {
             let is_in_sync = |report| partition.lag(report) <= LAG_MAX;
             leader(partition).is_some()

@@ -20,7 +20,7 @@ pub fn name(prefix: &str, number: u32) -> String {
 /// Creates the first table and returns the partition count per table.
 pub async fn create_first(client: &Client, prefix: &'static str) -> Result<u32, BenchError> {
     create(client, prefix, 0..1).await?;
-    let partitions = client.partitions().await.phase(PHASE)?;
+    let partitions = client.admin().partitions().await.phase(PHASE)?;
     let of_table = partitions.iter().filter(|partition| partition.table == name(prefix, 0)).count();
     Ok(u32::try_from(of_table).expect("a table has few partitions").max(1))
 }

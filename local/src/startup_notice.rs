@@ -89,7 +89,7 @@ pub fn await_catalogue(
 /// Waits until the catalogue lists no node at a previous port, where clients could not reach it.
 async fn await_ports(client: &Client, entries: &[NodeEntry]) {
     let is_stale = |id, port| entries.iter().any(|entry| entry.id == id && entry.port != port);
-    while let Ok(state) = client.cluster_state().await {
+    while let Ok(state) = client.admin().cluster_state().await {
         let mut members = state.nodes.iter().filter(|node| node.life != NodeStatus::Gone);
         if !members.any(|node| is_stale(node.address.id.0, node.address.port_base)) {
             return;

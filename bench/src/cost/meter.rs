@@ -83,7 +83,7 @@ impl<'a> Meter<'a> {
         let Cluster { table, plain_router: (_, address), secure_router: (_, endpoint), .. } = self.cluster;
         if self.cluster.storage.is_cold {
             // A comparison flushes every replica's memtable.
-            for listed in self.client.partitions().await.phase(PHASE)? {
+            for listed in self.client.admin().partitions().await.phase(PHASE)? {
                 self.client.compare_replicas(listed.partition, |_| ()).await.phase(PHASE)?;
             }
         }

@@ -95,7 +95,9 @@ impl Cluster {
         let seeds: Vec<_> = (1..=ZONES).map(|node| format!("{HOST}:{}", self.port(node))).collect();
         let file = self.directory.path().join(format!("{role}.toml"));
         servers::write(&file, &format!("seeds = {seeds:?}\n{}", servers::tls(role)))?;
-        Ok(ClientConfig { timeout: REQUEST_TIMEOUT, ..native::config(&file)? })
+        let mut config = native::config(&file)?;
+        config.timeout = REQUEST_TIMEOUT;
+        Ok(config)
     }
 
     /// Starts a node. The one after the initial nodes replaces the last of them.
@@ -197,9 +199,9 @@ impl Cluster {
             }
         }
         // The census may predate a restart, so the replicas must confirm it.
-        let before = client.partitions().await.phase("health")?;
+        let before = client.admin().partitions().await.phase("health")?;
         sleep(POLL_INTERVAL).await;
-        let after = client.partitions().await.phase("health")?;
+        let after = client.admin().partitions().await.phase("health")?;
         match before.iter().zip(&after).find(|(before, after)| !has_caught_up(before, after)) {
             Some((_, after)) => Err(format!("partition {} is not in sync", after.partition)).phase("health"),
             None => Ok(()),

@@ -50,7 +50,7 @@ impl Table {
         let throughput = Some(Throughput { read_units: 1, write_units });
         tables::create_one(client, CreateTable { throughput, ..CreateTable::new(name, items::schema()) })
             .await?;
-        let partitions = client.table_partitions(name).await.phase("load")?.len();
+        let partitions = client.admin().table_partitions(name).await.phase("load")?.len();
         if partitions != shape.partitions as usize {
             return Err(format!("the table has {partitions} partitions, not {}", shape.partitions))
                 .phase("load");
@@ -115,7 +115,7 @@ impl Table {
     pub async fn differing_replicas(&self) -> Result<f64, BenchError> {
         const PHASE: &str = "comparing replicas";
         let mut differing = 0;
-        for partition in self.client.table_partitions(&self.row.name).await.phase(PHASE)? {
+        for partition in self.client.admin().table_partitions(&self.row.name).await.phase(PHASE)? {
             let comparison = self.client.compare_replicas(partition.partition, |_| {}).await.phase(PHASE)?;
             comparison.failure.map_or(Ok(()), Err).phase(PHASE)?;
             differing += comparison.differences.len();

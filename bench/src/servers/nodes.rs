@@ -120,8 +120,9 @@ impl Nodes {
         item_bytes: u32,
         in_flight: u32,
     ) -> Result<(Driver<NativeSession>, Vec<u64>), BenchError> {
-        let config = native::config(&self.path("client.toml"))?;
-        let target = Native::from(ClientConfig { timeout: TIMEOUT, ..config });
+        let mut config = native::config(&self.path("client.toml"))?;
+        config.timeout = TIMEOUT;
+        let target = Native::from(config);
         target.prepare(dataset).await.phase(PHASE)?;
         let share = ThreadIndex { thread: 0, threads: 1, in_flight_max: in_flight };
         let session = Rc::new(target.connect(dataset, share).await.phase(PHASE)?);

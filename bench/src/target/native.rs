@@ -98,7 +98,7 @@ impl Native {
     /// If the cluster does not answer.
     pub async fn about(&self) -> Result<Vec<String>, Fault> {
         let client = self.client().await?;
-        let (state, versions) = (client.cluster_state().await, client.node_versions().await);
+        let (state, versions) = (client.admin().cluster_state().await, client.admin().node_versions().await);
         client.close().await;
         let (state, versions) = (state.map_err(fault)?, versions.map_err(fault)?);
         let nodes = state.nodes.iter().filter(|node| node.life != NodeStatus::Gone);
@@ -374,12 +374,12 @@ pub fn fault(error: Error) -> Fault {
         Error::Throttled { quota: Quota::OnDemand, .. } => "on-demand throughput",
         Error::Overloaded { .. } => "overloaded",
         Error::Damaged { .. } => "damaged",
-        Error::Unsupported { .. } | Error::Internal { .. } => "internal",
         Error::Expired { .. } => "expired",
         Error::OutcomeUnknown { .. } => "outcome unknown",
         Error::Unavailable { .. } => "unavailable",
         Error::Seeds { .. } => "seeds",
         Error::Closed => "closed",
+        _ => "internal",
     };
     Fault { kind, code: code.to_owned(), message: error.to_string() }
 }

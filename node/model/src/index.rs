@@ -125,6 +125,7 @@ impl KeyAttribute {
     ///
     /// # Errors
     /// It has another type, or is empty.
+    #[doc(hidden)]
     pub fn value_for(&self, index: &str, item: &ItemView<'_>) -> Result<Option<KeyValue>, IndexFault> {
         self.indexed_value(index, &item.into())
     }

@@ -1,6 +1,6 @@
 //! The header of every stored item, and format version 1, whose attributes are an rkyv archive.
 //!
-//! Version 1 is the format of the released API and of catalogue rows. Tables store the [`compact`] version 2.
+//! Version 1 is the format of catalogue rows. Tables store the [`compact`] version 2.
 //!
 //! | offset | bytes | field |
 //! |---|---|---|

@@ -100,6 +100,7 @@ pub enum KeyFault<'a> {
     },
 }
 
+#[doc(hidden)]
 impl KeyAttribute {
     /// The value of this attribute in an item.
     ///
@@ -151,6 +152,7 @@ impl KeySchema {
     ///
     /// # Errors
     /// The first thing that is wrong with its key attributes.
+    #[doc(hidden)]
     pub fn key_of(&self, item: &Attributes) -> Result<Vec<u8>, KeyFault<'_>> {
         let partition = self.partition.key_in(item, PARTITION_KEY_BYTES_MAX)?;
         let sort = self.sort.as_ref().map(|sort| sort.key_in(item, SORT_KEY_BYTES_MAX)).transpose()?;
@@ -158,6 +160,7 @@ impl KeySchema {
     }
 
     /// Replaces `key` with the encoded key of an encoded item; `None` where [`KeySchema::key_of`] fails.
+    #[doc(hidden)]
     pub fn write_key(&self, item: &ItemView<'_>, key: &mut Vec<u8>) -> Option<()> {
         self.write_item_key(&item.into(), key)
     }

@@ -53,6 +53,7 @@ pub struct Number {
 
 /// Why a text is not a [`Number`]. The messages are DynamoDB's own.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum NumberError {
     /// Not a decimal number.
     #[error("The parameter cannot be converted to a numeric value: {0}")]
@@ -120,6 +121,7 @@ impl Number {
     }
 
     /// Decodes and validates a number: untrusted input may hold any bits.
+    #[doc(hidden)]
     pub fn from_archived(archived: &ArchivedNumber) -> Option<Number> {
         Number::from_parts(archived.negative, archived.coefficient.into(), archived.exponent.into())
     }
@@ -179,6 +181,7 @@ impl Number {
     }
 
     /// Appends the order-preserving encoding (see the module's table).
+    #[doc(hidden)]
     pub fn encode_key(&self, out: &mut Vec<u8>) {
         let digits = self.digit_count();
         if digits == 0 {
@@ -201,6 +204,7 @@ impl Number {
     }
 
     /// Decodes a number from the front of `bytes` and returns it with the rest; `None` if invalid.
+    #[doc(hidden)]
     pub fn decode_key(bytes: &[u8]) -> Option<(Number, &[u8])> {
         let (&sign, rest) = bytes.split_first()?;
         let mask = match sign {

@@ -150,6 +150,7 @@ impl AttributeValue {
     }
 
     /// Compares two strings, numbers or binaries; `None` for other or mismatched types.
+    #[doc(hidden)]
     pub fn order(&self, other: &AttributeValue) -> Option<Ordering> {
         match (self, other) {
             (AttributeValue::S(one), AttributeValue::S(two)) => Some(one.cmp(two)),
@@ -180,6 +181,7 @@ impl AttributeValue {
     }
 
     /// Whether lists and maps nest at most as deep as DynamoDB allows.
+    #[doc(hidden)]
     pub fn nesting_is_allowed(&self) -> bool {
         self.nests_at_most(limits::NESTING_LEVELS_MAX)
     }

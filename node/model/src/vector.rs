@@ -127,6 +127,7 @@ impl VectorIndex {
     }
 
     /// The HASH attribute, if any, and then the filters.
+    #[doc(hidden)]
     pub fn search_schema(&self) -> impl Iterator<Item = &KeyAttribute> {
         self.hash.iter().chain(&self.filters)
     }

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 /// The kind of event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[warn(missing_docs)]
 pub enum EventKind {
     /// A node was down.
     Node,
@@ -20,7 +19,6 @@ pub enum EventKind {
 
 /// An event as stored in the table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[warn(missing_docs)]
 pub struct EventRow {
     /// The partition key: the start day, in days since 1970.
     pub day: u64,
@@ -39,7 +37,6 @@ pub struct EventRow {
     pub ends_s: u64,
 }
 
-#[warn(missing_docs)]
 impl EventKind {
     fn word(self) -> &'static str {
         match self {
@@ -56,7 +53,6 @@ impl EventKind {
     }
 }
 
-#[warn(missing_docs)]
 impl EventRow {
     /// Creates a row, truncating long text.
     pub fn new(kind: EventKind, from_s: u64, until_s: Option<u64>, text: &str) -> EventRow {

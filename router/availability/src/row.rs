@@ -13,7 +13,6 @@ const TABLES_LISTED_MAX: usize = 200;
 /// The kind of reporter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[warn(missing_docs)]
 pub enum ReporterKind {
     /// A router, which counts SDK attempts.
     Router,
@@ -25,7 +24,6 @@ pub enum ReporterKind {
 
 /// A process that reports availability.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[warn(missing_docs)]
 pub struct Reporter {
     /// Its kind.
     pub kind: ReporterKind,
@@ -40,7 +38,6 @@ pub struct Reporter {
 
 /// One process's report for one window.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[warn(missing_docs)]
 pub struct WindowRow {
     /// The partition key: the window's start day, in days since 1970.
     pub day: u64,
@@ -70,7 +67,6 @@ impl ReporterKind {
     }
 }
 
-#[warn(missing_docs)]
 impl WindowRow {
     /// The row of a window.
     pub fn new(began_s: u64, window: &Window, teller: &Reporter) -> WindowRow {

@@ -20,7 +20,6 @@ pub fn bucket(took_us: u64) -> usize {
 /// versions can add fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<u64>", into = "Vec<u64>")]
-#[warn(missing_docs)]
 pub struct Tally {
     /// Completed, including failed conditions.
     pub done: u64,
@@ -34,7 +33,6 @@ pub struct Tally {
     pub repeated: u64,
 }
 
-#[warn(missing_docs)]
 impl Tally {
     fn numbers(self) -> [u64; 5] {
         [self.done, self.failed, self.lost, self.throttled, self.repeated]

@@ -15,7 +15,6 @@ const GRACE_S: u64 = 2;
 
 /// What was counted in one window.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct Window {
     /// All application tables, and requests whose table is unknown. For a canary with several regions, its operations
     /// after failover.
@@ -26,7 +25,6 @@ pub struct Window {
     pub tables: BTreeMap<String, [Tally; 2]>,
 }
 
-#[warn(missing_docs)]
 impl Window {
     /// Adds request outcomes for a table, or for an unknown table. A batch counts for each of its tables.
     pub fn add(&mut self, table: Option<&str>, became: [Tally; 2]) {
@@ -42,10 +40,8 @@ impl Window {
 
 /// A process's unreported windows, by start time.
 #[derive(Clone, Debug, Default)]
-#[warn(missing_docs)]
 pub struct Windows(BTreeMap<u64, Window>);
 
-#[warn(missing_docs)]
 impl Windows {
     /// The window containing this Unix time. Drops the oldest window if too many are pending.
     pub fn at(&mut self, now_s: u64) -> &mut Window {

@@ -12,6 +12,7 @@ const MILLIONTHS: u64 = 1_000_000;
 /// How many retries are allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[warn(missing_docs)]
+#[non_exhaustive]
 pub struct BudgetPolicy {
     /// Retries that a thousand requests earn.
     pub retries_per_thousand_requests: u64,

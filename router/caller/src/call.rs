@@ -86,6 +86,7 @@ pub enum Decision {
 /// Retry limits and backoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[warn(missing_docs)]
+#[non_exhaustive]
 pub struct RetryPolicy {
     /// Maximum attempts per call.
     pub attempts_max: u32,

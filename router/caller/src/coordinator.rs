@@ -64,7 +64,6 @@ pub struct Transact {
 
 /// What an action of a transaction does.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub enum TransactKind {
     /// Only checks the condition.
     Check,
@@ -140,7 +139,6 @@ impl TransactCall {
 
 /// The outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub enum TransactOutcome {
     /// Committed.
     Done {
@@ -161,7 +159,6 @@ pub enum TransactOutcome {
 
 /// The cancellation reason of one action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct TransactReason {
     /// The reason code.
     pub code: ReasonCode,
@@ -175,7 +172,6 @@ pub struct TransactReason {
 
 /// The outcome of a transactional read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub enum TransactGetOutcome {
     /// A consistent snapshot of the items, in the order requested.
     Items(Vec<Option<StoredItem>>),

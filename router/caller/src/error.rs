@@ -8,6 +8,7 @@ const ISOLATED: &str = "this region is isolated and has no quorum; use another r
 
 /// Why an operation failed. It had no effect unless a variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum Error {
     /// The application named a table that does not exist.
     #[error("there is no table {table}")]
@@ -193,6 +194,7 @@ fn overload_prefix(cause: Cause) -> &'static str {
 /// A throughput quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[warn(missing_docs)]
+#[non_exhaustive]
 pub enum Quota {
     /// A key range's share of the table's throughput.
     KeyRange,
@@ -217,6 +219,7 @@ pub enum Blame {
 /// The failure of one seed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{address}: {reason}")]
+#[non_exhaustive]
 pub struct SeedFailure {
     /// The seed.
     pub address: String,
@@ -224,6 +227,13 @@ pub struct SeedFailure {
     pub reason: String,
     /// The cause, if its node rejected the handshake or is in another cluster.
     pub cause: Option<Cause>,
+}
+
+impl SeedFailure {
+    #[doc(hidden)]
+    pub fn new(address: String, reason: String, cause: Option<Cause>) -> SeedFailure {
+        SeedFailure { address, reason, cause }
+    }
 }
 
 struct DisplayList<'a>(&'a [SeedFailure]);
@@ -321,28 +331,34 @@ impl Error {
     }
 
     /// Whether the node's release predates the request or one of its options.
+    #[doc(hidden)]
     pub fn is_node_too_old(&self) -> bool {
         matches!(self.cause(), Some(Cause::UnknownRequest | Cause::UnknownField))
     }
 
+    #[doc(hidden)]
     pub fn internal(message: impl fmt::Display) -> Error {
         Error::Internal { message: message.to_string() }
     }
 
+    #[doc(hidden)]
     pub fn invalid(message: impl Into<String>) -> Error {
         Error::Invalid { cause: Cause::Invalid, message: message.into() }
     }
 
+    #[doc(hidden)]
     pub fn unavailable(message: impl Into<String>) -> Error {
         Error::Unavailable { cause: Cause::Unreachable, message: message.into() }
     }
 
     /// The error for a request that an isolated region cannot serve.
+    #[doc(hidden)]
     pub fn isolated() -> Error {
         Error::Unavailable { cause: Cause::RegionIsolated, message: ISOLATED.to_owned() }
     }
 
     /// Whether the node's release predates this wrapper, and not only the request inside it.
+    #[doc(hidden)]
     pub fn is_unknown_kind(&self, kind: Kind) -> bool {
         match self {
             Error::Unsupported { cause: Cause::UnknownRequest, message } => legacy::names_kind(message, kind),
@@ -351,6 +367,7 @@ impl Error {
     }
 
     /// The error for a final rejection. It has no cause if its code is unknown.
+    #[doc(hidden)]
     pub fn refused(cause: Option<Cause>, message: String) -> Error {
         use RefusalCode as Code;
         let Some(cause) = cause else { return Error::Internal { message } };

@@ -99,16 +99,19 @@ impl StoredItem {
     ///
     /// # Errors
     /// If the bytes are not a stored item, which is a fault of the cluster.
+    #[doc(hidden)]
     pub fn view(&self) -> Result<ItemView<'_>, ItemError> {
         ItemView::parse(self)
     }
 
     /// The item's bytes, encoded by [`encode_item`](evenkeel_model::encode_item) and stamped by the partition.
+    #[doc(hidden)]
     pub fn into_bytes(self) -> Bytes {
         self.in_format(Format::Archive).clone()
     }
 }
 
+#[doc(hidden)]
 impl Deref for StoredItem {
     type Target = [u8];
 

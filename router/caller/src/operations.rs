@@ -16,7 +16,6 @@ use evenkeel_wire::{DecodeError, Frame, Kind, decode};
 
 /// Read consistency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub enum Consistency {
     /// Sees all previously acknowledged writes.
     Strong,
@@ -27,7 +26,6 @@ pub enum Consistency {
 
 /// The change that a write applies.
 #[derive(Clone, Copy, Debug)]
-#[warn(missing_docs)]
 pub enum Change<'a> {
     /// Replaces the item with one encoded by [`encode_item`](evenkeel_model::encode_item).
     Put(&'a [u8]),
@@ -43,8 +41,9 @@ pub enum Change<'a> {
 }
 
 /// The result of a write.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[warn(missing_docs)]
+#[non_exhaustive]
 pub struct Written {
     /// The old item or its outline, if requested and present.
     pub old: Option<StoredItem>,

@@ -14,7 +14,6 @@ const RECORDED_MIN: Duration = Duration::from_nanos(NodeTimes::TOTAL_NS_MIN);
 /// Where a request can spend time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[warn(missing_docs)]
 pub enum Stage {
     /// In the router, waiting in its queue for bulk requests or for the table's throughput.
     RouterQueue,
@@ -38,7 +37,6 @@ pub enum Stage {
     Other,
 }
 
-#[warn(missing_docs)]
 impl Stage {
     /// All stages, in the order of the request path.
     pub const ALL: &[Stage] = &[
@@ -73,12 +71,10 @@ impl Stage {
 
 /// The time in each [`Stage`], to a microsecond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct StageTimes {
     times_us: [u32; Stage::ALL.len()],
 }
 
-#[warn(missing_docs)]
 impl StageTimes {
     /// Adds to a stage, which saturates after an hour.
     pub fn add(&mut self, stage: Stage, time: Duration) {

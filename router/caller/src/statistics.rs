@@ -8,6 +8,7 @@ macro_rules! counters {
         /// A client's counters since it connected.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         #[warn(missing_docs)]
+        #[non_exhaustive]
         pub struct ClientStatistics {
             $($(#[$doc])* pub $name: u64,)*
             $($(#[$hedge_doc])* pub $hedge_name: u64,)*

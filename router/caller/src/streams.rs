@@ -26,7 +26,6 @@ type Bounds = (Vec<u8>, Option<Vec<u8>>);
 
 /// A stream shard: the records written by one partition within a few hours.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct FeedShard {
     /// The lower bound of the partition that now stores the records. Reads are routed by this key.
     pub lower: Vec<u8>,
@@ -46,7 +45,6 @@ pub struct FeedShard {
 
 /// Records of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct FeedPage {
     /// Where to resume; `None` if the shard has ended.
     pub next: Option<FeedPosition>,

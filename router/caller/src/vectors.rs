@@ -36,7 +36,6 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_
 /// A search of a vector index, with an encoded filter and selection.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-#[warn(missing_docs)]
 pub struct VectorSearch {
     /// The index's name.
     pub index: String,
@@ -59,7 +58,6 @@ pub struct VectorSearch {
 /// The result of a [`VectorSearch`].
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-#[warn(missing_docs)]
 pub struct VectorMatches {
     /// Nearest first.
     pub matches: Vec<VectorMatch>,
@@ -78,7 +76,6 @@ pub struct VectorMatch {
     pub score: f64,
 }
 
-#[warn(missing_docs)]
 impl VectorSearch {
     /// An eventually consistent search without a HASH value or filter.
     pub fn new(index: impl Into<String>, vector: Vec<f32>, top_k: u32) -> VectorSearch {

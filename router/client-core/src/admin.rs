@@ -22,3 +22,25 @@ pub(crate) mod user_cache;
 pub(crate) mod users;
 pub(crate) mod verification;
 pub(crate) mod versions;
+
+use crate::client::Client;
+
+/// The cluster's nodes, partitions, recovery and regions. Most calls need an administrator's certificate, such as that in
+/// the `operator` directory of `evenkeel init`.
+#[derive(Clone, Copy, Debug)]
+pub struct Admin<'a> {
+    client: &'a Client,
+}
+
+impl Client {
+    /// The calls for operators. They use this client's connections and timeout.
+    pub fn admin(&self) -> Admin<'_> {
+        Admin { client: self }
+    }
+
+    /// Calls [`Admin::adopt_formats`].
+    #[deprecated = "use `client.admin().adopt_formats()`"]
+    pub async fn adopt_formats(&self) -> Result<Vec<crate::Adoption>, crate::Error> {
+        self.admin().adopt_formats().await
+    }
+}

@@ -1,12 +1,10 @@
 //! The client for programs without async code (feature `blocking`). A thread of its own drives the connections.
-//!
-//! A client survives `fork`. Its first use in the child opens new connections, which its clones and the handles derived
-//! from it then use too. Closing or dropping it there does not affect the parent.
 
+use crate::api::items::ItemStream;
 use crate::client::ConnectError;
 use crate::config::ClientConfig;
 use crate::fork::PerProcess;
-use evenkeel_caller::Error;
+use evenkeel_caller::{Error, StoredItem};
 use std::convert::Infallible;
 use std::ops::Deref;
 use std::path::Path;
@@ -89,9 +87,9 @@ impl Client {
         runtime(&self.driver, || self.client.renew_after_fork()).block_on(request.into_future())
     }
 
-    /// In a forked process, moves the client and its clones to new connections, once.
-    pub fn reconnect_if_forked(&self) {
-        runtime(&self.driver, || self.client.renew_after_fork());
+    /// The items of a stream. Each step waits for the next one.
+    pub fn iterate(&self, mut items: ItemStream) -> impl Iterator<Item = Result<StoredItem, Error>> {
+        std::iter::from_fn(move || self.wait(items.next()))
     }
 }
 
@@ -105,7 +103,7 @@ impl Deref for Client {
     type Target = crate::Client;
 
     fn deref(&self) -> &crate::Client {
-        self.reconnect_if_forked();
+        runtime(&self.driver, || self.client.renew_after_fork());
         &self.client
     }
 }
@@ -142,11 +140,6 @@ impl FailoverClient {
     pub fn wait<F: IntoFuture>(&self, request: F) -> F::Output {
         runtime(&self.driver, || self.client.renew_after_fork()).block_on(request.into_future())
     }
-
-    /// In a forked process, moves the client and its clones to new connections, once.
-    pub fn reconnect_if_forked(&self) {
-        runtime(&self.driver, || self.client.renew_after_fork());
-    }
 }
 
 impl fmt::Debug for FailoverClient {
@@ -159,7 +152,7 @@ impl Deref for FailoverClient {
     type Target = crate::FailoverClient;
 
     fn deref(&self) -> &crate::FailoverClient {
-        self.reconnect_if_forked();
+        runtime(&self.driver, || self.client.renew_after_fork());
         &self.client
     }
 }

@@ -47,6 +47,13 @@ use tokio::time::Instant;
 /// applied, and a transaction that has started commits or aborts in the background.
 ///
 /// Once the runtime on which it connected has shut down, operations fail with [`Error::Closed`].
+///
+/// | to | call |
+/// |---|---|
+/// | connect and close | [`from_file`](Self::from_file), [`connect`](Self::connect), [`finish`](Self::finish) |
+/// | read and write | [`items`](Self::items), [`batch`](Self::batch), [`transaction`](Self::transaction) |
+/// | manage tables | [`ensure_table`](Self::ensure_table), [`list_tables`](Self::list_tables), [`delete_table`](Self::delete_table) |
+/// | operate the cluster | [`admin`](Self::admin) |
 #[derive(Clone)]
 pub struct Client {
     owner: Arc<PerProcess<Owner>>,
@@ -70,6 +77,7 @@ pub struct Client {
 
 /// An error from [`Client::from_file`].
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ConnectError {
     /// The file, or one that it names, cannot be used.
     #[error(transparent)]
@@ -122,12 +130,19 @@ pub(crate) struct Inner {
 
 impl Client {
     /// Connects using the `client.toml` written by `evenkeel dev` or `evenkeel init`, or the directory containing it.
+    ///
+    /// # Errors
+    /// A file that cannot be used, by its path; and those of [`Client::connect`].
     pub async fn from_file(path: impl AsRef<Path>) -> Result<Client, ConnectError> {
         let config = ClientConfig::from_file(path.as_ref())?;
         Ok(Client::connect(config).await?)
     }
 
     /// Finds the cluster by its seeds, and its metadata servers.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for a configuration that cannot be used; [`Error::Seeds`] with the failure of each seed; failures
+    /// to read the catalogue, of which one row is enough.
     pub async fn connect(config: ClientConfig) -> Result<Client, Error> {
         Client::start(config).await
     }
@@ -210,6 +225,7 @@ impl Client {
     }
 
     /// A clone whose operations share the deadline of one operation starting now.
+    #[doc(hidden)]
     pub fn for_one_request(&self) -> Client {
         self.until(self.deadline())
     }
@@ -220,6 +236,7 @@ impl Client {
     }
 
     /// An untraced clone with its own timeout and no request token, for work that continues after a response.
+    #[doc(hidden)]
     pub fn untraced(&self) -> Client {
         let max_wait = self.max_wait.filter(|max_wait| matches!(max_wait, Timeouts::Each(_)));
         Client { trace: None, max_wait, control_attempt: None, ..self.clone() }

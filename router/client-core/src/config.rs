@@ -9,10 +9,11 @@ use std::time::Duration;
 
 /// Connection, timeout and retry settings.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct ClientConfig {
     /// Addresses (`host:port`) of shard 0 of one or more nodes; one reachable seed is enough. A router's admin endpoint
-    /// also works: `http://host:port`, or `http://name:password@host:port` if it requires authentication.
-    /// Use `https://` if it has TLS.
+    /// also works: `http://host:port` on loopback, and otherwise `https://name:password@host:port`. Without TLS, a password
+    /// leaves the machine only if the environment has `EVENKEEL_ALLOW_PLAIN_HTTP=true`.
     pub seeds: Vec<String>,
     /// The trusted CA and the client certificate.
     pub tls: ClientTls,
@@ -32,6 +33,7 @@ pub struct ClientConfig {
     /// Maximum cached routes. With 0, tables are not cached either, and every request waits for a metadata server.
     pub cached_routes: usize,
     /// Whether to keep a list of all users of the API, which programs that verify requests need.
+    #[doc(hidden)]
     pub follow_users: bool,
     /// The name under which the client reports observed availability; `None` disables reporting.
     pub tells_as: Option<String>,

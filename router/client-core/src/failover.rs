@@ -35,6 +35,17 @@ const LAG_MS_MAX: u64 = 2000;
 ///
 /// [`ClientConfig::timeout`] applies per region. Replication is asynchronous, so after a change of region, reads and
 /// conditions may not reflect the latest writes.
+///
+/// ```no_run
+/// # use evenkeel_client_core::FailoverClient;
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let regions = [("us-east-1", "us/client.toml"), ("eu-west-1", "eu/client.toml")];
+/// let client = FailoverClient::from_files(regions).await?;
+/// client.write(|region| region.items("ships").update("Meteor").add("voyages", 1)).await?;
+/// let ship = client.read(|region| region.items("ships").get("Meteor")).await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct FailoverClient(Arc<PerProcess<Regions>>);
 
@@ -116,6 +127,9 @@ impl FailoverError for TransactionFailure {
 
 impl FailoverClient {
     /// Connects to named regions in order of preference, each with its own `client.toml`.
+    ///
+    /// # Errors
+    /// A file that cannot be used, and those of [`FailoverClient::connect`].
     pub async fn from_files(
         regions: impl IntoIterator<Item = (impl Into<String>, impl AsRef<Path>)>,
     ) -> Result<FailoverClient, ConnectError> {
@@ -127,6 +141,10 @@ impl FailoverClient {
     }
 
     /// Connects to named regions in order of preference. Unreachable ones are retried in the background.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for an empty list, a repeated name or an unusable configuration; [`Error::Unavailable`] if no
+    /// region can be reached.
     pub async fn connect(regions: Vec<(String, ClientConfig)>) -> Result<FailoverClient, Error> {
         if regions.is_empty() {
             return Err(Error::invalid("the list of regions is empty"));
@@ -177,6 +195,9 @@ impl FailoverClient {
     }
 
     /// Runs a read, and repeats it in the next region if one fails. The closure must not write.
+    ///
+    /// # Errors
+    /// An application error, or that of the first region if all fail.
     pub async fn read<T, E: FailoverError, F: IntoFuture<Output = Result<T, E>>>(
         &self,
         request: impl FnMut(Client) -> F,
@@ -190,6 +211,9 @@ impl FailoverClient {
     ///
     /// A transaction's token deduplicates only within one region. After an unknown outcome, resend the transaction
     /// through the [`Client`] that the closure received: another call of this method may apply it in a second region.
+    ///
+    /// # Errors
+    /// Also [`Error::OutcomeUnknown`] and partly applied batches. Later requests then avoid that region.
     pub async fn write<T, E: FailoverError, F: IntoFuture<Output = Result<T, E>>>(
         &self,
         request: impl FnMut(Client) -> F,
@@ -199,6 +223,9 @@ impl FailoverClient {
 
     /// Like [`FailoverClient::write`], but also repeats a write whose outcome is unknown. It may thus be applied in two
     /// regions, and the later one wins.
+    ///
+    /// # Errors
+    /// If no region succeeds after an unknown outcome, that first error.
     pub async fn write_idempotent<T, E: FailoverError, F: IntoFuture<Output = Result<T, E>>>(
         &self,
         request: impl FnMut(Client) -> F,

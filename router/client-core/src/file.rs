@@ -74,6 +74,7 @@ pub struct TlsFiles {
 
 /// Why a client configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ClientFileError {
     /// A file cannot be read.
     #[error(
@@ -143,6 +144,9 @@ impl FileKeys {
 impl ClientConfig {
     /// Reads a client's file and the certificates that it names. A directory stands for the `client.toml` in it. When
     /// certificates are renewed, clients use the new ones for new connections.
+    ///
+    /// # Errors
+    /// The first file that cannot be read or used, by its path.
     pub fn from_file(path: &Path) -> Result<ClientConfig, ClientFileError> {
         let file = path.join(FILE);
         let path: &Path = if path.is_dir() { &file } else { path };

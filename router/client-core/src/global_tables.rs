@@ -11,6 +11,7 @@ pub use evenkeel_wire::message::REPLICA_DENIED;
 use evenkeel_wire::message::{AskCatchUp, CatchUp, ChangeReplicas, ExpelReplica, GlobalTable};
 use evenkeel_wire::{DecodeError, Frame, decode};
 
+#[doc(hidden)]
 impl Client {
     /// The local row of a table that has replicas in other regions. Contacts no other region.
     pub async fn global_table(&self, table: &str) -> Result<Option<GlobalTableRow>, Error> {

@@ -35,17 +35,17 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 pub async fn describe(client: &Client) -> Result<ClusterHealth, Error> {
     let mut health = match client.inner().call(&Control(&DescribeHealth {}), client.deadline()).await {
         Err(error) if error.is_node_too_old() => ClusterHealth {
-            state: client.cluster_state().await?,
+            state: client.admin().cluster_state().await?,
             problems: Problems::default(),
             is_complete: false,
         },
         answer => answer?,
     };
     if !health.is_complete && matches!(health.state.partitions, [0, 0, 0, _]) {
-        let first = client.partitions().await?;
+        let first = client.admin().partitions().await?;
         if first.iter().any(|partition| !lagging(partition, applied(partition)).is_empty()) {
             tokio::time::sleep(PROBE_INTERVAL).await;
-            discount(&mut health, &first, &client.partitions().await?);
+            discount(&mut health, &first, &client.admin().partitions().await?);
         }
     }
     Ok(health)

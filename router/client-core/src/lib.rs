@@ -1,7 +1,7 @@
-//! The native client as Evenkeel's own router and tools use it: QUIC connections, routing, and every operation.
+//! The native client: QUIC connections, routing, and every operation.
 //!
-//! It works with the servers' types, and may change in any release. Applications use `evenkeel-client`, which wraps this
-//! crate in the released API.
+//! Applications use `evenkeel-client`, which re-exports a part of this crate. The rest serves Evenkeel's own router and
+//! tools, and may change in any release. On a re-exported type, that rest is `#[doc(hidden)]`.
 
 mod admin;
 mod api;
@@ -11,6 +11,7 @@ pub mod blocking;
 mod client;
 mod config;
 pub mod control_tokens;
+mod detailed;
 pub mod encryption;
 mod erased;
 mod failover;
@@ -30,6 +31,7 @@ pub mod testing;
 pub mod tls;
 mod transport;
 
+pub use admin::Admin;
 pub use admin::archive::{
     ArchiveState, CoreArchive, KeyRange, Recovery, RecoveryChange, ReferenceCompared, RestoreTable,
     Restoring, TableRestorePoint,
@@ -62,6 +64,7 @@ pub use api::streams::{FeedPage, FeedShard};
 pub use api::table_lookup::KeyHint;
 pub use client::{Client, ConnectError};
 pub use config::ClientConfig;
+pub use detailed::DetailedError;
 pub use evenkeel_availability::{
     EventKind, EventRow, Reporter, ReporterKind, Tally, Window, WindowRow, Windows,
 };
@@ -80,8 +83,8 @@ pub use evenkeel_model::key::encode_key;
 pub use evenkeel_model::vector::{Distance, VectorIndex};
 pub use evenkeel_model::{
     ArchivedAttribute, ArchivedAttributeValue, Attribute, AttributeValue, Attributes, ClusterId, ItemError,
-    ItemView, KeyAttribute, KeySchema, KeyType, KeyValue, NodeId, Number, NumberError, PartitionId,
-    encode_item,
+    ItemView, KeyAttribute, KeySchema, KeyType, KeyValue, NodeId, NodeStatus, Number, NumberError,
+    PartitionId, ShardAddr, ShardId, encode_item,
 };
 pub use evenkeel_wire::frame::VersionSupport;
 pub use evenkeel_wire::legacy;

@@ -113,6 +113,7 @@ impl Scope {
     }
 }
 
+#[doc(hidden)]
 impl Client {
     /// Reads the settings with the cluster's own names, which every user may.
     pub async fn scope_rows(&self) -> Result<SecurityRows, Error> {

@@ -1,10 +1,4 @@
-//! An in-memory cluster for testing applications (feature `testing`).
-//!
-//! [`Cluster`] runs in the test's process, and clients connect to it over local QUIC. Tables, including indexes and
-//! streams, are created through the client. Conditions, updates and filters run the production code, and rejections
-//! have the same errors. There is no TTL expiry, disk or replication, and admin requests are rejected as unsupported.
-//!
-//! [`Cluster::fail_next`] injects faults: overload, lost responses and delays.
+//! An in-memory cluster for tests (feature `testing`), to which clients connect over local QUIC.
 
 mod data;
 mod failures;
@@ -34,6 +28,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 /// For the client's own tests, which inject faults that the public API cannot.
+#[doc(hidden)]
 pub mod inside {
     pub use super::data::{CLUSTER, Data, Partition, RequestCounts};
     pub use super::nodes::IncomingRequest;
@@ -79,6 +74,7 @@ impl Cluster {
     }
 }
 
+#[doc(hidden)]
 impl Cluster {
     /// Nodes 1 to `count`, with the catalogue on node 1, which also serves metadata.
     pub fn with_nodes(count: u32) -> Cluster {

@@ -15,6 +15,7 @@ pub const METADATA_SERVER_NAME: &str = "metadata.evenkeel";
 
 /// Why the certificates and the key cannot be used. The text names the one at fault.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum TlsError {
     /// Not PEM, or nothing of the wanted kind in it.
     #[error("the {what} cannot be read: {source}")]

@@ -28,7 +28,7 @@
 //! **The Cargo feature `rkyv-unaligned` is required.** With it, an application accepts that rkyv's feature `unaligned`
 //! applies to its whole build. If it stores rkyv archives of its own, read the crate's README first.
 //!
-//! # For applications
+//! # Overview
 //!
 //! | to | use |
 //! |---|---|
@@ -41,9 +41,9 @@
 //! | page through results in a web API | [`PageKey`] |
 //! | consume a table's stream | [`Items::changes`] |
 //! | handle failures | [`Error`]; [`DetailedError`] for the [`Cause`] |
+//! | operate the cluster | [`Client::admin`] |
 //!
-//! All of these can be imported from the crate root. The Cargo feature `blocking` adds a client for synchronous code,
-//! and `testing` an in-memory cluster.
+//! The Cargo feature `blocking` adds a client for synchronous code, and `testing` an in-memory cluster.
 //!
 //! ## Cancellation
 //!
@@ -61,87 +61,55 @@
 //! Connections run on the tokio runtime that called [`Client::connect`]. After it shuts down, requests fail with
 //! [`Error::Closed`]. Other runtimes can use the client at the cost of a thread hop. One task does all I/O, so to exceed
 //! one core's encryption throughput, connect one client per thread.
-//!
-//! # For routers and operators
-//!
-//! A proxy or a bulk loader can encode keys, items and conditions itself, with [`encoded`], [`model`] and
-//! [`expression`]. Operators' tools use [`cluster`] and [`monitoring`].
 
 #![warn(missing_docs)]
 
-// This crate is the released API and nothing else: it names every export, and converts between the released forms and
-// those of `evenkeel-client-core`. See docs/internals/versions.md.
-//
-// Rustdoc lists the methods of `Client` in the order of their modules, so those for applications come first.
-mod client;
+// This crate only names the public API. See docs/internals/versions.md before adding to it.
 
-mod requests;
-
-pub mod tables;
-
-pub mod attributes;
+pub mod admin;
 #[cfg(feature = "blocking")]
 pub mod blocking;
-pub mod cluster;
-mod config;
-pub mod connection;
-mod detailed;
-pub mod encoded;
-mod error;
-mod failover;
-#[allow(missing_docs, reason = "not part of the documented API")]
-mod hidden;
-pub mod items;
-pub mod limits;
-pub mod model;
-pub mod monitoring;
 mod rkyv_format;
-pub mod streams;
 #[cfg(feature = "testing")]
 pub mod testing;
-mod text_form;
 
-pub use client::Client;
-pub use config::ClientConfig;
-pub use detailed::Detailed;
-pub use error::{ConnectError, DetailedError, Error};
-pub use evenkeel_client_core::{Condition, attribute};
-pub use evenkeel_wire::Cause;
-pub use failover::FailoverClient;
-pub use requests::{Batch, Items, Transaction};
-pub use tables::requests::{CreateTable, TableDefinition};
-
-/// For routers: compiled conditions and updates.
-pub mod expression {
-    pub use evenkeel_expression::{
-        Action, Comparator, Condition, ConditionView, Logic, OPERATORS_MAX, Operand, Path, ProgramError,
-        SetOperand, Step, Test, Update, UpdateError, UpdateView, size_of_constant,
-    };
-    #[doc(hidden)]
-    pub use evenkeel_expression::{Evaluator, Selection, SelectionView};
-}
-
-/// TLS configurations from PEM certificates.
+/// TLS configurations from certificates in memory.
 pub mod tls {
-    pub use evenkeel_client_core::tls::{ALPN, METADATA_SERVER_NAME, SERVER_NAME, TlsError, client_config};
+    pub use evenkeel_client_core::tls::{TlsError, client_config};
 }
 
-#[doc(hidden)]
-pub use self::{
-    attributes::*, cluster::*, connection::*, encoded::*, items::*, monitoring::*, streams::*, tables::*,
-};
-#[doc(hidden)]
-pub use evenkeel_caller::{Credit, CreditPermit};
-#[doc(hidden)]
-pub use evenkeel_wire::refusal::phrase;
-#[doc(hidden)]
-pub use hidden::{audit, encryption, forwarded_calls, global_tables, health, index_tables, sessions};
+pub use admin::Admin;
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    AvailabilityRecord as Told, FeaturesChange as DutiesChange, PartitionLocation as Whereabouts,
-    Reporter as Teller, ReporterKind as TellerKind, ReturnContent as Wanted, TableRestorePoint as TableCut,
-    TransactGetOutcome as GotTogether, TransactOutcome as Transacted, VersionSupport as Spoken,
-    WriteOptions as Terms,
+// Connections.
+pub use evenkeel_client_core::{
+    BudgetPolicy, Client, ClientConfig, ClientStatistics, ClientTls, ClusterId, FailoverClient, HedgePolicy,
+    OperationLatencies, RetryPolicy, TlsFiles,
+};
+
+// Tables.
+pub use evenkeel_client_core::{
+    CreateTable, Distance, KeyAttribute, KeySchema, KeyType, Projection, StreamView, TableChange,
+    TableDefinition, TableRow, TableStatus, Throughput, VectorIndex,
+};
+
+// Requests and their results.
+pub use evenkeel_client_core::{
+    AttributePath, AttributeSize, Batch, Condition, GetItem, GetItems, Index, ItemStream, Items, PageKey,
+    QueryItems, ScanItems, SearchItems, SortCondition, StoredItem, Transaction, UpdateItem, VectorMatch,
+    WriteItem, Written, attribute,
+};
+
+// Values.
+pub use evenkeel_client_core::{
+    Attribute, AttributeValue, Attributes, Binary, Decimal, ItemKey, KeyValue, Number, Set, ToItem, ToKey,
+    ToKeyValue, ToKeyValues, ToValue,
+};
+
+// Streams.
+pub use evenkeel_client_core::{ChangeKind, ChangeRecord, ChangeStream, Checkpoint, StreamStart};
+
+// Errors.
+pub use evenkeel_client_core::{
+    BatchFailure, Blame, Cause, ClientFileError, ConnectError, DetailedError, Error, FailoverError,
+    ItemFault, NumberError, Quota, SeedFailure, TransactionFailure,
 };

@@ -252,7 +252,7 @@ async fn cluster(client: &Client) -> Result<Value, Error> {
 }
 
 async fn versions(client: &Client) -> Result<Value, Error> {
-    let nodes = client.node_versions().await?;
+    let nodes = client.admin().node_versions().await?;
     let row = |NodeVersions { node, versions }: &NodeVersions| match versions {
         Ok(versions) => json!({ "node": node.0, "program": versions.program, "log": versions.log }),
         Err(reason) => json!({ "node": node.0, "reason": reason }),

@@ -23,9 +23,9 @@ pub async fn heat(client: &Client, table: &str) -> Result<Value, Error> {
 /// A table's replicas and leaders.
 ///
 /// # Errors
-/// Those of [`Client::table_partitions`].
+/// Those of [`Admin::table_partitions`].
 pub async fn copies(client: &Client, table: &str) -> Result<Value, Error> {
-    let partitions = client.table_partitions(table).await?;
+    let partitions = client.admin().table_partitions(table).await?;
     let row = |partition: &PartitionDescription| {
         let copies: Vec<Value> = partition.replicas.iter().map(|replica| copy(partition, replica)).collect();
         json!({ "partition": partition.partition.0, "copies": copies })

@@ -11,7 +11,7 @@ pub struct NodeNames(BTreeMap<NodeId, String>);
 impl NodeNames {
     /// Reads the names. There are none after an error, because a status is useful without them.
     pub async fn read(client: &Client) -> NodeNames {
-        NodeNames(client.node_names().await.unwrap_or_default())
+        NodeNames(client.admin().node_names().await.unwrap_or_default())
     }
 
     /// Turns "node 5" into "node 5 (db5)", and likewise each id in "nodes 5, 6".

@@ -33,7 +33,7 @@ pub async fn add_user_key(
     action: impl FnOnce(NewAccessKey) -> UserAction,
 ) -> Result<AccessKey, evenkeel_client_core::Error> {
     let (key, sealed) = sealed_key(sealing, user);
-    client.change_user(user, action(sealed)).await?;
+    client.admin().change_user(user, action(sealed)).await?;
     Ok(key)
 }
 
@@ -49,7 +49,7 @@ pub async fn create_with(
 ) -> Result<AccessKey, evenkeel_client_core::Error> {
     let (key, create) = sealed_key(sealing, user);
     let settings = UserSettings { create: Some(create), rights: Some(rights), pass: None };
-    client.set_user(user, settings).await?;
+    client.admin().set_user(user, settings).await?;
     Ok(key)
 }
 
@@ -60,7 +60,7 @@ pub async fn get_or_add_key(
     user: &str,
     rights: Permissions,
 ) -> Result<AccessKey, UserKeyError> {
-    let known = client.users().await?.into_iter().find(|known| known.name == user);
+    let known = client.admin().users().await?.into_iter().find(|known| known.name == user);
     if let Some(row) = known.as_ref().and_then(|known| known.keys.first()) {
         let opened = open_secret(sealing, user, &row.id, &row.sealed_secret);
         let secret = opened.map_err(|source| UserKeyError::Secret { user: user.to_owned(), source })?;

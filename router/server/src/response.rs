@@ -155,17 +155,7 @@ pub fn api_error(error: Error) -> ApiError {
         Error::Overloaded { .. } | Error::Unavailable { .. } | Error::Expired { .. } | Error::Closed => {
             ErrorKind::ServiceUnavailable
         }
-        Error::OutcomeUnknown { .. }
-        | Error::Damaged { .. }
-        | Error::Forbidden { .. }
-        | Error::UserExists { .. }
-        | Error::UserNotFound { .. }
-        | Error::NodeNotFound { .. }
-        | Error::NodeInUse { .. }
-        | Error::Mismatch { .. }
-        | Error::Seeds { .. }
-        | Error::Unsupported { .. }
-        | Error::Internal { .. } => ErrorKind::InternalServerError,
+        _ => ErrorKind::InternalServerError,
     };
     caused_by(ApiError::new(kind, error_text(&error)), &error)
 }
@@ -209,7 +199,6 @@ pub fn error_text(error: &Error) -> String {
         Error::Damaged { .. } => {
             "The data is corrupt on disk and no other replica is reachable; nothing was done"
         }
-        Error::Forbidden { .. } | Error::Unsupported { .. } | Error::Internal { .. } => "Internal error",
         // These describe only the request, or when to retry it.
         Error::TableNotFound { .. }
         | Error::TableExists { .. }
@@ -226,6 +215,7 @@ pub fn error_text(error: &Error) -> String {
         | Error::IndexKey { .. }
         | Error::Throttled { .. }
         | Error::Overloaded { .. } => return error.to_string(),
+        _ => "Internal error",
     };
     text.to_owned()
 }
@@ -252,7 +242,7 @@ mod tests {
     #[test]
     fn errors_hide_node_addresses() {
         let address = || "10.1.2.3:7101".to_owned();
-        let seeds = vec![SeedFailure { address: address(), reason: "refused".to_owned(), cause: None }];
+        let seeds = vec![SeedFailure::new(address(), "refused".to_owned(), None)];
         let errors = [
             Error::unavailable(address()),
             Error::Expired { message: address() },

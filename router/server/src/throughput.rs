@@ -271,9 +271,15 @@ pub(crate) mod tests {
         }
     }
 
+    fn charged(bytes: Option<u64>) -> Written {
+        let mut written = Written::default();
+        written.charged_bytes = bytes;
+        written
+    }
+
     #[tokio::test]
     async fn write_is_charged_once_at_the_reported_cost() {
-        let written = |charged_bytes| Ok(Written { old: None, new: None, charged_bytes });
+        let written = |bytes| Ok(charged(bytes));
         let message = String::new;
         let cases = [
             (false, written(Some(5000)), 5),
@@ -334,7 +340,7 @@ pub(crate) mod tests {
             let mut table = table(None);
             table.settings.on_demand_max.write_units = Some(10);
             let throughput = throughput(throttles);
-            let (mut done, written) = (0, Written { old: None, new: None, charged_bytes: Some(100_000) });
+            let (mut done, written) = (0, charged(Some(100_000)));
             for _ in 0..5 {
                 let writing = ready(Ok(written.clone()));
                 match throughput.write(&table, throughput.started, 0, false, writing).await {

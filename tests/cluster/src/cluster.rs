@@ -114,7 +114,7 @@ pub async fn until_synced(client: &Client) {
 /// The same, with a limit on the entries that a replica may lack.
 pub async fn until_lag_at_most(client: &Client, entries: u64) {
     until!(
-        partitions = client.partitions().await.unwrap_or_default(),
+        partitions = client.admin().partitions().await.unwrap_or_default(),
         !partitions.is_empty() && partitions.iter().all(|partition| is_synced(partition, entries))
     );
 }

@@ -52,7 +52,7 @@ async fn retention_moves_on_when_its_node_loses_the_store_or_fails() {
     until_failing(&cluster, "", 0).await;
     cluster.http().await.create_table(TABLE, &[("id", "S")]).await;
     let on = Some(evenkeel_client_core::RecoveryChange::On(None));
-    cluster.client.within(HANG_TIMEOUT).recovery(TABLE, on).await.unwrap();
+    cluster.client.within(HANG_TIMEOUT).admin().recovery(TABLE, on).await.unwrap();
     // A complete pass deletes the cursor.
     let cursor =
         fs::read_dir(data.join("archive")).unwrap().next().unwrap().unwrap().path().join("retention");

@@ -21,7 +21,7 @@ async fn until_healthy(cluster: &Cluster) {
 async fn members(cluster: &Cluster) -> [BTreeSet<(u64, u32)>; 2] {
     until_healthy(cluster).await;
     let mut members = [BTreeSet::new(), BTreeSet::new()];
-    for partition in cluster.client.partitions().await.expect("the cluster is healthy") {
+    for partition in cluster.client.admin().partitions().await.expect("the cluster is healthy") {
         for replica in partition.replicas.iter().filter(|replica| replica.node.0 == 3) {
             let member = replica.state.as_ref().expect("it responds").member;
             members[usize::from(replica.shard.0)].insert((partition.partition.0, member));

@@ -24,12 +24,12 @@ async fn set_features(client: &Client, is_on: bool) {
     let change = FeaturesChange { expiry: Some(expiry), ..FeaturesChange::default() };
     let (others, settings) = (TableChange::default(), SettingsChange::default());
     client.update_full_table(TABLE, others, settings, change).await.expect("the table is ACTIVE");
-    client.recovery(TABLE, Some(recovery)).await.expect("the cluster keeps an archive");
+    client.admin().recovery(TABLE, Some(recovery)).await.expect("the cluster keeps an archive");
 }
 
 async fn are_enabled(client: &Client) -> (bool, bool) {
     let row = client.describe_table(TABLE).await.expect("the table is there");
-    let recovery = client.recovery(TABLE, None).await.expect("the table is there");
+    let recovery = client.admin().recovery(TABLE, None).await.expect("the table is there");
     (row.features.expiry.is_some(), recovery.days.is_some())
 }
 

@@ -40,7 +40,7 @@ async fn partitions_without_a_majority_are_named_and_resume_from_their_last_repl
     http.call("TransactWriteItems", puts(0..ITEMS)).await;
     let backup = http.call("CreateBackup", json!({ "TableName": "ships", "BackupName": "before" })).await;
     until_lag_at_most(&cluster.client, 0).await;
-    let mut partitions = cluster.client.partitions().await.unwrap();
+    let mut partitions = cluster.client.admin().partitions().await.unwrap();
     partitions.retain(|one| {
         one.replicas.iter().filter(|replica| replica.node.0 > 1 && replica.shard.0 == 1).count() == 2
     });

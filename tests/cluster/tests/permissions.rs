@@ -223,7 +223,7 @@ async fn a_password_ends_when_its_declaration_does() {
     let apply = async |more: &[&str]| {
         let key = ["--access-key-id-file", file, "--secret-access-key-file", file];
         dev.json_of(&[&["user", "apply", "ann", "--allow", "read", "--owner", "x"], &key[..], more].concat());
-        client.users().await.unwrap().into_iter().find(|user| user.name == "ann").unwrap().pass
+        client.admin().users().await.unwrap().into_iter().find(|user| user.name == "ann").unwrap().pass
     };
     let declared = apply(&["--password-file", file]).await;
     assert!(declared.is_some() && apply(&[]).await != declared);

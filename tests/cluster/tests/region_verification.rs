@@ -58,7 +58,7 @@ async fn plant(region: &Region, origin: &str, rows: &[(&str, Option<&str>)]) -> 
 async fn verify(us: &Client, repair_from: Option<&str>) -> [RegionComparison; 2] {
     let mut options = VerifyOptions::default();
     options.repair_from = repair_from.map(str::to_owned);
-    us.verify_replicas(TABLE, &options).await.unwrap().try_into().unwrap()
+    us.admin().verify_replicas(TABLE, &options).await.unwrap().try_into().unwrap()
 }
 
 async fn assert_equal(us: &Client, items: u64) {
@@ -114,7 +114,7 @@ async fn differences_are_narrowed_to_keys_and_repaired_from_the_named_region() {
     us.put(TABLE, item("5", Some("late"))).await.unwrap();
     let mut options = VerifyOptions::default();
     options.timeout = Duration::from_secs(5);
-    let results = us.verify_replicas(TABLE, &options).await.unwrap();
+    let results = us.admin().verify_replicas(TABLE, &options).await.unwrap();
     assert!(results[0].incomplete.is_some() && results[1].is_equal(), "{results:?}");
     assert_eq!(eu.get(TABLE, item("5", None)).await.unwrap(), Some(item("5", Some("late"))));
 }

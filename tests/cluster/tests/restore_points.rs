@@ -70,11 +70,11 @@ async fn the_first_backup_after_splits_waits_for_no_parent() {
     let cluster = Cluster::start(binary::evenkeel(), data.path(), split_early).await;
     let http = &mut cluster.http().await;
     http.create_table("source", &[("id", "S")]).await;
-    let initial = cluster.client.partitions().await.unwrap().len();
+    let initial = cluster.client.admin().partitions().await.unwrap().len();
     let item = |id: u32| json!({ "id": { "S": id.to_string() }, "text": { "S": "x".repeat(20_000) } });
     http.put_all("source", (0..400).map(item)).await;
     until!(
-        partitions = cluster.client.partitions().await.unwrap_or_default(),
+        partitions = cluster.client.admin().partitions().await.unwrap_or_default(),
         partitions.len() > 2 * initial
     );
     let arn = back_up(http, "source").await;

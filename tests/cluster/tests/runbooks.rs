@@ -160,7 +160,7 @@ fn retire_access_keys(site: &Site) {
     let admin = Native::start(native::config(&site.path("evenkeel-data/client.toml")), REQUEST_TIMEOUT);
     let [old, new] = [(); 2].map(|()| {
         site.run(password);
-        let users = admin.runtime.block_on(admin.client.users()).expect("the catalogue is up");
+        let users = admin.runtime.block_on(admin.client.admin().users()).expect("the catalogue is up");
         users.into_iter().find(|user| user.name == "shop").and_then(|user| user.pass).expect("it has one")
     });
     assert_ne!(old, new);

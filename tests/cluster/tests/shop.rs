@@ -71,7 +71,7 @@ fn order(customer: &str, id: u64, quantity: u64) -> String {
 
 /// The index of a node that leads a partition of the orders.
 async fn leader(cluster: &Cluster) -> Option<usize> {
-    let partitions = cluster.client.partitions().await.ok()?;
+    let partitions = cluster.client.admin().partitions().await.ok()?;
     let replicas = &partitions.iter().find(|partition| partition.table == "shop-orders")?.replicas;
     let leader = replicas.iter().find(|replica| replica.state.as_ref().is_ok_and(|report| report.leased))?;
     Some(leader.node.0 as usize - 1)

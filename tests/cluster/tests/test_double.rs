@@ -170,7 +170,7 @@ async fn index_reads_see_earlier_writes_while_the_table_and_the_index_split() {
     create_indexed_table(&mut writer).await;
     let index = format!("{TABLE}:{INDEX}");
     let partition_counts = async || {
-        let partitions = cluster.client.partitions().await.unwrap();
+        let partitions = cluster.client.admin().partitions().await.unwrap();
         [TABLE, &index].map(|name| partitions.iter().filter(|partition| partition.table == name).count())
     };
     let before = partition_counts().await;

@@ -148,7 +148,7 @@ impl Upgraded {
 
     /// With one node exchanged, finalizing must change no WAL, and must fail if the releases differ.
     async fn finish_too_early(&self) {
-        let nodes = self.cluster.client.node_versions().await.expect("the nodes are known");
+        let nodes = self.cluster.client.admin().node_versions().await.expect("the nodes are known");
         let versions = nodes.iter().map(|node| node.versions.as_ref().expect("it answers"));
         let releases: BTreeSet<_> =
             versions.map(|one| (one.program.split('+').next(), one.requests.highest)).collect();
@@ -172,7 +172,7 @@ impl Upgraded {
     async fn check(&self) {
         assert!(self.scan().await == self.stock, "the stock has changed");
         let client = &self.cluster.client;
-        for partition in client.partitions().await.expect("the catalogue can be read") {
+        for partition in client.admin().partitions().await.expect("the catalogue can be read") {
             let compared = client.compare_replicas(partition.partition, |_| ()).await;
             let compared = compared.expect("it has a leader");
             assert_eq!((compared.differences, compared.failure), (vec![], None), "{}", partition.partition);
@@ -181,7 +181,7 @@ impl Upgraded {
 
     /// The version in which all nodes write their logs.
     async fn log_version(&self) -> u16 {
-        let nodes = self.cluster.client.node_versions().await.expect("the nodes are known");
+        let nodes = self.cluster.client.admin().node_versions().await.expect("the nodes are known");
         let logs: Vec<u16> = nodes.into_iter().map(|node| node.versions.expect("it answers").log).collect();
         assert!(logs.iter().all(|log| *log == logs[0]), "{logs:?}");
         logs[0]

@@ -175,7 +175,7 @@ async fn searches_follow_transactions_and_ttl_through_a_split_and_a_restart() {
     // One HASH value outgrows its partition, while the second router keeps the old route.
     model.put(http, 50..90, 32 << 10).await;
     until!(
-        partitions = cluster.client.partitions().await.unwrap(),
+        partitions = cluster.client.admin().partitions().await.unwrap(),
         partitions.iter().any(|one| one.table.ends_with(":scoped") && one.lower.len() > size_of::<u64>())
     );
     model.check(&mut router.http().await, TABLE, "scoped", "after a split").await;

@@ -145,7 +145,7 @@ async fn ask(client: &Client, own: Option<Heartbeat>) -> ClusterReport {
     let (heartbeats, incidents, state, servers) = tokio::join!(
         heartbeats(client, own),
         store::read(client),
-        client.cluster_state(),
+        client.admin().cluster_state(),
         timeout(REQUEST_TIMEOUT, client.metadata_servers())
     );
     ClusterReport {

@@ -87,9 +87,9 @@ fn progress() -> Box<dyn Fn(&str) + Send> {
 fn count_up(cluster: &ClusterArguments) -> Result<usize, String> {
     let mut up = 0;
     let counted = cluster.ask(async |client| {
-        let nodes = client.cluster_state().await?.nodes;
+        let nodes = client.admin().cluster_state().await?.nodes;
         let is_up = |id| nodes.iter().any(|node| node.address.id == id && node.life == NodeStatus::Up);
-        let responses = client.node_versions().await?;
+        let responses = client.admin().node_versions().await?;
         up = responses.iter().filter(|response| response.versions.is_ok() && is_up(response.node)).count();
         Ok(())
     });

@@ -33,7 +33,7 @@ pub fn run(arguments: &GamedayArguments) -> Result<(), CommandError> {
     let text = std::fs::read_to_string(path).map_err(|error| unusable(error.to_string()))?;
     waiting_runtime().context(SETUP)?.block_on(async {
         let client = Client::connect(ClientConfig::from_file(&machines.cluster)?.for_operator()).await?;
-        let state = client.cluster_state().await;
+        let state = client.admin().cluster_state().await;
         client.close().await;
         let fleet = machines.fleet(&state?)?;
         let plan = Plan::parse(&text, fleet.machines(), ALARMS).map_err(unusable)?;

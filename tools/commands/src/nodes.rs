@@ -85,7 +85,7 @@ pub fn run(command: &NodesCommand) -> Result<(), CommandError> {
     match command {
         NodesCommand::List { cluster } => cluster.ask(async |client| {
             let (state, blocked) = drain_state(client).await?;
-            print_list(&state, &blocked, &client.node_names().await?, cluster.output)
+            print_list(&state, &blocked, &client.admin().node_names().await?, cluster.output)
         }),
         NodesCommand::Versions { cluster } => versions::run(cluster),
         NodesCommand::Replication(arguments) => replication::run(arguments),
@@ -98,10 +98,11 @@ pub fn run(command: &NodesCommand) -> Result<(), CommandError> {
                 if *cancel || *force {
                     for &id in &ids {
                         client
+                            .admin()
                             .change_node(id, if *cancel { NodeChange::KeepOn } else { NodeChange::Drain })
                             .await?;
                     }
-                } else if let Err(mut error) = client.drain_nodes(&ids).await {
+                } else if let Err(mut error) = client.admin().drain_nodes(&ids).await {
                     if let evenkeel_client_core::Error::Invalid { message, .. } = &mut error {
                         *message = NodeNames::read(client).await.annotate(message);
                     }
@@ -110,8 +111,11 @@ pub fn run(command: &NodesCommand) -> Result<(), CommandError> {
                 if *accept_archive_gap || *cancel {
                     accept_gaps(client, &ids, *accept_archive_gap).await?;
                 }
-                let state =
-                    if *wait { until_empty(client, &ids).await? } else { client.cluster_state().await? };
+                let state = if *wait {
+                    until_empty(client, &ids).await?
+                } else {
+                    client.admin().cluster_state().await?
+                };
                 print_changed(&state, &ids, cluster.output)?;
                 if *wait { require_drained(&state, &ids) } else { Ok(()) }
             })
@@ -120,7 +124,7 @@ pub fn run(command: &NodesCommand) -> Result<(), CommandError> {
             let node = resolve(client, node).await?;
             let machines = Machines::of_cluster(cluster.file(), directory.as_deref())?;
             remove_node(client, machines, node, *keep_router).await?;
-            print_changed(&client.cluster_state().await?, &[node], cluster.output)
+            print_changed(&client.admin().cluster_state().await?, &[node], cluster.output)
         }),
     }
 }
@@ -144,7 +148,7 @@ async fn resolve(client: &Client, node: &str) -> Result<NodeId, evenkeel_client_
     if let Ok(id) = node.parse() {
         return Ok(NodeId(id));
     }
-    let (state, names) = (client.cluster_state().await?, client.node_names().await?);
+    let (state, names) = (client.admin().cluster_state().await?, client.admin().node_names().await?);
     let found = names.into_iter().rfind(|(id, name)| name == node && find(&state, *id).is_some());
     let message = format!("node {node} does not exist; see `evenkeel node list`");
     found.map(|(id, _)| id).ok_or(evenkeel_client_core::Error::invalid(message))
@@ -152,7 +156,7 @@ async fn resolve(client: &Client, node: &str) -> Result<NodeId, evenkeel_client_
 
 /// The cluster's state and, during a drain, its lines about what holds that up.
 async fn drain_state(client: &Client) -> Result<(ClusterState, Vec<String>), evenkeel_client_core::Error> {
-    let state = client.cluster_state().await?;
+    let state = client.admin().cluster_state().await?;
     if state.waiting.is_empty() || !state.nodes.iter().any(is_still_draining) {
         return Ok((state, Vec::new()));
     }

@@ -115,7 +115,7 @@ async fn ask(
 }
 
 async fn print_list(client: &Client, table: Option<&str>, output: Output) -> Result<(), CommandError> {
-    let mut partitions = client.partitions().await?;
+    let mut partitions = client.admin().partitions().await?;
     if let Some(table) = table {
         partitions.retain(|partition| partition.table == *table);
         if partitions.is_empty() {
@@ -133,7 +133,7 @@ async fn print_list(client: &Client, table: Option<&str>, output: Output) -> Res
 }
 
 async fn print_one(client: &Client, id: PartitionId, output: Output) -> Result<(), CommandError> {
-    let partitions = client.partitions().await?;
+    let partitions = client.admin().partitions().await?;
     let found = partitions.iter().find(|partition| partition.partition == id);
     let missing = || failure!("partition {id} does not exist; {}", present(&partitions));
     let found = found.ok_or_else(missing)?;

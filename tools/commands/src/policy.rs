@@ -135,7 +135,7 @@ async fn put(
     let stored = StoredPolicy { holder, is_enforced: true, document };
     let policy = stored.validate(home).map_err(|error| file.invalid(error))?;
     if let Some(name) = &target.user {
-        let user = client.users().await?.into_iter().find(|user| user.name == *name);
+        let user = client.admin().users().await?.into_iter().find(|user| user.name == *name);
         let rights = user.ok_or_else(|| failure!("user {name} does not exist"))?.rights;
         if policy.has_allow(name) && rights != Permissions::Only([].into()) {
             eprint(format_args!(

@@ -37,7 +37,7 @@ pub fn run(arguments: &ReplicationArguments) -> Result<(), CommandError> {
             record(client, *single_replica).await?;
         }
         let (replicas, is_accepted) =
-            (client.cluster_state().await?.copies_wanted, is_accepted(client).await?);
+            (client.admin().cluster_state().await?.copies_wanted, is_accepted(client).await?);
         let choice = if is_accepted { "accepted" } else { "not accepted" };
         Ok(match cluster.output {
             Output::Json => print_json(&json!({ "replicas": replicas, "single_replica": is_accepted })),

@@ -180,7 +180,7 @@ fn order(row: &TableRow, is_copy: bool, time: Timestamp, parts: Vec<Part>) -> Re
 /// Removes a leader zone that the new cluster lacks, because CreateTable would reject it.
 pub async fn without_unknown_zone(client: &Client, mut table: CreateTable) -> Result<CreateTable, Error> {
     let Some(at) = table.tags.iter().position(|(key, _)| key == LEADER_ZONE_TAG) else { return Ok(table) };
-    let nodes = client.cluster_state().await?.nodes;
+    let nodes = client.admin().cluster_state().await?.nodes;
     if !nodes.iter().any(|node| node.life != NodeStatus::Gone && node.address.zone == table.tags[at].1) {
         let (_, zone) = table.tags.remove(at);
         eprint(format_args!("table {} loses its leader zone: this cluster has no zone {zone}", table.name));

@@ -132,7 +132,7 @@ async fn upgrade(arguments: &RolloutArguments, packages: Packages) -> Result<(),
     }
     let client =
         Client::connect(ClientConfig::from_file(&arguments.machines.cluster)?.for_operator()).await?;
-    let fleet = arguments.machines.fleet(&client.cluster_state().await?)?;
+    let fleet = arguments.machines.fleet(&client.admin().cluster_state().await?)?;
     let (from, at_once) = (arguments.from.as_deref(), usize::from(arguments.at_once));
     let steps = Steps::new(fleet.machines(), from, at_once, arguments.watch);
     let steps =

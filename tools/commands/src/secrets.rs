@@ -179,7 +179,7 @@ impl Delivery {
     async fn prepare(&self, client: &Client, replaces_files: bool) -> Result<Option<Fleet>, CommandError> {
         let is_old =
             |node: &&NodeVersions| node.versions.as_ref().is_ok_and(|versions| versions.log < SINCE_VERSION);
-        if let Some(NodeVersions { node, .. }) = client.node_versions().await?.iter().find(is_old) {
+        if let Some(NodeVersions { node, .. }) = client.admin().node_versions().await?.iter().find(is_old) {
             return Err(failure!(
                 "node {node} still uses an earlier release's formats; complete the upgrade with `evenkeel \
                  rollout --finish`"
@@ -190,7 +190,7 @@ impl Delivery {
             self.object("routers or canaries of an earlier release are running: upgrade them first".into())?;
         }
         let Some(file) = &self.machines else { return Ok(None) };
-        Ok(Some(members(file, &client.cluster_state().await?)?))
+        Ok(Some(members(file, &client.admin().cluster_state().await?)?))
     }
 
     /// Installs each machine's files, or else prints this instruction.

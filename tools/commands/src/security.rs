@@ -146,7 +146,7 @@ pub fn as_json(is_enforced: bool) -> Value {
 
 /// Fails with [`Error::Invalid`] if a node runs, or can return to, a release that checks no permissions.
 pub async fn require_upgraded(client: &Client) -> Result<(), Error> {
-    let nodes = client.node_versions().await?;
+    let nodes = client.admin().node_versions().await?;
     match nodes.iter().find(|node| node.versions.as_ref().is_ok_and(|versions| versions.log < CHECKED_FROM)) {
         Some(old) => Err(Error::invalid(format!(
             "the upgrade of node {} is not finished, and earlier releases give every certificate full access; \

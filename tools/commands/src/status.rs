@@ -87,7 +87,7 @@ impl Report {
             client.archive_states(),
             health::restorable(client, true),
             EncryptionReport::read(client),
-            client.node_versions()
+            client.admin().node_versions()
         )?;
         let retired = region::status::retired_authorities(client, rows.pairings()).await;
         Ok(Report {

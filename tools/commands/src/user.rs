@@ -176,7 +176,10 @@ async fn execute(arguments: &UserArguments, client: &Client) -> Result<Vec<Value
         UserCommand::Allow { name, rights } => {
             let rights = permissions::parse(rights)?;
             let allowed = vec![json!({ "UserName": name, "Rights": rights.words() })];
-            client.set_user(name, UserSettings { rights: Some(rights), ..UserSettings::default() }).await?;
+            client
+                .admin()
+                .set_user(name, UserSettings { rights: Some(rights), ..UserSettings::default() })
+                .await?;
             Ok(allowed)
         }
         UserCommand::Apply(declared) => Ok(vec![apply::run(client, &key().await?, declared).await?]),
@@ -184,7 +187,7 @@ async fn execute(arguments: &UserArguments, client: &Client) -> Result<Vec<Value
         UserCommand::Pass { name } => {
             let pass = new_password();
             let settings = UserSettings { pass: Some(hash_password(&pass)), ..UserSettings::default() };
-            client.set_user(name, settings).await?;
+            client.admin().set_user(name, settings).await?;
             Ok(vec![json!({ "UserName": name, "Pass": pass.as_str() })])
         }
         UserCommand::Rotate { name, replace: false } => {
@@ -194,16 +197,16 @@ async fn execute(arguments: &UserArguments, client: &Client) -> Result<Vec<Value
             change(client, &key().await?, name, UserAction::Replace).await
         }
         UserCommand::Delete { name } => {
-            client.change_user(name, UserAction::Delete).await?;
+            client.admin().change_user(name, UserAction::Delete).await?;
             Ok(Vec::new())
         }
         UserCommand::Show { name } => Ok(vec![permissions::effective(client, name).await?]),
-        UserCommand::List => Ok(client.users().await?.iter().flat_map(key_rows).collect()),
+        UserCommand::List => Ok(client.admin().users().await?.iter().flat_map(key_rows).collect()),
         UserCommand::Session { name, minutes } => {
             // First, so that a concurrent deletion ends the session.
             let generation =
                 client.security_row(&sessions::setting(name)).await?.as_ref().map(sessions::generation);
-            if !client.users().await?.iter().any(|user| user.name == *name) {
+            if !client.admin().users().await?.iter().any(|user| user.name == *name) {
                 return Err(failure!("user {name} does not exist"));
             }
             let session = Session { generation, ..Session::begin(name, now_s() + i64::from(*minutes) * 60) };
@@ -270,7 +273,7 @@ fn key_table(keys: &[Value]) -> String {
 
 async fn sealing_key(arguments: &UserArguments, client: &Client) -> Result<SealingKey, CommandError> {
     let (file, key) = read_key_file(arguments.key_file.as_deref(), &arguments.cluster)?;
-    if !arguments.new_key_file && !is_key_of(&key, &client.users().await?) {
+    if !arguments.new_key_file && !is_key_of(&key, &client.admin().users().await?) {
         return Err(wrong_key_file(&file));
     }
     Ok(key)

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub fn run(cluster: &ClusterArguments) -> Result<(), CommandError> {
     cluster.ask(async |client| {
-        let nodes = client.node_versions().await?;
+        let nodes = client.admin().node_versions().await?;
         match cluster.output {
             Output::Table => print(&text(&nodes))?,
             Output::Json => print_json(&Value::Array(nodes.iter().map(as_json).collect()))?,

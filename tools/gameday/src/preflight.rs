@@ -63,7 +63,7 @@ impl ReadyCluster {
         let file = ClientFile::read(&day.client).map_err(to_text)?;
         let clients = connect(day).await?;
         let client = &clients[0];
-        let state = client.cluster_state().await.map_err(to_text)?;
+        let state = client.admin().cluster_state().await.map_err(to_text)?;
         if !is_replicated(&state) {
             let reason = "some partitions are under-replicated: wait until `evenkeel status` shows three copies for all";
             return Err(reason.to_owned());
@@ -94,7 +94,7 @@ impl ReadyCluster {
 }
 
 async fn connect(day: &GameDay) -> Result<Vec<Client>, String> {
-    let config = ClientConfig::from_file(&day.client).map_err(to_text)?;
+    let mut config = ClientConfig::from_file(&day.client).map_err(to_text)?;
     let planned = day.plan.cluster;
     if let Some(other) = config.cluster.filter(|id| *id != planned) {
         return Err(format!(
@@ -102,7 +102,7 @@ async fn connect(day: &GameDay) -> Result<Vec<Client>, String> {
             day.client.display()
         ));
     }
-    let config = ClientConfig { cluster: Some(planned), tells_as: None, ..config };
+    (config.cluster, config.tells_as) = (Some(planned), None);
     workload::natives(&config, &day.fleet.zones()).await.map_err(to_text)
 }
 
@@ -209,7 +209,7 @@ async fn await_healthy(canary: &CanaryHandle) -> Result<(), String> {
 async fn create_table(client: &Client) -> Result<Ranges, Error> {
     let table = CreateTable::with_keys(GAMEDAY_TABLE, (KEY, KeyType::S), None);
     client.within(TABLE_TIMEOUT).create_table_if_missing(table).await?;
-    Ok(Ranges::of(&client.partitions().await?, GAMEDAY_TABLE))
+    Ok(Ranges::of(&client.admin().partitions().await?, GAMEDAY_TABLE))
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ impl Watch {
     /// Polls the replication state. An unreachable cluster counts as under-replicated.
     pub async fn follow_replication(self: Rc<Self>, client: Client) {
         loop {
-            let is_full = client.cluster_state().await.is_ok_and(|state| is_replicated(&state));
+            let is_full = client.admin().cluster_state().await.is_ok_and(|state| is_replicated(&state));
             if self.is_replicated() != is_full {
                 self.copies.borrow_mut().push((self.clock.now(), is_full));
             }

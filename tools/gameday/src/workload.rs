@@ -354,7 +354,9 @@ fn number(attributes: &Attributes) -> Result<i64, String> {
 pub async fn natives(config: &ClientConfig, zones: &[&str]) -> Result<Vec<Client>, Error> {
     let mut clients = Vec::new();
     for zone in [None].into_iter().chain(zones.iter().map(|zone| Some((*zone).to_owned()))) {
-        clients.push(Client::connect(ClientConfig { zone, ..config.clone() }).await?);
+        let mut config = config.clone();
+        config.zone = zone;
+        clients.push(Client::connect(config).await?);
     }
     Ok(clients)
 }

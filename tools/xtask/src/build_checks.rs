@@ -1,4 +1,4 @@
-//! Counts that keep builds short. See docs/internals/testing.md#profiles.
+//! Counts that keep builds short and the client's API small. See docs/internals/testing.md#profiles.
 
 use std::path::Path;
 
@@ -12,6 +12,9 @@ const MANAGE: &str =
     "evenkeel_client_core::audit::<impl evenkeel_client_core::client::Client>::manage::{{closure}}";
 /// The one crate that proptest needs with more features than the program. Only the program's log filter links it.
 const PROPTEST_SHARES: &str = "#regex-syntax@";
+/// Pages of the client's reference, how their entries start, and how many they may have.
+const CLIENT_API_MAX: [(&str, &str, usize); 2] =
+    [("all.html", "<li><a href=\"", 120), ("struct.Client.html", "class=\"code-header\">pub ", 27)];
 
 /// After the workspace's tests are built, fails if `cargo xtask test CRATE` or the quick tier would compile anything.
 pub fn nothing_is_rebuilt(workspace: &Workspace) -> Result<(), Failure> {
@@ -78,6 +81,23 @@ pub fn client_is_compiled_once(binary: &Path) -> Result<(), Failure> {
         1 => Ok(()),
         _ => Err(Failure::Violations { check: "copies of Client::manage", count: count - 1 }),
     }
+}
+
+/// Fails if the client's reference has grown, as it does when a method for the router is not hidden.
+pub fn client_api_is_small(documentation: &Path) -> Result<(), Failure> {
+    for (page, entry, max) in CLIENT_API_MAX {
+        let path = documentation.join("evenkeel_client").join(page);
+        let count = std::fs::read_to_string(&path).map_err(Failure::file(&path))?.matches(entry).count();
+        println!("entries in the client's {page}: {count} of {max}");
+        if count == 0 {
+            return Err(Failure::not_run("the count of the client's API", format!("{page} lacks {entry}")));
+        }
+        if count > max {
+            println!("mark what applications do not need #[doc(hidden)], or raise CLIENT_API_MAX");
+            return Err(Failure::Violations { check: "the client's API", count: count - max });
+        }
+    }
+    Ok(())
 }
 
 fn copies(symbols: &str, name: &str) -> usize {

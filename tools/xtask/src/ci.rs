@@ -127,6 +127,7 @@ fn compiler_checks(workspace: &Workspace) -> Result<(), Failure> {
         .with("RUSTDOCFLAGS", "-Dwarnings")
         .run(&workspace.root)?;
     let target = workspace.metadata()?.target_directory;
+    build_checks::client_api_is_small(target.join("doc").as_std_path())?;
     // These are workspaces of their own, and reuse third-party crates only with this one's profile.
     let profile = [
         "opt-level=0",

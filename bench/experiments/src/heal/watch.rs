@@ -155,8 +155,11 @@ async fn sample(
 ) -> Option<(Sample, Vec<PartitionDescription>)> {
     let begun = began.elapsed();
     let earlier = newest(&known);
-    let partitions =
-        if known.is_empty() { client.partitions().await.ok()? } else { poll_staggered(&client, known).await };
+    let partitions = if known.is_empty() {
+        client.admin().partitions().await.ok()?
+    } else {
+        poll_staggered(&client, known).await
+    };
     Some((Sample { begun, ended: began.elapsed(), groups: Groups::of(&partitions, &earlier) }, partitions))
 }
 

@@ -165,7 +165,7 @@ impl WatchedCluster {
     }
 
     async fn partitions(&self, table: &str) -> Result<Vec<PartitionDescription>, BenchError> {
-        let mut all = self.client.partitions().await.phase(PHASE)?;
+        let mut all = self.client.admin().partitions().await.phase(PHASE)?;
         all.retain(|partition| partition.table == table);
         Ok(all)
     }

@@ -147,7 +147,8 @@ impl Workload {
     pub async fn verify(&self) -> Result<u64, BenchError> {
         let written = u64::from(self.written());
         poll("verification still skips recent writes", async || {
-            let comparisons = self.source.0.verify_replicas(items::TABLE, &VerifyOptions::default()).await;
+            let comparisons =
+                self.source.0.admin().verify_replicas(items::TABLE, &VerifyOptions::default()).await;
             match comparisons.phase(PHASE)?.as_slice() {
                 [one] if one.is_equal() && (one.items == written || one.skipped > 0) => Ok(one.skipped == 0),
                 other => Err(BenchError::Check {

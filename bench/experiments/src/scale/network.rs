@@ -29,7 +29,7 @@ pub async fn clients(run: Run<'_>) -> Counts {
     cluster.stop(3).await?;
     cluster.rejoin(3, &operator).await?;
     let late = Client::connect(cluster.client_config("admin")?.for_operator()).await.phase("new operator")?;
-    late.cluster_state().await.phase("new operator")?;
+    late.admin().cluster_state().await.phase("new operator")?;
     let all = cluster.metrics(1..=3).await?;
     Ok(vec![
         count("clients", wanted),
@@ -78,7 +78,7 @@ pub async fn batching(run: Run<'_>) -> Counts {
     }
     cluster.wait_until_healthy(&client).await?;
     let mut peers: BTreeMap<NodeId, BTreeSet<NodeId>> = BTreeMap::new();
-    for partition in client.partitions().await.phase(PHASE)? {
+    for partition in client.admin().partitions().await.phase(PHASE)? {
         let members = || partition.replicas.iter().map(|replica| replica.node);
         members()
             .for_each(|node| peers.entry(node).or_default().extend(members().filter(|peer| *peer != node)));

@@ -307,6 +307,7 @@ impl TableFeatures {
 
 impl TableRow {
     /// The definition of the vector index whose hidden table this is.
+    #[doc(hidden)]
     pub fn stored_vector_index(&self) -> Option<VectorIndex> {
         if self.features.role == Role::Index { self.features.global.first()?.vector() } else { None }
     }

@@ -43,6 +43,7 @@ impl PartitionSettings {
     }
 }
 
+#[doc(hidden)]
 impl TableRow {
     /// The settings to send to its partitions.
     pub fn for_partitions(&self) -> PartitionSettings {

@@ -139,18 +139,21 @@ impl TableSettings {
 impl TableRow {
     /// Whether its import is running or has failed.
     #[inline]
+    #[doc(hidden)]
     pub fn is_importing(&self) -> bool {
         matches!(self.settings.import, Some(ImportStage::Pending | ImportStage::Loading))
     }
 
     /// Whether an import or a restore has yet to load its items. Either could undo a write, and a read would miss items.
     #[inline]
+    #[doc(hidden)]
     pub fn awaits_items(&self) -> bool {
         self.is_importing() || (self.status == TableStatus::Creating && self.settings.restored.is_some())
     }
 
     /// The row with the status that clients see.
     #[must_use]
+    #[doc(hidden)]
     pub fn for_clients(self) -> TableRow {
         TableRow { status: self.client_status(), ..self }
     }
@@ -169,6 +172,7 @@ impl TableRow {
     }
 
     /// The reported warm throughput: the requested value, but at least what the billing mode provides.
+    #[doc(hidden)]
     pub fn warm(&self) -> Throughput {
         let none = Throughput { read_units: 0, write_units: 0 };
         let on_demand = self.on_demand_since_ms.map_or(none, |_| WARM_ON_DEMAND);
@@ -181,6 +185,7 @@ impl TableRow {
     }
 
     /// Changes the billing mode. Never reduces warm throughput. Leaving on-demand mode clears the on-demand limit.
+    #[doc(hidden)]
     pub fn pay_by(&mut self, throughput: Option<Throughput>, now_ms: u64) {
         let warm = self.warm();
         self.settings.warm = Rates { read_units: Some(warm.read_units), write_units: Some(warm.write_units) };

@@ -58,6 +58,7 @@ impl RegionRole {
     }
 }
 
+#[doc(hidden)]
 impl TableRow {
     /// The regions by name; none unless the table is strongly consistent.
     pub fn region_roles(&self) -> impl Iterator<Item = (RegionRole, &str)> {

@@ -58,6 +58,7 @@ impl From<&ArchivedThroughput> for Throughput {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableRow {
     /// Its id. A table recreated under the same name gets a new one.
+    #[doc(hidden)]
     pub id: TableId,
     /// Its name.
     pub name: String,
@@ -66,6 +67,7 @@ pub struct TableRow {
     /// Its lifecycle state.
     pub status: TableStatus,
     /// Increases with every change that must reach its partitions.
+    #[doc(hidden)]
     pub version: u64,
     /// Milliseconds since the Unix epoch.
     pub created_ms: u64,
@@ -78,19 +80,44 @@ pub struct TableRow {
     /// The tags that users have set: values by key.
     pub tags: BTreeMap<String, String>,
     /// Its regions in a stretched cluster.
+    #[doc(hidden)]
     pub regions: TableRegions,
     /// Other settings.
+    #[doc(hidden)]
     pub settings: TableSettings,
     /// Whether one of its partitions was ever split. Only then the ids of its partitions are not consecutive.
+    #[doc(hidden)]
     pub is_split: bool,
     /// Its indexes, stream and TTL.
+    #[doc(hidden)]
     pub features: TableFeatures,
     /// What a later release has stored in the row.
+    #[doc(hidden)]
     pub unknown: UnknownAttributes,
 }
 
 impl TableRow {
+    /// The names of its local, global and vector indexes, including those that are being built or deleted.
+    pub fn index_names(&self) -> impl Iterator<Item = &str> {
+        let local = self.features.local.iter().map(|index| index.name.as_str());
+        local.chain(self.features.global.iter().map(|index| index.name.as_str()))
+    }
+
+    /// What its stream records, if it is enabled.
+    pub fn stream_view(&self) -> Option<super::features::StreamView> {
+        self.features.stream.filter(|stream| stream.is_on).map(|stream| stream.view)
+    }
+
+    /// The attribute that holds its items' expiry time, if TTL is enabled.
+    pub fn ttl_attribute(&self) -> Option<&str> {
+        self.features.expiry.as_ref().map(|expiry| expiry.attribute.as_str())
+    }
+}
+
+#[doc(hidden)]
+impl TableRow {
     /// An active table with default settings.
+    #[doc(hidden)]
     pub fn new(id: TableId, name: impl Into<String>, schema: KeySchema) -> TableRow {
         TableRow {
             id,

@@ -23,6 +23,7 @@ macro_rules! causes {
         #[warn(missing_docs)]
         impl Cause {
             /// The code that is sent with this cause, and that decides whether the request is retried.
+            #[doc(hidden)]
             pub const fn code(self) -> RefusalCode {
                 match self {
                     $(Cause::$cause => RefusalCode::$code,)*

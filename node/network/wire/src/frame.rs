@@ -78,7 +78,6 @@ const _: () = assert!(BODY_BYTES_MAX > 2 * evenkeel_model::limits::ENCODED_ITEM_
 
 /// The versions of a kind of frames that a program reads, and the one that it writes.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct VersionSupport {
     /// The lowest version that it reads.
     pub lowest: u16,
@@ -88,7 +87,6 @@ pub struct VersionSupport {
     pub written: u16,
 }
 
-#[warn(missing_docs)]
 impl VersionSupport {
     /// Whether two programs read what the other one writes.
     pub const fn works_with(self, other: VersionSupport) -> bool {

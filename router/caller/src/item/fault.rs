@@ -7,6 +7,7 @@ use std::fmt;
 /// An error serializing or deserializing an item.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[warn(missing_docs)]
+#[non_exhaustive]
 pub struct ItemFault {
     /// The attribute path, such as `cargo.tons[2]`; empty for the whole item.
     pub attribute: String,
@@ -16,7 +17,7 @@ pub struct ItemFault {
 
 #[warn(missing_docs)]
 impl ItemFault {
-    #[doc(hidden)]
+    /// A fault with this reason, for an implementation of `ToItem` or `ToValue`.
     pub fn new(reason: impl fmt::Display) -> ItemFault {
         ItemFault { attribute: String::new(), reason: reason.to_string() }
     }

@@ -1,5 +1,6 @@
 //! Archive operations: point-in-time recovery settings, restore points and restores.
 
+use crate::admin::Admin;
 use crate::admin::control::{Control, control_requests};
 use crate::admin::tables::{CreateTable, response_row, table_row};
 use crate::api::indexes::{IndexCapacity, billings, has_vectors, index_settings};
@@ -70,20 +71,24 @@ impl RestoreTable {
     }
 }
 
-impl Client {
+impl Admin<'_> {
     /// Applies the change, if any, and returns a table's point-in-time recovery state.
     ///
     /// # Errors
     /// [`Error::TableNotFound`], [`Error::TableInUse`], [`Error::Invalid`], and other write errors; [`Error::Unsupported`]
     /// from a cluster without an archive.
-    pub async fn recovery(&self, table: &str, change: Option<RecoveryChange>) -> Result<Recovery, Error> {
-        let request = message::ChangeRecovery { table: self.local_name(table).await?.to_owned(), change };
+    pub async fn recovery(self, table: &str, change: Option<RecoveryChange>) -> Result<Recovery, Error> {
+        let request =
+            message::ChangeRecovery { table: self.client.local_name(table).await?.to_owned(), change };
         match request.change {
-            Some(_) => self.submit(&request).await,
-            None => self.inner().call(&Control(&request), self.deadline()).await,
+            Some(_) => self.client.submit(&request).await,
+            None => self.client.inner().call(&Control(&request), self.client.deadline()).await,
         }
     }
+}
 
+#[doc(hidden)]
+impl Client {
     /// Creates a restore point of a table at this time, or now. Waits until its data is archived.
     ///
     /// # Errors

@@ -41,6 +41,7 @@ pub fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
+#[doc(hidden)]
 impl Client {
     /// Creates the availability table. Until it exists, reporters keep their counts in memory.
     pub async fn keep_availability(&self) -> Result<(), Error> {

@@ -15,11 +15,16 @@ const FINAL_BACKUPS_SINCE_VERSION: u16 = 10;
 impl Client {
     /// Deletes a table and what it holds. The row returned is that of a table being deleted. A table with point-in-time
     /// recovery leaves a system backup, or is not deleted.
+    ///
+    /// # Errors
+    /// [`Error::TableNotFound`], [`Error::Protected`], and other write errors. [`Error::TableInUse`] also if the backup
+    /// fails, or needs more time than the timeout: see [`Client::within`]. [`Error::Invalid`] if it lacks an archive.
     pub async fn delete_table(&self, name: &str) -> Result<TableRow, Error> {
         self.delete_table_with_backup_timeout(name, Duration::ZERO).await
     }
 
     /// Like [`Client::delete_table`], but waits this much longer if the backup is still in progress.
+    #[doc(hidden)]
     pub async fn delete_table_with_backup_timeout(
         &self,
         name: &str,
@@ -45,7 +50,7 @@ impl Client {
             result => return result,
         }
         // A leader of release 0.4.0 takes no backup, so it may only delete a table that needs none.
-        match self.recovery(name, None).await {
+        match self.admin().recovery(name, None).await {
             Ok(recovery) if recovery.days.is_some() => {}
             // The deletion reports a missing table itself, and accepts the name of a deleted table's remnant.
             Ok(_) | Err(Error::TableNotFound { .. } | Error::Invalid { .. } | Error::Unsupported { .. }) => {

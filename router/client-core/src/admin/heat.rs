@@ -22,6 +22,7 @@ pub struct PartitionHeat {
     pub heat: Result<Heat, String>,
 }
 
+#[doc(hidden)]
 impl Client {
     /// Fetches the hottest keys from each of a table's partition leaders, in key order.
     pub async fn heat(&self, table: &str) -> Result<Vec<PartitionHeat>, Error> {

@@ -10,6 +10,7 @@ use evenkeel_wire::message::{
 };
 use evenkeel_wire::tagged::{Tag, Tagged};
 
+#[doc(hidden)]
 impl Client {
     /// Like [`Client::create_table_with_policy`], but the table stays CREATING until [`Client::complete_import`].
     pub async fn create_table_for_import(

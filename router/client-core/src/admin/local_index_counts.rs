@@ -71,6 +71,7 @@ impl IndexSample {
     }
 }
 
+#[doc(hidden)]
 impl Client {
     /// The item count and size of each local index, given the table's [item count](Client::table_counts). They are
     /// estimates for tables above about 4 MiB.

@@ -22,6 +22,7 @@ pub struct MetadataReport {
     pub state: Result<MetadataState, String>,
 }
 
+#[doc(hidden)]
 impl Client {
     /// Fetches the state of every metadata server listed by a node. Connected nodes are asked first, and an
     /// unresponsive one does not block the next.

@@ -1,7 +1,7 @@
 //! Node administration: cluster state, draining and removal.
 
+use crate::admin::Admin;
 use crate::admin::control::{Control, control_requests};
-use crate::client::Client;
 use evenkeel_caller::Error;
 use evenkeel_model::NodeId;
 use evenkeel_model::catalogue::enrollment::EnrollmentRow;
@@ -10,24 +10,28 @@ use evenkeel_wire::drain::check_drain;
 use evenkeel_wire::message::{self, ClusterState, Done, NodeChange};
 use std::collections::BTreeMap;
 
-impl Client {
+impl Admin<'_> {
     /// The names of the nodes that have one, including removed and replaced nodes.
-    pub async fn node_names(&self) -> Result<BTreeMap<NodeId, String>, Error> {
-        let rows = self.catalogue_rows(EnrollmentRow::prefix(), EnrollmentRow::from_attributes).await?;
+    pub async fn node_names(self) -> Result<BTreeMap<NodeId, String>, Error> {
+        let rows =
+            self.client.catalogue_rows(EnrollmentRow::prefix(), EnrollmentRow::from_attributes).await?;
         Ok(rows.into_iter().map(|row| (row.id, row.name)).collect())
     }
 
     /// Returns node states, replica counts and repair progress.
-    pub async fn cluster_state(&self) -> Result<ClusterState, Error> {
-        self.inner().call(&Control(&message::DescribeCluster {}), self.deadline()).await
+    pub async fn cluster_state(self) -> Result<ClusterState, Error> {
+        self.client.inner().call(&Control(&message::DescribeCluster {}), self.client.deadline()).await
     }
 
     /// Drains all these nodes, or none if the others could not take their replicas. Idempotent.
     ///
     /// While a node of 0.2.0 leads the catalogue, the check is not atomic and ignores free space.
-    pub async fn drain_nodes(&self, nodes: &[NodeId]) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if a node is not a member or replicas would have no destination, and other write errors.
+    pub async fn drain_nodes(self, nodes: &[NodeId]) -> Result<(), Error> {
         let request = message::DrainNodes { nodes: nodes.to_vec() };
-        match self.inner().call(&Control(&request), self.deadline()).await {
+        match self.client.inner().call(&Control(&request), self.client.deadline()).await {
             Err(error) if error.is_node_too_old() => {}
             result => return result,
         }
@@ -38,10 +42,16 @@ impl Client {
         Ok(())
     }
 
-    /// Drains a node, cancels its drain, or removes it permanently. Idempotent. Unlike [`Client::drain_nodes`], it
+    /// Drains a node, cancels its drain, or removes it permanently. Idempotent. Unlike [`Admin::drain_nodes`], it
     /// starts a drain that has no destination yet.
-    pub async fn change_node(&self, node: NodeId, change: NodeChange) -> Result<(), Error> {
-        self.inner().call(&Control(&message::ChangeNode { node, change }), self.deadline()).await
+    ///
+    /// # Errors
+    /// [`Error::NodeNotFound`], [`Error::NodeInUse`], and other write errors.
+    pub async fn change_node(self, node: NodeId, change: NodeChange) -> Result<(), Error> {
+        self.client
+            .inner()
+            .call(&Control(&message::ChangeNode { node, change }), self.client.deadline())
+            .await
     }
 }
 

@@ -10,6 +10,7 @@ use evenkeel_wire::decode;
 use evenkeel_wire::message::{AskPeerTrust, PeerTrust, PingRegion, RegionError, RegionPong};
 use std::time::Duration;
 
+#[doc(hidden)]
 impl Client {
     /// The client's configured zone.
     pub fn zone(&self) -> Option<&str> {

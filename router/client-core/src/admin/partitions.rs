@@ -1,5 +1,6 @@
 //! Partition administration: replicas, their progress, and consistency checks.
 
+use crate::admin::Admin;
 use crate::client::Client;
 use crate::erased::{AnyMessage, BoxFuture};
 use crate::limits::PARTITIONS_ASKED_MAX;
@@ -33,12 +34,15 @@ pub struct PartitionDescription {
     /// The partition ID.
     pub partition: PartitionId,
     /// Its generation.
+    #[doc(hidden)]
     pub generation: Generation,
     /// The name of its table; empty for the catalogue.
     pub table: String,
     /// The inclusive lower bound, encoded.
+    #[doc(hidden)]
     pub lower: Vec<u8>,
     /// The exclusive upper bound, encoded; `None` for the last partition.
+    #[doc(hidden)]
     pub upper: Option<Vec<u8>>,
     /// Its replicas according to the leader or, without one, the catalogue.
     pub replicas: Vec<ReplicaDescription>,
@@ -54,6 +58,7 @@ pub struct ReplicaDescription {
     /// The node's availability zone.
     pub zone: String,
     /// Whether it is a full replica or a log replica.
+    #[doc(hidden)]
     pub kind: MemberKind,
     /// Its report, or the error.
     pub state: Result<ReplicaReport, String>,
@@ -63,6 +68,7 @@ pub struct ReplicaDescription {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaReport {
     /// Its number in the group.
+    #[doc(hidden)]
     pub member: u32,
     /// Whether it leads.
     pub leads: bool,
@@ -71,13 +77,17 @@ pub struct ReplicaReport {
     /// The leader that it knows of.
     pub leader: Option<ShardAddr>,
     /// The greatest ballot it has promised.
+    #[doc(hidden)]
     pub ballot: Ballot,
     /// The last slot that is applied.
+    #[doc(hidden)]
     pub applied: Slot,
     /// The last slot of its log.
+    #[doc(hidden)]
     pub end: Slot,
     /// The last consistency point at which a flush ended since the node started, and the content hash there. Replicas
     /// at the same point have the same hash.
+    #[doc(hidden)]
     pub mark: Option<(Slot, u128)>,
     /// Its items.
     pub items: u64,
@@ -121,21 +131,40 @@ impl PartitionDescription {
     }
 }
 
-impl Client {
+impl Admin<'_> {
     /// All partitions with each replica's report or error: the catalogue first, then by ID.
-    pub async fn partitions(&self) -> Result<Vec<PartitionDescription>, Error> {
-        let (inner, deadline) = (self.inner(), self.deadline());
+    ///
+    /// # Errors
+    /// Failures to read the catalogue.
+    pub async fn partitions(self) -> Result<Vec<PartitionDescription>, Error> {
+        let (inner, deadline) = (self.client.inner(), self.client.deadline());
         let tables = inner.read_rows(tables_prefix(), None, deadline, TableRow::from_attributes).await?.0;
         let names = tables.into_iter().map(|table| (table.id, table.name));
         let names: HashMap<TableId, String> = names.chain([(TableId::CATALOGUE, String::new())]).collect();
         let routes = inner.listed_partitions(None, deadline).await?;
         // A table without a name is being created or deleted.
         let named = |route: Route| Some((names.get(&route.table).cloned()?, route));
-        let mut found = self.described(routes.into_iter().filter_map(named).collect()).await?;
+        let mut found = self.client.described(routes.into_iter().filter_map(named).collect()).await?;
         found.sort_by_key(|partition| partition.partition);
         Ok(found)
     }
 
+    /// The partitions of a table with the reports of their replicas, in the order of their keys.
+    ///
+    /// # Errors
+    /// [`Error::TableNotFound`], and failures to read the catalogue.
+    pub async fn table_partitions(self, table: &str) -> Result<Vec<PartitionDescription>, Error> {
+        let TableRow { id, name, .. } = self.client.describe_table(table).await?;
+        let routes = self.client.inner().listed_partitions(Some(id), self.client.deadline()).await?;
+        let mut found =
+            self.client.described(routes.into_iter().map(|route| (name.clone(), route)).collect()).await?;
+        found.sort_by(|one, other| one.lower.cmp(&other.lower));
+        Ok(found)
+    }
+}
+
+#[doc(hidden)]
+impl Client {
     /// The names of the tables that these partitions belong to, as far as the catalogue lists them.
     pub async fn tables_of(&self, partitions: &[PartitionId]) -> Result<BTreeSet<String>, Error> {
         let mut ids = HashSet::new();
@@ -145,16 +174,6 @@ impl Client {
         }
         let tables = self.tables().await?.into_iter().filter(|table| ids.contains(&table.id));
         Ok(tables.map(|table| table.name).collect())
-    }
-
-    /// The partitions of a table with the reports of their replicas, in the order of their keys.
-    pub async fn table_partitions(&self, table: &str) -> Result<Vec<PartitionDescription>, Error> {
-        let TableRow { id, name, .. } = self.describe_table(table).await?;
-        let routes = self.inner().listed_partitions(Some(id), self.deadline()).await?;
-        let mut found =
-            self.described(routes.into_iter().map(|route| (name.clone(), route)).collect()).await?;
-        found.sort_by(|one, other| one.lower.cmp(&other.lower));
-        Ok(found)
     }
 
     /// Describes these partitions, each paired with its table name, with bounded concurrency.

@@ -51,6 +51,7 @@ async fn poll(inner: &Inner, request: &ReadRevocations) -> Option<Revocations> {
     decode::<Revocations>(&frame).ok().map(Revocations::from)
 }
 
+#[doc(hidden)]
 impl Client {
     /// The revocation list of each node, or why it does not respond.
     pub async fn revocation_lists(&self) -> Result<Vec<(NodeId, Result<Revocations, String>)>, Error> {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
+#[doc(hidden)]
 impl Client {
     /// Writes or deletes a setting. Returns its revision, or `None` if it did not have the expected one; 0 stands for
     /// an absent setting.

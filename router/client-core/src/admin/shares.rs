@@ -8,6 +8,7 @@ use evenkeel_wire::decode;
 use evenkeel_wire::message::{Shares, TakeShares};
 use tokio::time::Instant;
 
+#[doc(hidden)]
 impl Client {
     /// Reports usage and requests new throughput shares. Requires a router or node certificate.
     pub async fn take_shares(&self, used: &TakeShares) -> Result<Shares, Error> {

@@ -30,6 +30,7 @@ pub struct DiscardedRecords {
 /// The lower bound of a partition, which identifies its feed across splits, and its last response.
 type Progress = (Vec<u8>, StreamDiscarded);
 
+#[doc(hidden)]
 impl Client {
     /// Durably discards the records that a table's streams have now, and waits while the partitions delete them. It
     /// requires an administrator. An enabled stream goes on recording.

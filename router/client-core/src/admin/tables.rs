@@ -68,6 +68,7 @@ pub struct TableChange {
     /// Keys of tags to be removed; those that are not there are ignored.
     pub tags_removed: Vec<String>,
     /// Changes to its regions in a stretched cluster.
+    #[doc(hidden)]
     pub regions: Vec<RegionChange>,
 }
 
@@ -112,11 +113,15 @@ impl TableChange {
 
 impl Client {
     /// Creates a table. The returned row shows whether it is still being created or active.
+    ///
+    /// # Errors
+    /// [`Error::TableExists`], [`Error::Invalid`], and other write errors.
     pub async fn create_table(&self, table: CreateTable) -> Result<TableRow, Error> {
         self.create_table_with(table, SettingsChange::default()).await
     }
 
     /// Creates a table with initial settings.
+    #[doc(hidden)]
     pub async fn create_table_with(
         &self,
         table: CreateTable,
@@ -135,16 +140,23 @@ impl Client {
     /// Creates a table and waits until it is active. An existing table with the same key schema gains only deletion
     /// protection, if that is requested.
     /// [`Client::ensure_table`] also creates indexes, a stream and TTL.
+    ///
+    /// # Errors
+    /// [`Error::TableExists`] if it has other keys; those of [`Client::create_table`].
     pub async fn create_table_if_missing(&self, table: CreateTable) -> Result<(), Error> {
         self.ensure_table(table.into()).await
     }
 
     /// Updates a table and returns its row.
+    ///
+    /// # Errors
+    /// [`Error::TableNotFound`], [`Error::TableInUse`], [`Error::Invalid`], and other write errors.
     pub async fn update_table(&self, name: &str, change: TableChange) -> Result<TableRow, Error> {
         self.update_table_with(name, change, SettingsChange::default()).await
     }
 
     /// Updates a table and its settings, and returns its row.
+    #[doc(hidden)]
     pub async fn update_table_with(
         &self,
         name: &str,
@@ -161,6 +173,9 @@ impl Client {
 
     /// Sets or clears the preferred zone for the leaders of a table and its indexes. The leaders move in the
     /// background. [`TableRow::leader_zone`] returns the setting.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the cluster has no such zone, and those of [`Client::update_table`].
     pub async fn set_leader_zone(&self, name: &str, zone: Option<&str>) -> Result<TableRow, Error> {
         let mut change = TableChange::default();
         match zone {
@@ -179,6 +194,9 @@ impl Client {
     }
 
     /// The table's current row in the catalogue, whatever its status.
+    ///
+    /// # Errors
+    /// [`Error::TableNotFound`], and read errors.
     pub async fn describe_table(&self, name: &str) -> Result<TableRow, Error> {
         match self
             .get_encoded(

@@ -2,6 +2,7 @@
 //!
 //! Secrets stay encrypted here; this crate cannot decrypt them.
 
+use crate::admin::Admin;
 use crate::admin::control::{Control, control_requests};
 use crate::client::Client;
 use evenkeel_caller::Error;
@@ -79,34 +80,41 @@ impl Users {
     }
 }
 
-impl Client {
+#[doc(hidden)]
+impl Admin<'_> {
     /// Creates, updates or deletes a user. Routers see the change shortly afterwards.
-    pub async fn change_user(&self, name: &str, action: UserAction) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// [`Error::UserExists`], [`Error::UserNotFound`], [`Error::Invalid`], and other write errors.
+    pub async fn change_user(self, name: &str, action: UserAction) -> Result<(), Error> {
         if let UserAction::Create(key) = action {
             return self.set_user(name, UserSettings { create: Some(key), ..UserSettings::default() }).await;
         }
         let request = message::ChangeUser { name: name.to_owned(), action };
-        self.inner().call(&Control(&request), self.deadline()).await
+        self.client.inner().call(&Control(&request), self.client.deadline()).await
     }
 
     /// Sets a user's permissions and password, optionally creating the user. Routers see the change shortly afterwards.
     ///
     /// # Errors
-    /// Those of [`Client::change_user`]; [`Error::Unsupported`] if the cluster's version predates permissions.
-    pub async fn set_user(&self, name: &str, settings: UserSettings) -> Result<(), Error> {
+    /// Those of [`Admin::change_user`]; [`Error::Unsupported`] if the cluster's version predates permissions.
+    pub async fn set_user(self, name: &str, settings: UserSettings) -> Result<(), Error> {
         let UserSettings { create, rights, pass } = settings;
         // Nodes up to 0.4.0 would give a new user all permissions.
         let rights = rights.or_else(|| create.is_some().then(|| Permissions::Only([].into())));
         let rights = rights.map(|rights| rights.words());
         let request = message::SetUser { name: name.to_owned(), create, rights, pass };
-        self.inner().call(&Control(&request), self.deadline()).await
+        self.client.inner().call(&Control(&request), self.client.deadline()).await
     }
 
     /// All users, by name.
-    pub async fn users(&self) -> Result<Vec<UserRow>, Error> {
-        self.catalogue_rows(users_prefix(), UserRow::from_attributes).await
+    pub async fn users(self) -> Result<Vec<UserRow>, Error> {
+        self.client.catalogue_rows(users_prefix(), UserRow::from_attributes).await
     }
+}
 
+#[doc(hidden)]
+impl Client {
     /// Finds an access key by ID; requires [`ClientConfig::follow_users`](crate::ClientConfig::follow_users). A miss
     /// refreshes the cache, and concurrent misses share the refresh.
     pub async fn access_key(&self, id: &str) -> Result<Option<Arc<KnownKey>>, Error> {

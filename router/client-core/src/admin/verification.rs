@@ -1,5 +1,6 @@
 //! Compares a global table with its other regions on request. The partitions' leaders do the work; this polls them.
 
+use crate::admin::Admin;
 use crate::admin::control::{Control, control_requests};
 use crate::client::{Client, random};
 use evenkeel_caller::Error;
@@ -19,7 +20,7 @@ const KEYS_MAX: usize = 100;
 const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(5);
 
-/// Options of [`Client::verify_replicas`].
+/// Options of [`Admin::verify_replicas`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct VerifyOptions {
@@ -78,8 +79,10 @@ pub struct KeyDifference {
     /// The key attributes.
     pub key: Attributes,
     /// When the local item was written; `None` if there is none.
+    #[doc(hidden)]
     pub local: Option<Timestamp>,
     /// The same for the other region.
+    #[doc(hidden)]
     pub remote: Option<Timestamp>,
 }
 
@@ -132,15 +135,20 @@ impl Tally {
     }
 }
 
-impl Client {
+impl Admin<'_> {
     /// Compares a global table with each of its other regions, while all take writes. Writes from before the call are
     /// included, so it waits for them to replicate. Requires an administrator's certificate.
+    ///
+    /// # Errors
+    /// The table is not global, `repair_from` is not one of its regions, or a local partition is unavailable. An
+    /// unreachable region is reported in [`RegionComparison::incomplete`].
     pub async fn verify_replicas(
-        &self,
+        self,
         table: &str,
         options: &VerifyOptions,
     ) -> Result<Vec<RegionComparison>, Error> {
-        let (schema, repair_from) = (self.describe_table(table).await?.schema, options.repair_from.clone());
+        let (schema, repair_from) =
+            (self.client.describe_table(table).await?.schema, options.repair_from.clone());
         let mut request =
             VerifyReplicas { table: table.to_owned(), run: random(), from: Vec::new(), repair_from };
         let (mut active, mut waiting) = (Vec::<Segment>::new(), VecDeque::from([(Vec::new(), None)]));
@@ -152,7 +160,7 @@ impl Client {
             let segment = &mut active[index];
             sleep(segment.due.saturating_duration_since(Instant::now())).await;
             request.from.clone_from(&segment.from);
-            let progress = self.poll_verification(&request, options.timeout).await?;
+            let progress = self.client.poll_verification(&request, options.timeout).await?;
             if let Some(next) = progress.next.filter(|next| segment.end.as_ref().is_none_or(|end| next < end))
             {
                 waiting.push_back((next.clone(), segment.end.replace(next)));
@@ -179,7 +187,9 @@ impl Client {
         }
         Ok(tallies.into_values().map(|tally| tally.result).collect())
     }
+}
 
+impl Client {
     /// Outlasts elections and splits, which a comparison of hours will meet.
     async fn poll_verification(
         &self,

@@ -1,5 +1,6 @@
 //! Node versions, for rolling upgrades.
 
+use crate::admin::Admin;
 use crate::client::Client;
 use crate::transport::exchange::call_within;
 use evenkeel_caller::{Error, Target, join_all};
@@ -30,32 +31,42 @@ pub struct Adoption {
     pub result: Result<(), String>,
 }
 
-impl Client {
+impl Admin<'_> {
     /// Fetches the supported versions of every current node, concurrently.
-    pub async fn node_versions(&self) -> Result<Vec<NodeVersions>, Error> {
+    ///
+    /// # Errors
+    /// Read errors, if the nodes cannot be listed.
+    pub async fn node_versions(self) -> Result<Vec<NodeVersions>, Error> {
         let nodes = self.cluster_state().await?.nodes;
         let present = nodes.iter().filter(|node| node.life != NodeStatus::Gone);
-        let calls: Vec<_> = present.map(|node| self.versions_on(&node.address)).collect();
+        let calls: Vec<_> = present.map(|node| self.client.versions_on(&node.address)).collect();
         Ok(join_all(calls).await)
     }
 
     /// Switches every shard of every current node to the latest WAL format, one at a time. Idempotent but irreversible:
     /// earlier versions cannot read that format.
-    pub async fn adopt_formats(&self) -> Result<Vec<Adoption>, Error> {
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if a node does not respond, or a node or connected router does not support the latest formats.
+    /// Read errors, if the nodes cannot be listed. In both cases no shard was switched.
+    pub async fn adopt_formats(self) -> Result<Vec<Adoption>, Error> {
         let protocol = common_protocol(&self.node_versions().await?).map_err(Error::invalid)?;
         // Earlier nodes do not track routers, and their formats need nothing of them.
         if protocol >= POLICIES_SINCE_VERSION
-            && self.loaded_credentials().await?.iter().any(|report| report.has_old_routers)
+            && self.client.loaded_credentials().await?.iter().any(|report| report.has_old_routers)
         {
             return Err(Error::invalid(
                 "a connected router or canary does not support the latest formats; upgrade it first, or wait 30 s \
                  if it has just stopped",
             ));
         }
-        self.adopt_formats_unchecked().await
+        self.client.adopt_formats_unchecked().await
     }
+}
 
-    /// [`Client::adopt_formats`] for callers that started every process from one binary. Nodes may be down.
+#[doc(hidden)]
+impl Client {
+    /// [`Admin::adopt_formats`] for callers that started every process from one binary. Nodes may be down.
     pub async fn adopt_formats_unchecked(&self) -> Result<Vec<Adoption>, Error> {
         let mut adoptions = Vec::new();
         for core in self.cores().await? {
@@ -68,7 +79,7 @@ impl Client {
 
     /// Every shard of every current node.
     pub(crate) async fn cores(&self) -> Result<Vec<Target>, Error> {
-        let nodes = self.cluster_state().await?.nodes;
+        let nodes = self.admin().cluster_state().await?.nodes;
         let present = nodes.iter().filter(|node| node.life != NodeStatus::Gone).map(|node| &node.address);
         let cores = present
             .flat_map(|node| (0..node.shards).filter_map(move |shard| Target::of(node, ShardId(shard))));
@@ -167,7 +178,7 @@ mod tests {
             }
             None
         });
-        let result = cluster.client().await.adopt_formats().await;
+        let result = cluster.client().await.admin().adopt_formats().await;
         assert_eq!(*lock(&switched), if result.is_ok() { shards } else { 0 }, "{result:?}");
         result.map(drop).map_err(|error| error.to_string())
     }
@@ -214,7 +225,7 @@ mod tests {
             }
             None
         });
-        let found = cluster.client().await.node_versions().await.unwrap();
+        let found = cluster.client().await.admin().node_versions().await.unwrap();
         let nodes: Vec<NodeId> = found.iter().map(|node| node.node).collect();
         assert_eq!(nodes, [NodeId(1), NodeId(2), NodeId(3)]);
         assert!(found.iter().all(|node| node.versions.is_ok()), "{found:?}");

@@ -19,6 +19,7 @@ use std::convert::identity;
 
 /// A query's sort key condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum SortCondition {
     /// Any sort key.
     All,
@@ -69,6 +70,7 @@ pub struct ResultPage {
     pub after: Option<PageKey>,
 }
 
+#[doc(hidden)]
 impl Client {
     /// Writes an item, replacing the one with the same key. It is durable when this returns.
     pub async fn put(&self, table: &str, item: Attributes) -> Result<(), Error> {

@@ -116,8 +116,9 @@ impl ChangeStream {
     }
 
     /// Sets how often an idle stream is polled; the default is 250 ms. A poll costs one request per partition.
-    pub fn set_poll_interval(&mut self, interval: Duration) {
+    pub fn poll_interval(mut self, interval: Duration) -> ChangeStream {
         self.poll_interval = interval;
+        self
     }
 
     /// Waits for the next record. Cancel-safe.

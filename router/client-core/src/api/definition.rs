@@ -22,6 +22,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A table with its indexes, stream and TTL, for [`Client::ensure_table`]. To set throughput, tags or deletion
 /// protection, convert a [`CreateTable`].
+///
+/// ```no_run
+/// # use evenkeel_client_core::KeyType::{N, S};
+/// # use evenkeel_client_core::{Client, Error, Projection, StreamView, TableDefinition};
+/// # async fn example(client: &Client) -> Result<(), Error> {
+/// let berths = TableDefinition::new("berths", ("port", S), Some(("number", N)))
+///     .global_index("byShip", &[("ship", S)], &[], Projection::All)
+///     .stream(StreamView::NewAndOldImages)
+///     .ttl("expires");
+/// client.ensure_table(berths).await
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "nothing is created until this is passed to `Client::ensure_table`"]
 pub struct TableDefinition {
@@ -211,6 +223,10 @@ impl TableDefinition {
 impl Client {
     /// Creates a table, or adds the global and vector indexes, stream, TTL and deletion protection that it lacks, and waits
     /// until they are ready. It changes and removes nothing else, so every instance of a service can call it at startup.
+    ///
+    /// # Errors
+    /// [`Error::TableExists`] if the table contradicts the definition. [`Error::TableInUse`] if it is not ready at the
+    /// timeout, as during a long backfill: call again, or use [`Client::within`]. Those of [`Client::create_table`].
     pub async fn ensure_table(&self, definition: TableDefinition) -> Result<(), Error> {
         for (GlobalIndex { name, .. }, key) in definition.features.secondary() {
             if key.partition.is_empty() || key.partition.len().max(key.sort.len()) > INDEX_KEY_ATTRIBUTES_MAX

@@ -36,6 +36,7 @@ pub struct RangeRequest {
     pub filter: Option<Vec<u8>>,
 }
 
+#[doc(hidden)]
 impl Client {
     /// Reads one item.
     pub fn get_encoded(

@@ -21,6 +21,9 @@ const BACKOFF_MAX: Duration = Duration::from_millis(50);
 impl Client {
     /// Waits until the leaders of a global or vector index have every write that was acknowledged before this call.
     /// It costs at least one request per table partition, and is meant for tests.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the table has no such global index; [`Error::Expired`] if it still lags at the timeout.
     pub async fn wait_for_index(&self, table: &TableRow, index: &str) -> Result<(), Error> {
         let found = table.features.global.iter().find(|global| global.name == index);
         let missing = || Error::invalid(format!("table {} has no global index {index}", table.name));

@@ -63,6 +63,7 @@ pub(crate) fn has_vectors(features: &TableFeatures) -> bool {
     features.global.iter().any(GlobalIndex::is_vector)
 }
 
+#[doc(hidden)]
 impl Client {
     /// Creates a table with indexes, a stream or TTL. The cluster fills in versions, hidden tables and timestamps.
     /// `throughputs` is by global index name; other indexes are billed like the table.

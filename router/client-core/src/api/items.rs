@@ -34,6 +34,7 @@ pub use value::{Binary, Decimal, Set, ToItem, ToValue};
 
 use crate::api::changes::{ChangeStream, StreamStart};
 use crate::client::Client;
+use crate::detailed::DetailedError;
 use change::{WriteAction, WriteRequirements};
 use evenkeel_caller::{Consistency, Error, StoredItem, VectorMatch, Written};
 use select::Select;
@@ -112,6 +113,9 @@ impl Items {
     }
 
     /// Opens the table's stream. Changes made after this returns are included, whatever the start.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the table has no stream, or a checkpoint belongs to another table; read errors.
     pub async fn changes(&self, start: StreamStart) -> Result<ChangeStream, Error> {
         ChangeStream::open(&self.client, &self.table, start).await
     }
@@ -121,32 +125,36 @@ impl Items {
     }
 }
 
-/// The future of a running request.
-type RequestFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
-
 macro_rules! awaited {
-    ($($request:ident => $output:ty;)*) => {$(
+    ($($request:ident => $output:ty, $error:ty;)*) => {$(
         impl IntoFuture for $request {
-            type Output = $output;
-            type IntoFuture = RequestFuture<$output>;
+            type Output = Result<$output, $error>;
+            type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
-            fn into_future(self) -> RequestFuture<$output> {
+            fn into_future(self) -> Self::IntoFuture {
                 Box::pin(self.execute())
+            }
+        }
+
+        impl $request {
+            /// Runs the request, as awaiting it does. A failure also has its [`Cause`](crate::Cause).
+            pub async fn detailed(self) -> Result<$output, DetailedError<$error>> {
+                self.await.map_err(DetailedError::new)
             }
         }
     )*};
 }
 
 awaited! {
-    GetItem => Result<Option<StoredItem>, Error>;
-    GetItems => Result<Vec<Option<StoredItem>>, Error>;
-    WriteItem => Result<Written, Error>;
-    UpdateItem => Result<Written, Error>;
-    QueryItems => Result<Vec<StoredItem>, Error>;
-    ScanItems => Result<Vec<StoredItem>, Error>;
-    SearchItems => Result<Vec<VectorMatch>, Error>;
-    Batch => Result<(), BatchFailure>;
-    Transaction => Result<(), TransactionFailure>;
+    GetItem => Option<StoredItem>, Error;
+    GetItems => Vec<Option<StoredItem>>, Error;
+    WriteItem => Written, Error;
+    UpdateItem => Written, Error;
+    QueryItems => Vec<StoredItem>, Error;
+    ScanItems => Vec<StoredItem>, Error;
+    SearchItems => Vec<VectorMatch>, Error;
+    Batch => (), BatchFailure;
+    Transaction => (), TransactionFailure;
 }
 
 macro_rules! timed {

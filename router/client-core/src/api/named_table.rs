@@ -40,6 +40,7 @@ pub(crate) fn may_be_stale<T>(result: &Result<T, Error>) -> bool {
     matches!(result, Err(Error::TableNotFound { .. } | Error::TableInUse { .. } | Error::Invalid { .. }))
 }
 
+#[doc(hidden)]
 impl Client {
     /// Whether these tables still own their names and have the same indexes. Call this before rejecting a request for
     /// its keys, since a table may have been recreated. Returns true if there is no prompt response.

@@ -78,7 +78,7 @@ impl ItemPage {
 pub(crate) struct Part {
     body: Bytes,
     rows: Vec<Row>,
-    /// For each row, version 1 of a compact item. The released API fills it on first use.
+    /// For each row, version 1 of a compact item. It is filled on first use.
     archives: OnceLock<Vec<Option<Vec<u8>>>>,
     /// The number of items, even if only that was requested.
     count: usize,

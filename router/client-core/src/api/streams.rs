@@ -24,6 +24,7 @@ fn stream_id(table: &TableRow) -> StreamId {
     (table.id, table.features.stream.map_or(0, |stream| stream.since))
 }
 
+#[doc(hidden)]
 impl Client {
     /// The readable shards of a table's stream, parents before children.
     pub async fn feed_shards(&self, table: &TableRow) -> Result<Vec<FeedShard>, Error> {

@@ -33,6 +33,7 @@ pub(crate) fn name_of(table: &str) -> &str {
 impl Client {
     /// Returns a creating or active table, and a client whose next request reuses the route looked up with it. `hint`
     /// is called only on a cache miss.
+    #[doc(hidden)]
     pub async fn open_table(
         &self,
         mut name: &str,
@@ -72,6 +73,9 @@ impl Client {
     }
 
     /// The table of this name, being created or active.
+    ///
+    /// # Errors
+    /// Those of [`Client::open_table`].
     pub async fn table(&self, name: &str) -> Result<Arc<TableRow>, Error> {
         match self.cached_table(name) {
             Some(table) => Ok(table),
@@ -88,6 +92,7 @@ impl Client {
     }
 
     /// A clone that bypasses cached tables, for retrying a request whose table may have been recreated.
+    #[doc(hidden)]
     pub fn surely(&self) -> Client {
         let mut client = self.clone();
         (client.is_strong, client.prefetched) = (true, None);
@@ -95,11 +100,13 @@ impl Client {
     }
 
     /// Sets the route cache capacity, overriding [`ClientConfig::cached_routes`](crate::ClientConfig::cached_routes).
+    #[doc(hidden)]
     pub fn cache_routes(&self, most: usize) {
         lock(&self.inner().lookups.cache).set_max(most);
     }
 
     /// The catalogue version at which the cached tables were last known to be current.
+    #[doc(hidden)]
     pub fn catalogue_version(&self) -> u64 {
         self.inner().tables_as_of.load(Ordering::Relaxed)
     }
@@ -107,6 +114,7 @@ impl Client {
     /// Whether the catalogue has changed since this [`Client::catalogue_version`]; if so, the table cache is cleared.
     /// Call this before rejecting a request for a table's properties, since the table may have been recreated.
     /// [`Client::are_current`] checks single tables more cheaply. Returns false if there is no prompt response.
+    #[doc(hidden)]
     pub async fn has_changed_since(&self, version: u64) -> bool {
         let soon = self.deadline().min(Instant::now() + CONFIRM_TIMEOUT);
         timeout_at(soon, self.refresh_tables(version, soon)).await.unwrap_or(false)

@@ -31,6 +31,7 @@ use tracing::instrument::WithSubscriber;
 
 type Coordinator = BoxFuture<'static, Result<TransactOutcome, Error>>;
 
+#[doc(hidden)]
 impl Client {
     /// Writes distinct items atomically. With a `name`, the request is idempotent for ten minutes, and different
     /// actions with the same token are rejected. That costs one more write and round trip.

@@ -17,11 +17,17 @@ use std::pin::pin;
 
 impl Client {
     /// Adds a vector index, which is backfilled in the background. [`Client::ensure_table`] also waits for that.
+    ///
+    /// # Errors
+    /// Those of [`Client::update_table`].
     pub async fn create_vector_index(&self, table: &str, index: VectorIndex) -> Result<TableRow, Error> {
         self.change_index(table, IndexChange::Create(GlobalIndex::from(index).encode())).await
     }
 
     /// Deletes a vector index. The table's items keep their vectors.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the table has no such vector index; those of [`Client::update_table`].
     pub async fn delete_vector_index(&self, table: &str, index: &str) -> Result<TableRow, Error> {
         find_vector_index(&self.describe_table(table).await?, index)?;
         self.change_index(table, IndexChange::Delete(index.to_owned())).await
@@ -33,6 +39,7 @@ impl Client {
     }
 
     /// Searches a vector index of this table. Applications use [`Index::search`](crate::Index::search).
+    #[doc(hidden)]
     pub async fn search_vectors(
         &self,
         table: &TableRow,

@@ -8,6 +8,7 @@ use evenkeel_model::ShardId;
 use std::sync::Arc;
 use tokio::time::timeout;
 
+#[doc(hidden)]
 impl Client {
     /// If the region is isolated, a clone that reads its replica of the catalogue. That may be stale, so the results must
     /// only be shown, and never decide a change. For routers.

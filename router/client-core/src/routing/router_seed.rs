@@ -57,11 +57,7 @@ pub(crate) async fn nodes(seed: &str, tls: &ClientTls) -> Result<Vec<String>, Se
         _ => Err(FORM.to_owned()),
     };
     // Keep the password out of logs.
-    reply.map_err(|reason| SeedFailure {
-        address: format!("{scheme}://{}", router.address),
-        reason,
-        cause: None,
-    })
+    reply.map_err(|reason| SeedFailure::new(format!("{scheme}://{}", router.address), reason, None))
 }
 
 /// Checks that a seed would not disclose its password.
@@ -211,10 +207,7 @@ mod tests {
         }
         for address in ["http://router", "http://router:9100/status", "http://", "ftp://router:9100"] {
             let seed = address.replace("://", "://ann:sesame@");
-            assert_eq!(
-                nodes(&seed).await,
-                Err(SeedFailure { address: address.to_owned(), reason: FORM.to_owned(), cause: None })
-            );
+            assert_eq!(nodes(&seed).await, Err(SeedFailure::new(address.to_owned(), FORM.to_owned(), None)));
         }
     }
 

@@ -62,6 +62,7 @@ const OUTCOMES: [&str; 5] = ["ok", "rejected", "throttled", "failed", "dropped"]
 
 /// End-to-end latencies of one kind of operation, including retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct OperationLatencies {
     /// `get`, `put`, `update`, `delete`, `range` (one page of a query or scan), `transact`, `together` (a
     /// transactional read), or `search`.

@@ -161,6 +161,7 @@ impl Pending {
     }
 }
 
+#[doc(hidden)]
 impl Client {
     /// Retains a request that has just ended after `took`. What `times` does not explain counts as [`Stage::Other`].
     /// Unless slower requests crowd it out, `describe` returns its id and the fields of its record that the caller knows.

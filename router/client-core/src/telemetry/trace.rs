@@ -116,6 +116,7 @@ impl AnyMessage for SlowestSince {
     }
 }
 
+#[doc(hidden)]
 impl Client {
     /// A clone whose item requests are traced. A multi-request operation, such as a scan, records all its requests.
     pub fn traced(&self, trace: Arc<Trace>) -> Client {

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 /// A kind of item request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Request {
     /// One item is read.
     Get,
@@ -29,6 +30,7 @@ pub enum Request {
 
 /// The fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Failure {
     /// Rejects the request as overloaded.
     Overloaded,

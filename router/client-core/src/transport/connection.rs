@@ -124,7 +124,7 @@ impl ConnectFailure {
     }
 
     pub(crate) fn of_seed(&self, address: String) -> SeedFailure {
-        SeedFailure { address, reason: self.to_string(), cause: self.cause }
+        SeedFailure::new(address, self.to_string(), self.cause)
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::fake::{Action, Cluster, table_row};
 use crate::{client_with, item, key, number, plain, text};
 use evenkeel_client::TableRow;
-use evenkeel_client::{Consistency, Error};
+use evenkeel_client_core::{Consistency, Error};
 use evenkeel_model::catalogue::{AccessKeyRow, TableStatus, UserRow, user_key};
 use evenkeel_model::{Attributes, KeyType, PartitionId, TableId};
 use evenkeel_wire::Kind;
@@ -29,7 +29,7 @@ async fn a_catalogue_timeout_reports_the_connection_failure_before_it() {
     let (cluster, client) = plain().await;
     cluster.next(Kind::Range, Action::CloseConnection);
     let _held = cluster.hold(Kind::Range, 1);
-    let error = client.partitions().await.unwrap_err();
+    let error = client.admin().partitions().await.unwrap_err();
     assert!(matches!(error, Error::Expired { .. }), "{error}");
     assert!(error.to_string().contains("an earlier attempt failed: "), "{error}");
 }
@@ -126,7 +126,7 @@ async fn operators_see_the_partitions_that_the_catalogue_lists() {
     let cluster = Cluster::start(2).with_table("spread", 3);
     cluster.add_table(&table_row(6, "plain", None), 1);
     let client = cluster.client().await;
-    let partitions = client.partitions().await.unwrap();
+    let partitions = client.admin().partitions().await.unwrap();
     let told = partitions.iter().map(|one| (one.partition.0, one.table.as_str(), one.replicas[0].node.0));
     let expected =
         [(0, "", 1), (500, "spread", 1), (501, "spread", 2), (502, "spread", 1), (600, "plain", 1)];

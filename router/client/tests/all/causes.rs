@@ -25,7 +25,7 @@ async fn causes_tell_apart_what_one_error_covers() {
     let downstream = [Cause::QuorumFull, Cause::IndexFull, Cause::StreamFull];
     for cause in [Cause::DiskFull, Cause::WalFull, Cause::MemtablesFull].into_iter().chain(downstream) {
         let (_cluster, client) = rejecting(Kind::Put, cause).await;
-        let overloaded = Error::Overloaded { message: "why".to_owned() };
+        let overloaded = Error::Overloaded { cause, message: "why".to_owned() };
         assert_eq!(client.items("plain").put(item("a", 1)).await.unwrap_err(), overloaded);
         let failure = client.items("plain").put(item("a", 1)).detailed().await.unwrap_err();
         assert_eq!((failure.error, failure.cause), (overloaded, Some(cause)));
@@ -33,11 +33,11 @@ async fn causes_tell_apart_what_one_error_covers() {
 }
 
 #[tokio::test]
-async fn a_request_that_a_node_does_not_know_is_still_an_internal_error() {
+async fn the_error_of_a_table_call_has_its_cause() {
     let (_cluster, client) = rejecting(Kind::UpdateTable, Cause::UnknownRequest).await;
-    let failure = client.detailed().update_table("plain", Default::default()).await.unwrap_err();
-    assert_eq!(failure.cause, Some(Cause::UnknownRequest));
-    assert_eq!(failure.to_string(), "internal error: why");
+    let error = client.update_table("plain", Default::default()).await.unwrap_err();
+    assert_eq!(error.cause(), Some(Cause::UnknownRequest));
+    assert_eq!(error.to_string(), "not supported: why");
 }
 
 #[tokio::test]

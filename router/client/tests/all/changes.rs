@@ -1,7 +1,7 @@
 //! The typed stream reader on an in-memory cluster.
 
 use evenkeel_client::testing::Cluster;
-use evenkeel_client::{
+use evenkeel_client_core::{
     ChangeKind, ChangeRecord, ChangeStream, Client, Error, FeaturesChange, Items, KeyType, PartitionId,
     StreamChange, StreamStart, StreamView, TableDefinition,
 };

@@ -2,8 +2,8 @@
 
 use crate::fake::{Action, Cluster};
 use crate::{fill, item, key, plain, text, until};
-use evenkeel_client::Consistency;
-use evenkeel_client::limits::KEEP_ALIVE;
+use evenkeel_client_core::Consistency;
+use evenkeel_client_core::limits::KEEP_ALIVE;
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{Attributes, KeyValue, encode_item};
 use evenkeel_wire::Kind;
@@ -119,7 +119,7 @@ async fn a_client_is_used_from_several_threads_at_once() {
 
 #[tokio::test]
 async fn requests_beyond_the_limit_in_flight_wait_for_their_turn() {
-    const LIMIT: usize = evenkeel_client::limits::REQUESTS_IN_FLIGHT_MAX;
+    const LIMIT: usize = evenkeel_client_core::limits::REQUESTS_IN_FLIGHT_MAX;
     let (cluster, client) = plain().await;
     let mut held = cluster.hold(Kind::Get, LIMIT);
     let mut tasks = tokio::task::JoinSet::new();

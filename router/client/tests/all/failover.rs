@@ -94,7 +94,8 @@ async fn a_partly_applied_batch_is_not_repeated() {
 #[tokio::test]
 async fn one_reachable_region_suffices_to_start() {
     let eu = region().await;
-    let (up, down) = (("eu", eu.config()), ("us", ClientConfig { seeds: Vec::new(), ..eu.config() }));
+    let (up, mut down) = (("eu", eu.config()), ("us", eu.config()));
+    down.1.seeds.clear();
     assert_eq!(connect(&[down.clone(), up.clone()]).await.unwrap().active_region(), "eu");
     for (regions, text) in
         [(vec![], "is empty"), (vec![up.clone(), up], "eu is listed twice"), (vec![down], "region us:")]

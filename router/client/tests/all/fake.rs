@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use evenkeel_client::TableRow;
 use evenkeel_client::testing;
-pub use evenkeel_client::testing::inside::CLUSTER;
-use evenkeel_client::testing::inside::{Data, IncomingRequest};
+pub use evenkeel_client_core::testing::inside::CLUSTER;
+use evenkeel_client_core::testing::inside::{Data, IncomingRequest};
 use evenkeel_model::catalogue::{NodeRow, node_key, partition_key};
 use evenkeel_model::units::Usage;
 use evenkeel_model::{
@@ -85,7 +85,7 @@ impl Cluster {
 
     /// Adds a table whose partitions are spread over the nodes. Their IDs are the table's times 100, plus their index.
     pub fn add_table(&self, row: &TableRow, partitions: usize) {
-        self.change(|data| data.add_table(&row.clone().into(), partitions));
+        self.change(|data| data.add_table(row, partitions));
     }
 
     /// Adds table 5, which has no sort key.

@@ -2,11 +2,11 @@
 
 use crate::fake::{Cluster, table_row};
 use crate::fill;
-use evenkeel_client::limits::PARTITIONS_COUNTED_MAX;
-use evenkeel_client::model::catalogue::features::{Stream, StreamView};
 use evenkeel_client::{Client, TableRow};
+use evenkeel_client_core::limits::PARTITIONS_COUNTED_MAX;
 use evenkeel_model::PartitionId;
 use evenkeel_model::catalogue::PlannedSplit;
+use evenkeel_model::catalogue::features::{Stream, StreamView};
 use evenkeel_wire::Kind;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use std::time::Duration;
 async fn spread() -> (Cluster, Client, TableRow) {
     let cluster = Cluster::start(2);
     let mut row = table_row(5, "spread", None);
-    row.duties.stream = Some(Stream { view: StreamView::KeysOnly, since: 1, made_ms: 7, is_on: true });
+    row.features.stream = Some(Stream { view: StreamView::KeysOnly, since: 1, made_ms: 7, is_on: true });
     cluster.add_table(&row, 7);
     let client = cluster.client().await;
     (cluster, client, row)

@@ -1,9 +1,9 @@
 //! Tests of the in-memory cluster's public API.
 
 use crate::{client_with, full_range, number};
-use evenkeel_client::tables::{TableRow, TableStatus, Throughput};
 use evenkeel_client::testing::{Cluster, Failure, RefusalCode, Request};
-use evenkeel_client::{Change, Client, CreateTable, Error, RangeRequest, TableChange, WriteOptions};
+use evenkeel_client::{TableRow, TableStatus, Throughput};
+use evenkeel_client_core::{Change, Client, CreateTable, Error, RangeRequest, TableChange, WriteOptions};
 use evenkeel_expression::{Action, Comparator, Condition, Operand, Path, Test, Update};
 use evenkeel_model::item::ReturnContent;
 use evenkeel_model::key::encode_key;

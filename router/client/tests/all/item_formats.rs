@@ -2,7 +2,7 @@
 
 use crate::{full_range, item, key, plain};
 use evenkeel_client::testing::Cluster;
-use evenkeel_client::{Consistency, CreateTable, KeyType, Transact, TransactKind, TransactName};
+use evenkeel_client_core::{Consistency, CreateTable, KeyType, Transact, TransactKind, TransactName};
 use evenkeel_model::compact::{self, Format};
 use evenkeel_model::encode_item;
 use evenkeel_wire::decode;

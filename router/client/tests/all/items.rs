@@ -2,7 +2,7 @@
 
 use crate::fake::{Action, Cluster, table_row};
 use crate::{fill, full_range, item, key, number, plain, text};
-use evenkeel_client::{
+use evenkeel_client_core::{
     Change, Consistency, Error, KeyHint, Query, RangeRequest, SortCondition, WriteOptions,
 };
 use evenkeel_model::key::encode_key;

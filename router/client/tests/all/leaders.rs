@@ -2,7 +2,7 @@
 
 use crate::fake::{Action, Cluster, table_row};
 use crate::{client_with, item, key};
-use evenkeel_client::{Consistency, HedgePolicy, TakeShares};
+use evenkeel_client_core::{Consistency, HedgePolicy, TakeShares};
 use evenkeel_model::catalogue::Rates;
 use evenkeel_model::key::encode_key;
 use evenkeel_model::units::Usage;

@@ -2,8 +2,8 @@
 
 use crate::fake::{self, Cluster};
 use crate::{client_with, item, key, plain, until};
-use evenkeel_client::limits::CONNECT_TIMEOUT;
 use evenkeel_client::{Client, Error};
+use evenkeel_client_core::limits::CONNECT_TIMEOUT;
 use evenkeel_model::ClusterId;
 use evenkeel_wire::Kind;
 use std::net::UdpSocket;
@@ -131,6 +131,6 @@ async fn a_client_whose_runtime_has_ended_says_so() {
         let failure = client.transaction().delete(table, "a").await.unwrap_err();
         assert!(failure.to_string().contains("runtime"), "{failure}");
     }
-    assert_eq!(client.cluster_state().await.err(), Some(Error::Closed));
+    assert_eq!(client.admin().cluster_state().await.err(), Some(Error::Closed));
     client.finish().await;
 }

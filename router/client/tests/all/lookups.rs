@@ -2,7 +2,7 @@
 
 use crate::fake::{Action, Cluster, table_row};
 use crate::{client_with, fill, full_range, item, key, plain, until};
-use evenkeel_client::{Client, Consistency, Error, KeyHint};
+use evenkeel_client_core::{Client, Consistency, Error, KeyHint};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{KeyValue, NodeId, PartitionId, encode_item};
 use evenkeel_wire::frame::OWNERS_SINCE_VERSION;
@@ -209,7 +209,7 @@ async fn a_miss_goes_to_the_next_server_if_one_does_not_answer_or_refuses() {
 #[tokio::test]
 async fn a_stale_server_is_left_for_one_that_is_connected() {
     let cluster = evenkeel_client::testing::Cluster::with_nodes(2);
-    cluster.change(|data| data.add_table(&table_row(5, "spread", None).into(), 4));
+    cluster.change(|data| data.add_table(&table_row(5, "spread", None), 4));
     cluster.data().servers.push(NodeId(2));
     let stale_answers = Arc::new(AtomicU64::new(0));
     let count = stale_answers.clone();

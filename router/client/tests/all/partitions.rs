@@ -1,7 +1,7 @@
 //! Tests of partition descriptions just after a membership change.
 
 use evenkeel_client::testing::{Cluster, RefusalCode};
-use evenkeel_client::{CreateTable, KeyType, PartitionDescription};
+use evenkeel_client_core::{CreateTable, KeyType, PartitionDescription};
 use evenkeel_model::catalogue::{PartitionRow, partition_key};
 use evenkeel_model::{
     Ballot, MemberId, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot,
@@ -77,7 +77,7 @@ async fn replicas_are_those_that_the_leader_names_or_else_those_that_the_catalog
         (false, [(1, copy, true), (2, copy, true), (3, copy, false)]),
     ] {
         is_led.store(is_so, Ordering::Relaxed);
-        let partitions = client.partitions().await.expect("the catalogue can be read");
+        let partitions = client.admin().partitions().await.expect("the catalogue can be read");
         let of_table: Vec<_> = partitions.iter().filter(|partition| partition.table == "ships").collect();
         assert!(!of_table.is_empty());
         of_table.iter().for_each(|partition| assert_eq!(summary(partition), expected));

@@ -4,7 +4,7 @@ use crate::fake::{Action, table_row};
 use crate::transactions::{all_are, put_all, spread, with_ledger};
 use crate::{item, number, until};
 use evenkeel_client::testing::{Failure, Request};
-use evenkeel_client::{
+use evenkeel_client_core::{
     Client, Error, ItemView, Transaction, TransactionFailure, attribute, encode_item, now_s,
 };
 use evenkeel_model::catalogue::features::ledger::GONE_AT;

@@ -3,7 +3,7 @@
 use crate::fake::{Action, Cluster};
 use crate::{client_with, item, key, plain, until};
 use evenkeel_client::Error;
-use evenkeel_client::limits::WATCH_TICK;
+use evenkeel_client_core::limits::WATCH_TICK;
 use evenkeel_model::encode_item;
 use evenkeel_wire::{Kind, RefusalCode};
 use std::time::Duration;
@@ -28,7 +28,7 @@ async fn retries_of_a_busy_node_are_bounded() {
     }
     let error = client.put("plain", item("a", 1)).await.unwrap_err();
     assert!(
-        matches!(&error, Error::Overloaded { message } if message == "Overloaded by the fake"),
+        matches!(&error, Error::Overloaded { message, .. } if message == "Overloaded by the fake"),
         "{error}"
     );
     assert!(error.is_retry_safe());
@@ -45,7 +45,7 @@ async fn permanent_rejections_are_reported_as_such() {
         (RefusalCode::Expired, |error| matches!(error, Error::Expired { .. })),
         (RefusalCode::Forgotten, |error| matches!(error, Error::OutcomeUnknown { .. })),
         (RefusalCode::Damaged, |error| matches!(error, Error::Damaged { .. })),
-        (RefusalCode::Unsupported, |error| matches!(error, Error::Internal { .. })),
+        (RefusalCode::Unsupported, |error| matches!(error, Error::Unsupported { .. })),
     ];
     let (table, encoded) = (client.table("plain").await.unwrap(), encode_item(&item("a", 1)));
     for (at, (code, is_expected)) in cases.into_iter().enumerate() {

@@ -1,10 +1,10 @@
 //! Requests with vector indexes never reach an earlier release in a form that it would accept.
 
-use evenkeel_client::model::catalogue::features::GlobalIndex;
-use evenkeel_client::model::catalogue::{Restored, SettingsChange, TableFeatures};
 use evenkeel_client::testing::Cluster;
-use evenkeel_client::{CreateTable, Error, FeaturesChange, IndexCapacity, KeyType, RestoreTable};
+use evenkeel_client_core::{CreateTable, Error, FeaturesChange, IndexCapacity, KeyType, RestoreTable};
 use evenkeel_model::TableId;
+use evenkeel_model::catalogue::features::GlobalIndex;
+use evenkeel_model::catalogue::{Restored, SettingsChange, TableFeatures};
 use evenkeel_model::vector::{Distance, VectorIndex};
 use evenkeel_wire::frame::TAGS_SINCE_VERSION;
 use evenkeel_wire::message::IndexChange;
@@ -29,8 +29,8 @@ async fn an_old_leader_rejects_vector_indexes_and_the_error_says_to_upgrade() {
     let index = GlobalIndex::from(VectorIndex::new("near", "embedding", 3, Distance::Cosine));
     let add = FeaturesChange { index: Some(IndexChange::Create(index.encode())), ..Default::default() };
     let features = TableFeatures { global: vec![index], ..Default::default() };
-    let (restored, duties) = (Restored { source: TableId(1), at_ms: 1 }, features.encode());
-    let restore = RestoreTable { table: table(), settings, duties, restored, parts: Vec::new() };
+    let (restored, encoded) = (Restored { source: TableId(1), at_ms: 1 }, features.encode());
+    let restore = RestoreTable { table: table(), settings, features: encoded, restored, parts: Vec::new() };
     for indexes in [Vec::new(), vec![("near".to_owned(), settings)]] {
         let capacity = IndexCapacity::new(Vec::new(), indexes.clone());
         for result in [
@@ -43,7 +43,7 @@ async fn an_old_leader_rejects_vector_indexes_and_the_error_says_to_upgrade() {
                 .await,
         ] {
             assert!(
-                matches!(&result, Err(Error::Invalid { message }) if message.contains("upgrade")),
+                matches!(&result, Err(Error::Invalid { message, .. }) if message.contains("upgrade")),
                 "{result:?}"
             );
         }

@@ -2,7 +2,7 @@
 
 use crate::fake::{Action, Cluster};
 use crate::{item, key, plain};
-use evenkeel_client::{FoundTrace, Trace};
+use evenkeel_client_core::{FoundTrace, Trace};
 use evenkeel_model::{NodeId, PartitionId};
 use evenkeel_wire::{Kind, RefusalCode};
 use std::sync::Arc;

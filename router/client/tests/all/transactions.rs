@@ -3,7 +3,7 @@
 use crate::fake::{Action, Cluster, table_row};
 use crate::{item, until};
 use evenkeel_client::testing::{self, Failure, Request};
-use evenkeel_client::{Client, Error, Transaction, TransactionFailure, attribute, encode_item};
+use evenkeel_client_core::{Client, Error, Transaction, TransactionFailure, attribute, encode_item};
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::features::ledger::{LedgerRow, State};
 use evenkeel_model::{ItemView, KeyType};
@@ -237,7 +237,7 @@ async fn keys_that_overflow_the_ledger_row_are_rejected_before_anything_is_locke
 async fn partitions_whose_clocks_are_an_hour_apart_commit_after_one_retry() {
     const HOUR_NS: u64 = 3_600_000_000_000;
     let cluster = testing::Cluster::start().await;
-    cluster.change(|data| data.add_table(&table_row(5, "spread", None).into(), 4));
+    cluster.change(|data| data.add_table(&table_row(5, "spread", None), 4));
     let now = UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64;
     let ((rejected, rejections), (committed, commits)) = (mpsc::channel(), mpsc::channel());
     cluster.intercept(move |request| {

@@ -3,8 +3,8 @@
 use evenkeel_client::KeyType::{N, S};
 use evenkeel_client::testing::{Cluster, Failure, Request};
 use evenkeel_client::{
-    BatchFailure, CreateTable, Error, Items, PageKey, Projection, Set, SortCondition, StoredItem, StreamView,
-    TableDefinition, TableStatus, TransactionFailure, attribute,
+    BatchFailure, Cause, CreateTable, Error, Items, PageKey, Projection, Set, SortCondition, StoredItem,
+    StreamView, TableDefinition, TableStatus, TransactionFailure, attribute,
 };
 use evenkeel_model::changes::{Change, FeedPosition};
 use evenkeel_model::{AttributeValue, ItemView};
@@ -391,7 +391,7 @@ async fn a_definition_adds_what_is_missing_and_rejects_contradictions() {
     let full = full.stream(StreamView::NewImage).ttl("until");
     client.ensure_table(full.clone()).await.unwrap();
     let row = client.describe_table("berths").await.unwrap();
-    assert!(row.duties.global.len() == 2 && row.duties.stream.is_some() && row.duties.expiry.is_some());
+    assert!(row.features.global.len() == 2 && row.features.stream.is_some() && row.features.expiry.is_some());
     for compatible in [full, definition()] {
         client.ensure_table(compatible).await.unwrap();
     }
@@ -512,7 +512,7 @@ async fn an_empty_set_is_a_missing_attribute_in_updates_and_conditions() {
 fn converted_failures_are_safe_to_retry_only_if_all_their_parts_are() {
     let conflict = || Error::Conflict { message: String::new() };
     let failed = || Error::ConditionFailed { old: None, charged_bytes: None };
-    let unknown = || Error::OutcomeUnknown { message: String::new() };
+    let unknown = || Error::OutcomeUnknown { cause: Cause::OutcomeUnknown, message: String::new() };
     assert_eq!(Error::from(TransactionFailure::Refused(vec![(0, conflict()), (1, failed())])), failed());
     let batch = |done, left| Error::from(BatchFailure { done, left });
     assert_eq!(batch(0, vec![(0, conflict())]), conflict());

@@ -62,7 +62,7 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 }
 
 async fn is_enabled(call: &Call<'_>, table: &str) -> Result<bool, ApiError> {
-    match call.client.recovery(table, None).await {
+    match call.client.admin().recovery(table, None).await {
         Ok(recovery) => Ok(recovery.days.is_some()),
         // Nodes without an archive return this.
         Err(Error::Unsupported { .. }) => Ok(false),
@@ -89,7 +89,7 @@ pub(super) async fn pitr_status(
     change: Option<RecoveryChange>,
 ) -> Result<ContinuousBackups, ApiError> {
     let is_change = change.is_some();
-    let pending = call.client.within(CHANGE_TIMEOUT).recovery(table, change).await;
+    let pending = call.client.within(CHANGE_TIMEOUT).admin().recovery(table, change).await;
     let recovery = pending.map_err(|error| backup_error(table, error))?;
     let is_available = call.archive.is_some() || recovery.days.is_some();
     let mut backups = ContinuousBackups { is_available, days: recovery.days, ..Default::default() };

@@ -75,7 +75,7 @@ impl Members {
     pub async fn probe_all(self, client: Client, clock: Clock) {
         loop {
             let at = clock.now();
-            for partition in client.partitions().await.unwrap_or_default() {
+            for partition in client.admin().partitions().await.unwrap_or_default() {
                 let answers = partition.replicas.iter().filter_map(|replica| replica.state.as_ref().ok());
                 let members = answers.map(|report| (partition.partition, MemberId(report.member)));
                 self.listing().probed.extend(members.map(|member| (member, at)));

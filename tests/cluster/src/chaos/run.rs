@@ -138,7 +138,7 @@ async fn create_table(client: &Client) -> Result<Ranges, ChaosError> {
     let clock = Clock::start();
     loop {
         let is_active = client.describe_table(TABLE).await.map_err(fault)?.status == TableStatus::Active;
-        let ranges = Ranges::of(&client.partitions().await.map_err(fault)?, TABLE);
+        let ranges = Ranges::of(&client.admin().partitions().await.map_err(fault)?, TABLE);
         if is_active && ranges.count() > 0 {
             return Ok(ranges);
         }
@@ -154,7 +154,7 @@ async fn create_table(client: &Client) -> Result<Ranges, ChaosError> {
 async fn compare(record: Rc<Record>, client: Client) {
     loop {
         sleep(POLL_PERIOD).await;
-        for partition in client.partitions().await.unwrap_or_default() {
+        for partition in client.admin().partitions().await.unwrap_or_default() {
             let comparing = client.compare_replicas(partition.partition, |_| ());
             if let Ok(Ok(compared)) = timeout(COMPARED_WITHIN, comparing).await {
                 record.wrong.borrow_mut().extend(difference(&partition, &compared));
@@ -223,7 +223,7 @@ async fn recover(
 /// Waits until the replicas of every partition have been compared, all three.
 async fn until_equal(record: &Record, client: &Client, clock: Clock) -> Result<(), ChaosError> {
     let began = clock.now();
-    for partition in client.partitions().await.unwrap_or_default() {
+    for partition in client.admin().partitions().await.unwrap_or_default() {
         loop {
             let compared = client.compare_replicas(partition.partition, |_| ()).await;
             record
@@ -275,7 +275,7 @@ async fn retry(
 async fn until_synced(client: &Client, machines: &mut Machines, clock: Clock) -> Result<(), ChaosError> {
     let began = clock.now();
     loop {
-        let partitions = client.partitions().await;
+        let partitions = client.admin().partitions().await;
         let uneven: Vec<String> = match &partitions {
             Ok(partitions) => partitions.iter().filter_map(out_of_sync).collect(),
             Err(error) => vec![format!("the catalogue cannot be read: {error}")],

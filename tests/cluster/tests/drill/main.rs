@@ -45,10 +45,14 @@ fn text(path: &Path) -> &str {
 }
 
 async fn protect(client: &Client, table: &str) {
-    client.recovery(table, Some(RecoveryChange::On(None))).await.expect("the cluster keeps an archive");
+    client
+        .admin()
+        .recovery(table, Some(RecoveryChange::On(None)))
+        .await
+        .expect("the cluster keeps an archive");
     let began = Instant::now();
     loop {
-        let recovery = client.recovery(table, None).await.expect("the table is there");
+        let recovery = client.admin().recovery(table, None).await.expect("the table is there");
         if recovery.earliest_ms.is_some() {
             return;
         }

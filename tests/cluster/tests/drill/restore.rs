@@ -250,6 +250,6 @@ async fn a_million_items_are_restored_by_time_and_after_cluster_loss() {
     println!("the cluster came back in {:.0} s", began.elapsed().as_secs_f64());
     assert!(content(&cluster.client, TABLE).await == now, "items of {TABLE} have changed");
     assert!(content(&cluster.client, COPY).await == then, "items of {COPY} have changed");
-    let recovery = cluster.client.recovery(TABLE, None).await.expect("the cluster answers");
+    let recovery = cluster.client.admin().recovery(TABLE, None).await.expect("the cluster answers");
     assert!(recovery.days.is_some(), "{TABLE} can be restored to a second as before");
 }

@@ -47,7 +47,7 @@ impl Target<'_> {
             // The next restore must not find a system backup of this one.
             let (client, off) =
                 (self.cluster.client.within(CUT_WITHIN), evenkeel_client_core::RecoveryChange::Off);
-            client.recovery(table, Some(off)).await.expect("the target is healthy");
+            client.admin().recovery(table, Some(off)).await.expect("the target is healthy");
             client.delete_table(table).await.expect("the target is healthy");
         }
         let began = Instant::now();

@@ -87,7 +87,7 @@ async fn expire(cluster: &Cluster, workload: &mut Workload, at: usize) {
 /// Waits until a table and a global index have been split between two of the longest keys.
 async fn until_split(cluster: &Cluster) {
     eventually("a table and an index have split", async || {
-        let partitions = cluster.client.partitions().await.map_err(|error| error.to_string())?;
+        let partitions = cluster.client.admin().partitions().await.map_err(|error| error.to_string())?;
         let split = partitions.iter().filter(|partition| partition.lower.len() > 2 * PARTITION_KEY_BYTES_MAX);
         let of_index: Vec<bool> = split.map(|partition| partition.table.contains(':')).collect();
         if of_index.contains(&true) && of_index.contains(&false) {

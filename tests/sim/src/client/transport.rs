@@ -123,12 +123,11 @@ impl SimTransport {
         let round_trip =
             Duration::from_millis(env.shape.round_trips_ms.into_iter().flatten().max().unwrap_or(0));
         faults.silence = faults.silence.max(5 * round_trip);
+        let mut retry = RetryPolicy::default();
+        retry.attempts_max = if id % 8 == 7 { 3 } else { 16 };
+        (retry.backoff_first_us, retry.backoff_max_us) = (1_000, 50_000);
         let state = CallerState {
-            retry: RetryPolicy {
-                attempts_max: if id % 8 == 7 { 3 } else { 16 },
-                backoff_first_us: 1_000,
-                backoff_max_us: 50_000,
-            },
+            retry,
             budget: Mutex::new(RetryBudget::new(BudgetPolicy::default(), 0)),
             zone: Some(format!("zone-{}", id % 3)),
             hedging: id.is_multiple_of(2).then(warm_hedging),

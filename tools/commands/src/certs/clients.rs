@@ -112,7 +112,7 @@ fn application_file(cluster: &Path) -> Option<String> {
 fn find_user(cluster: &Path, user: &str) -> Option<Result<(bool, Option<String>), Error>> {
     ask_if_reachable(cluster, async |client| {
         require_upgraded(client).await?;
-        let exists = client.users().await?.iter().any(|known| known.name == user);
+        let exists = client.admin().users().await?.iter().any(|known| known.name == user);
         let setting = if exists { generation_setting(user) } else { sessions::setting(user) };
         let row = client.security_row(&setting).await?.filter(|row| !row.value.is_empty());
         Ok((exists, row.map(|row| String::from_utf8_lossy(&row.value).into_owned())))

@@ -68,7 +68,7 @@ pub struct Known {
 
 impl Known {
     pub async fn read(client: &Client) -> Result<Known, CommandError> {
-        let nodes = client.cluster_state().await?.nodes;
+        let nodes = client.admin().cluster_state().await?.nodes;
         let removed = nodes.iter().filter(|node| node.life == NodeStatus::Gone).map(|node| node.address.id);
         Ok(Known { removed: removed.collect(), rows: client.security_rows().await? })
     }
@@ -313,9 +313,9 @@ pub async fn remove_node(
     for row in bound.iter().filter(|row| keeps_router && row.value == router.as_bytes()) {
         client.change_security(&row.name, None, None).await?;
     }
-    client.change_node(node, NodeChange::Remove).await?;
+    client.admin().change_node(node, NodeChange::Remove).await?;
     let Some(mut machines) = machines else {
-        if bound.is_empty() && !client.node_names().await?.contains_key(&node) {
+        if bound.is_empty() && !client.admin().node_names().await?.contains_key(&node) {
             eprint(format_args!(
                 "no other certificate is bound to node {node}; if its machine has any, repeat this command with --dir"
             ));

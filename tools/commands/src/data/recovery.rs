@@ -12,7 +12,7 @@ const BACKUP_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// A table's recovery. `None` for a hidden table, and for a caller who may not read it.
 pub async fn read(client: &Client, name: &str) -> Result<Option<Recovery>, Error> {
-    match client.recovery(name, None).await {
+    match client.admin().recovery(name, None).await {
         Err(Error::Forbidden { .. } | Error::Invalid { .. }) => Ok(None),
         recovery => recovery.map(Some),
     }
@@ -21,7 +21,7 @@ pub async fn read(client: &Client, name: &str) -> Result<Option<Recovery>, Error
 /// Enables recovery for this many days, or disables it.
 pub async fn change(client: &Client, name: &str, days: Option<u16>) -> Result<Recovery, Error> {
     let change = if days.is_some() { RecoveryChange::On(days) } else { RecoveryChange::Off };
-    client.recovery(name, Some(change)).await
+    client.admin().recovery(name, Some(change)).await
 }
 
 pub fn text(recovery: &Recovery) -> String {

@@ -51,7 +51,7 @@ async fn versions(client: &Client) -> Result<Value, Error> {
         Ok(versions) => json!({ "node": node.0, "program": versions.program, "wal_format": versions.log }),
         Err(error) => json!({ "node": node.0, "error": error }),
     };
-    Ok(client.node_versions().await?.into_iter().map(row).collect())
+    Ok(client.admin().node_versions().await?.into_iter().map(row).collect())
 }
 
 async fn tables(client: &Client) -> Result<Value, Error> {
@@ -68,7 +68,7 @@ async fn partitions(client: &Client) -> Result<Value, Error> {
         row.replicas.iter_mut().flat_map(|replica| &mut replica.state).for_each(|report| report.mark = None);
         without(partition::as_json(&row), &["lower", "upper"])
     };
-    Ok(client.partitions().await?.into_iter().map(row).collect())
+    Ok(client.admin().partitions().await?.into_iter().map(row).collect())
 }
 
 /// Alarms, outages and rollouts since yesterday.

@@ -63,7 +63,7 @@ impl Region {
         let cluster = config.cluster.expect("the region has just written its id");
         let ca = std::fs::read_to_string(ClientFile::read(&file)?.tls.ca).context(SETUP)?;
         let client = retry(name, async || Client::connect(config.clone()).await).await?;
-        let mut nodes = retry(name, async || client.cluster_state().await).await?.nodes;
+        let mut nodes = retry(name, async || client.admin().cluster_state().await).await?.nodes;
         nodes.retain(|node| node.life != NodeStatus::Gone);
         let mut gateways = Vec::new();
         for node in nodes.iter().take(GATEWAYS_MAX) {

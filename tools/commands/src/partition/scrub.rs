@@ -37,7 +37,7 @@ pub async fn run(
     with_reference: bool,
     output: Output,
 ) -> Result<(), CommandError> {
-    let chosen = choose(client.partitions().await?, what)?;
+    let chosen = choose(client.admin().partitions().await?, what)?;
     let no_archive = if with_reference { reference::missing(client).await } else { None };
     let bar = progress_bar(chosen.len());
     let mut found = Vec::with_capacity(chosen.len());

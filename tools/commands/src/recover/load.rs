@@ -182,7 +182,7 @@ impl Loader<'_> {
 
         let recovery = catalogue.recoveries.iter().find(|row| row.table == old.id);
         if let Some(recovery) = recovery.filter(|_| self.keeps_recovery) {
-            client.recovery(name, Some(RecoveryChange::On(Some(recovery.days)))).await?;
+            client.admin().recovery(name, Some(RecoveryChange::On(Some(recovery.days)))).await?;
         }
         Ok(())
     }

@@ -98,9 +98,10 @@ impl PairArguments {
             )));
         }
         let gateways = match self.export {
-            Some(_) => {
-                self.gateways.choose(&client.cluster_state().await?, pairings.gateways()).map_err(invalid)?
-            }
+            Some(_) => self
+                .gateways
+                .choose(&client.admin().cluster_state().await?, pairings.gateways())
+                .map_err(invalid)?,
             None => pairings.gateways().to_vec(),
         };
         Ok(LocalRegion::new(name, gateways))

@@ -44,7 +44,8 @@ pub fn summary(regions: &[String]) -> String {
 }
 
 async fn zones(client: &Client) -> Result<Vec<String>, Error> {
-    let nodes = client.cluster_state().await?.nodes.into_iter().filter(|node| node.life != NodeStatus::Gone);
+    let nodes =
+        client.admin().cluster_state().await?.nodes.into_iter().filter(|node| node.life != NodeStatus::Gone);
     let zones = Vec::from_iter(nodes.map(|node| node.address.zone).collect::<BTreeSet<_>>());
     if zones.len() != REGION_COUNT {
         let message = format!(

@@ -79,7 +79,7 @@ impl VerifyArguments {
     async fn compare(&self, client: &Client, table: &str) -> Result<Vec<RegionComparison>, CommandError> {
         let mut options = VerifyOptions::default();
         (options.timeout, options.repair_from) = (self.timeout, self.repair_from.clone());
-        let mut first = client.verify_replicas(table, &options).await?;
+        let mut first = client.admin().verify_replicas(table, &options).await?;
         // A replica that was just removed has nothing to compare.
         let row = client.global_table(table).await?;
         first.retain(|one| row.as_ref().is_some_and(|row| row.descriptor.member_in(&one.region).is_some()));
@@ -87,7 +87,7 @@ impl VerifyArguments {
         {
             return Ok(first);
         }
-        let mut second = client.verify_replicas(table, &options).await?;
+        let mut second = client.admin().verify_replicas(table, &options).await?;
         for after in &mut second {
             let before = first.iter().find(|before| before.region == after.region);
             after.repaired = before.map_or(0, |before| before.repaired);

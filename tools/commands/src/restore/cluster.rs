@@ -82,7 +82,7 @@ impl DeferredFeatures {
         then: &TableRow,
     ) -> Result<Option<DeferredFeatures>, Error> {
         let recovery = catalogue.recoveries.iter().find(|row| row.table == then.id);
-        if recovery.is_some() && client.recovery(&now.name, None).await?.days.is_some() {
+        if recovery.is_some() && client.admin().recovery(&now.name, None).await?.days.is_some() {
             // Point-in-time recovery is enabled last, so anything still missing was disabled deliberately.
             return Ok(None);
         }
@@ -97,7 +97,7 @@ impl DeferredFeatures {
             client.update_full_table(table, others, settings, change).await?;
         }
         if self.days.is_some() {
-            client.recovery(table, Some(RecoveryChange::On(self.days))).await?;
+            client.admin().recovery(table, Some(RecoveryChange::On(self.days))).await?;
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ impl UserArguments {
         if self.without_users {
             return Ok(Vec::new());
         }
-        let present = client.users().await?;
+        let present = client.admin().users().await?;
         let names: BTreeSet<&String> = present.iter().map(|user| &user.name).collect();
         let due: Vec<UserRow> =
             catalogue.users.iter().filter(|user| !names.contains(&user.name)).cloned().collect();
@@ -72,19 +72,20 @@ pub async fn restore_user(client: &Client, lost: &Catalogue, user: &UserRow) -> 
     restore_user_policies(client, lost, &user.name).await?;
     let (rights, pass) = (Some(user.rights.clone()), user.pass);
     let first_id = first.id.clone();
-    if let Err(error) = client.set_user(&user.name, UserSettings { create: Some(first), rights, pass }).await
+    if let Err(error) =
+        client.admin().set_user(&user.name, UserSettings { create: Some(first), rights, pass }).await
     {
         // A `dev` that has just started, or a canary, may create its user at this moment.
         let is_namesake =
             |other: &UserRow| other.name == user.name && other.keys.iter().all(|key| key.id != first_id);
-        if !client.users().await?.iter().any(is_namesake) {
+        if !client.admin().users().await?.iter().any(is_namesake) {
             return Err(error.into());
         }
         eprint(format_args!("user {} was created meanwhile; only its policies were restored", user.name));
         return Ok(());
     }
     for key in keys {
-        client.change_user(&user.name, UserAction::Rotate(key)).await?;
+        client.admin().change_user(&user.name, UserAction::Rotate(key)).await?;
     }
     Ok(())
 }

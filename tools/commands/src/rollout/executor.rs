@@ -89,7 +89,7 @@ impl<D: Driver> Executor<D> {
                 Step::Replace(machines, Package::Former) => self.roll_back(&machines).await,
                 Step::Watch(lasts) => self.watch(lasts).await,
                 Step::Done => {
-                    let nodes = self.client.node_versions().await.unwrap_or_default();
+                    let nodes = self.client.admin().node_versions().await.unwrap_or_default();
                     crate::versions::summary(&nodes).lines().for_each(announce);
                     announce(
                         "all machines run the new version; `evenkeel rollout --finish` finalizes the \

@@ -32,11 +32,11 @@ pub async fn run(cluster: &Path, is_sure: bool) -> Result<(), CommandError> {
 }
 
 async fn finish(client: &Client) -> Result<(), CommandError> {
-    let nodes = client.node_versions().await?;
+    let nodes = client.admin().node_versions().await?;
     versions::summary(&nodes).lines().for_each(announce);
     let programs = nodes.iter().filter_map(|node| Some(node.versions.as_ref().ok()?.program.as_str()));
     check_one_release(programs).map_err(refused)?;
-    let adoptions = client.adopt_formats().await.map_err(|error| match error {
+    let adoptions = client.admin().adopt_formats().await.map_err(|error| match error {
         Error::Invalid { message, .. } => refused(message),
         error => error.into(),
     })?;

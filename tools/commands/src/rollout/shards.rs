@@ -19,7 +19,7 @@ pub struct FixedCounts(BTreeMap<NodeId, u16>);
 
 impl FixedCounts {
     pub async fn read(client: &Client) -> Result<FixedCounts, Error> {
-        Ok(FixedCounts::of(&client.cluster_state().await?, &client.node_versions().await?))
+        Ok(FixedCounts::of(&client.admin().cluster_state().await?, &client.admin().node_versions().await?))
     }
 
     /// A node that does not respond is included, unless all that do respond are finalized.

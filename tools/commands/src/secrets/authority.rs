@@ -82,8 +82,13 @@ impl Replacement<'_> {
             return Err(failure!("no replacement has begun; run the command without --finish"));
         };
         // A node that misses a step would be cut off, or go on trusting the old CA.
-        let members =
-            client.cluster_state().await?.nodes.into_iter().filter(|node| node.life != NodeStatus::Gone);
+        let members = client
+            .admin()
+            .cluster_state()
+            .await?
+            .nodes
+            .into_iter()
+            .filter(|node| node.life != NodeStatus::Gone);
         let nodes: Vec<u32> = members.map(|node| node.address.id.0).collect();
         let needs_old =
             |report: &Credentials| report.issuer == Some(old) || !report.authorities.contains(&new);

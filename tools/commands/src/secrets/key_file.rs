@@ -21,7 +21,7 @@ pub async fn rotate_key_file(
 ) -> Result<Value, CommandError> {
     let fleet = delivery.prepare(client, true).await?;
     // The routers' file is about to be overwritten, and may hold the only copy of another key.
-    for user in client.users().await? {
+    for user in client.admin().users().await? {
         if user.keys.iter().any(|row| open_secret(old, &user.name, &row.id, &row.sealed_secret).is_err()) {
             let (file, name) = (file.display(), &user.name);
             delivery.object(format!(
@@ -84,7 +84,7 @@ fn copies(file: &Path) -> Vec<PathBuf> {
 /// Re-encrypts the secrets that `new` cannot decrypt, and returns their number.
 async fn reseal(client: &Client, old: &SealingKey, new: &SealingKey) -> Result<usize, CommandError> {
     let mut count = 0;
-    for user in client.users().await? {
+    for user in client.admin().users().await? {
         for row in user.keys {
             let open = |key| open_secret(key, &user.name, &row.id, &row.sealed_secret);
             match (open(new), open(old)) {

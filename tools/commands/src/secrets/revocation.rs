@@ -117,7 +117,7 @@ async fn revoke(
         reports.iter().filter(|report| !is_cut_off(report)).filter_map(|report| report.node).collect();
     if !earlier.contains_key(&key) {
         if let Some(node) = affected.iter().find_map(|report| report.node) {
-            let is_replicated = client.cluster_state().await?.copies_wanted >= 3;
+            let is_replicated = client.admin().cluster_state().await?.copies_wanted >= 3;
             if !is_replicated || remaining.len() + 1 < client.revocation_lists().await?.len() {
                 delivery.object(format!(
                     "node {node} uses this certificate, and partitions could lose their quorum without it: add --replace"

@@ -51,7 +51,7 @@ pub async fn run(
     if recorded.as_ref().is_some_and(|recorded| recorded.has_password) && !wanted.has_password {
         // No request removes a password, so it is replaced by one that is never shown.
         let pass = Some(hash_password(&new_password()));
-        client.set_user(name, UserSettings { pass, ..UserSettings::default() }).await?;
+        client.admin().set_user(name, UserSettings { pass, ..UserSettings::default() }).await?;
     }
     if recorded.as_ref() != Some(&wanted) {
         wanted.write(client, name).await?;
@@ -67,7 +67,7 @@ async fn apply(client: &Client, sealing: &SealingKey, declared: &Declaration) ->
     };
     let pass =
         declared.password_file.as_deref().map(read_secret).transpose()?.map(|text| hash_password(&text));
-    let users = client.users().await?;
+    let users = client.admin().users().await?;
     let owner = users.iter().find(|user| user.keys.iter().any(|row| row.id == key.id));
     if let Some(other) = owner.filter(|owner| owner.name != *name) {
         return Err(failure!("access key {} belongs to user {}", key.id, other.name));
@@ -75,7 +75,10 @@ async fn apply(client: &Client, sealing: &SealingKey, declared: &Declaration) ->
     let applied = json!({ "UserName": name, "AccessKeyId": key.id, "Rights": rights.words() });
     let sealed = NewAccessKey { id: key.id.clone(), sealed_secret: key.seal(sealing, name) };
     let Some(user) = users.iter().find(|user| user.name == *name) else {
-        client.set_user(name, UserSettings { create: Some(sealed), rights: Some(rights), pass }).await?;
+        client
+            .admin()
+            .set_user(name, UserSettings { create: Some(sealed), rights: Some(rights), pass })
+            .await?;
         return Ok(applied);
     };
     let is_declared = |row: &AccessKeyRow| {
@@ -86,10 +89,10 @@ async fn apply(client: &Client, sealing: &SealingKey, declared: &Declaration) ->
     if !user.keys.iter().any(is_declared) || user.keys.len() > 1 && !declared.keep_previous {
         let action =
             if declared.keep_previous && owner.is_none() { UserAction::Rotate } else { UserAction::Replace };
-        client.change_user(name, action(sealed)).await?;
+        client.admin().change_user(name, action(sealed)).await?;
     }
     if user.rights != rights || pass.is_some_and(|pass| user.pass != Some(pass)) {
-        client.set_user(name, UserSettings { create: None, rights: Some(rights), pass }).await?;
+        client.admin().set_user(name, UserSettings { create: None, rights: Some(rights), pass }).await?;
     }
     Ok(applied)
 }

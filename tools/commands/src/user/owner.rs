@@ -66,12 +66,12 @@ impl Ownership {
 }
 
 pub async fn prune(client: &Client, arguments: &PruneArguments) -> Result<Vec<Value>, CommandError> {
-    let (users, rows) = (client.users().await?, client.security_rows().await?);
+    let (users, rows) = (client.admin().users().await?, client.security_rows().await?);
     let owner = |user: &str| Some(Ownership::from_row(rows.get(&user_security_name(user, SETTING))?)?.owner);
     let names = users.iter().map(|user| user.name.as_str());
     let mut deleted = Vec::new();
     for name in names.clone().filter(|name| arguments.covers(name, owner(name).as_deref())) {
-        match client.change_user(name, UserAction::Delete).await {
+        match client.admin().change_user(name, UserAction::Delete).await {
             Ok(()) | Err(Error::UserNotFound { .. }) => {
                 deleted.push(json!({ "UserName": name, "Deleted": true }))
             }

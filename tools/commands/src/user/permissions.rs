@@ -26,7 +26,7 @@ pub fn parse(words: &[String]) -> Result<Permissions, Error> {
 
 /// The tables or objects that each permission of a user covers, as patterns.
 pub async fn effective(client: &Client, name: &str) -> Result<Value, CommandError> {
-    let user = client.users().await?.into_iter().find(|user| user.name == name);
+    let user = client.admin().users().await?.into_iter().find(|user| user.name == name);
     let rights = user.ok_or_else(|| failure!("user {name} does not exist"))?.rights;
     let (security, prefix) = (client.security_rows().await?, user_security_name(name, "policy/"));
     let policies: Vec<&str> = security.with_prefix(&prefix).map(|row| &row.name[prefix.len()..]).collect();

@@ -218,7 +218,7 @@ pub const RULES: Rules = Rules {
         Reserved {
             package: "evenkeel-client",
             members: &["evenkeel-client", "evenkeel-cluster-tests", "evenkeel-features"],
-            because: "its types are frozen; the router and the tools use evenkeel-client-core",
+            because: "it names only what applications may use; the router and the tools use evenkeel-client-core",
         },
         Reserved {
             package: "object_store",

@@ -75,6 +75,7 @@ fn to_map(attributes: Attributes) -> AttributeValue {
     AttributeValue::M(attributes.into_vec())
 }
 
+#[doc(hidden)]
 impl TableRow {
     /// Encodes the row as an item.
     pub fn to_attributes(&self) -> Attributes {

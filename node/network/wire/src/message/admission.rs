@@ -8,7 +8,6 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// Reports table usage to the catalogue's leader and requests the next quotas. Router workers, and cores that serve
 /// native clients, send it twice per second regardless of load.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct TakeShares {
     /// The caller's random id, chosen at startup.
     pub asker: u64,
@@ -18,7 +17,6 @@ pub struct TakeShares {
 
 /// One caller's usage of a table.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct TableUse {
     /// The table.
     pub table: TableId,
@@ -36,7 +34,6 @@ pub struct TableUse {
 
 /// The response to [`TakeShares`]. A quota stays valid until the next one arrives.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct Shares {
     /// The quotas for the requested tables.
     pub tables: Vec<TableShare>,
@@ -44,7 +41,6 @@ pub struct Shares {
 
 /// One caller's quota for a table.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct TableShare {
     /// The table.
     pub table: TableId,

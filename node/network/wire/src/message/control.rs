@@ -111,7 +111,6 @@ pub struct ChangeUser {
 
 /// What is done to a user.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub enum UserAction {
     /// Creates the user with this access key, and no permissions.
     Create(NewAccessKey),
@@ -125,7 +124,6 @@ pub enum UserAction {
 
 /// An access key as the cluster knows it.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct NewAccessKey {
     /// Names it in requests.
     pub id: String,

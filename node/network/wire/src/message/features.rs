@@ -46,7 +46,6 @@ pub struct UpdateFullTable {
 
 /// A change to a table's global indexes.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub enum IndexChange {
     /// Creates the index encoded by `model::catalogue::features::GlobalIndex::encode`.
     Create(Vec<u8>),
@@ -56,7 +55,6 @@ pub enum IndexChange {
 
 /// A change to a table's stream.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub enum StreamChange {
     /// Enables a new stream.
     On(StreamView),
@@ -66,7 +64,6 @@ pub enum StreamChange {
 
 /// A change to a table's TTL.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub enum ExpiryChange {
     /// Enables TTL on this attribute.
     On(String),

@@ -27,7 +27,6 @@ pub struct GetResponse<'a> {
 
 /// An idempotency token: a retried write is applied once and returns its first outcome.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct WriteToken {
     /// Chosen at random by the sender.
     pub session: u128,
@@ -40,7 +39,6 @@ pub struct WriteToken {
 /// A write's token, and whether it is a retry.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
-#[warn(missing_docs)]
 pub enum Attempt {
     /// No token, so a retry is applied again.
     #[default]
@@ -51,7 +49,6 @@ pub enum Attempt {
     Again(WriteToken) = 2,
 }
 
-#[warn(missing_docs)]
 impl Attempt {
     /// The next attempt of the same write, when this one may have arrived.
     pub fn again(self) -> Attempt {
@@ -64,7 +61,6 @@ impl Attempt {
 
 /// Write options: condition, token and return values.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default)]
-#[warn(missing_docs)]
 pub struct WriteOptions<'a> {
     /// What to return of the old item.
     pub return_old: ReturnContent,

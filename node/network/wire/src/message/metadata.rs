@@ -19,7 +19,6 @@ use std::borrow::Cow;
 #[derive(
     Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash,
 )]
-#[warn(missing_docs)]
 pub struct RouteVersion {
     /// The partition that owns the range.
     pub partition: PartitionId,
@@ -33,7 +32,6 @@ pub struct RouteVersion {
 
 /// A partition's route: its key range and replicas.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct PartitionLocation {
     /// Its table.
     pub table: TableId,
@@ -210,7 +208,6 @@ pub struct AskMetadata {}
 
 /// The response to [`AskMetadata`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct MetadataState {
     /// The servers that serve look-ups.
     pub servers: Vec<MetadataServer>,
@@ -230,7 +227,6 @@ pub struct MetadataState {
     pub requests: u64,
 }
 
-#[warn(missing_docs)]
 impl MetadataState {
     /// The hint that precedes the message if the cluster's zones are regions. It cannot be the start of an address.
     pub const STRETCHED: &[u8] = b"\0zones are regions";
@@ -238,7 +234,6 @@ impl MetadataState {
 
 /// A metadata server's address.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Hash)]
-#[warn(missing_docs)]
 pub struct MetadataServer {
     /// `host:port`, with brackets around an IPv6 address.
     pub address: String,

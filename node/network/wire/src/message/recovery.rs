@@ -41,7 +41,6 @@ pub struct AskArchive {}
 
 /// The response to [`AskArchive`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct ArchiveState {
     /// Whether archiving is on.
     pub is_on: bool,
@@ -79,6 +78,7 @@ pub enum RecoveryChange {
 #[warn(missing_docs)]
 pub struct Recovery {
     /// The table.
+    #[doc(hidden)]
     pub table: TableId,
     /// The recovery window in days; `None` if disabled.
     pub days: Option<u16>,
@@ -127,7 +127,6 @@ pub struct AskRestore {
 
 /// The response to [`AskRestore`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct Restoring {
     /// How many partitions the table has.
     pub partitions: u64,
@@ -154,7 +153,6 @@ pub struct CompareReference {
 
 /// The response to [`CompareReference`]: the last comparison.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct ReferenceCompared {
     /// Counts the comparisons of this leader; 0 if there was none.
     pub number: u64,

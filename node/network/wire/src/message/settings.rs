@@ -7,7 +7,6 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// A settings update. Unset fields are unchanged.
 // The wire form of `catalogue::SettingsChange`. A further setting travels in a tagged field.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct SettingsChange {
     /// Its class.
     pub class: Option<TableClass>,

@@ -58,7 +58,6 @@ pub struct AskHeat {
 
 /// The response to [`AskHeat`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct Heat {
     /// Capacity units used per second, averaged over the last few seconds.
     pub used: Usage,
@@ -72,7 +71,6 @@ pub struct Heat {
 
 /// The action taken on a hot partition.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub enum Remedy {
     /// None: it is within its limit.
     NotNeeded,
@@ -88,7 +86,6 @@ pub enum Remedy {
 
 /// A hot key.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct HotKey {
     /// The encoded key, possibly truncated.
     pub key: Vec<u8>,

@@ -131,7 +131,6 @@ pub struct MemberDifference {
 
 /// A range of encoded keys.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct KeyRange {
     /// Inclusive lower bound.
     pub lower: Vec<u8>,

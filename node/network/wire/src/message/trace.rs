@@ -18,7 +18,6 @@ pub struct Traced<'a> {
 
 /// One process's part of a trace.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct TracePart {
     /// A human-readable process name.
     pub place: String,
@@ -32,7 +31,6 @@ pub struct TracePart {
 
 /// An event in a trace.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct TraceStep {
     /// Nanoseconds since its part began.
     pub after_ns: u64,
@@ -77,7 +75,6 @@ pub struct Slowest {
 
 /// The summary of a traced request.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-#[warn(missing_docs)]
 pub struct SlowRequest {
     /// Its id, for [`FindTrace`].
     pub id: String,

@@ -113,7 +113,6 @@ pub struct Reason<'a> {
 /// An action's cancellation code.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-#[warn(missing_docs)]
 pub enum ReasonCode {
     /// Nothing is wrong with it.
     None = 0,

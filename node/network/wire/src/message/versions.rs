@@ -15,8 +15,10 @@ pub struct Versions {
     /// build: `0.2.0+0123456789ab`, `0.3.0+0123456789ab.unoptimised`.
     pub program: String,
     /// The versions of requests.
+    #[doc(hidden)]
     pub requests: VersionSupport,
     /// The versions of frames between cores.
+    #[doc(hidden)]
     pub links: VersionSupport,
     /// Its WAL format version.
     pub log: u16,
@@ -30,6 +32,7 @@ pub struct AdoptFormats {}
 #[warn(missing_docs)]
 impl Versions {
     /// This program's versions, with the given WAL version.
+    #[doc(hidden)]
     pub fn own(log: u16) -> Versions {
         Versions { program: env!("CARGO_PKG_VERSION").to_owned(), requests: REQUESTS, links: LINKS, log }
     }

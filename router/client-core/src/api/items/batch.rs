@@ -100,7 +100,7 @@ impl Batch {
         self
     }
 
-    pub async fn execute(self) -> Result<(), BatchFailure> {
+    pub(super) async fn execute(self) -> Result<(), BatchFailure> {
         let mut run = Run::default();
         for (index, write) in self.writes.into_iter().enumerate() {
             run.wait_for_at_most(IN_FLIGHT_MAX - 1).await;

@@ -57,13 +57,13 @@ macro_rules! write_options {
 write_options! { WriteItem UpdateItem }
 
 impl WriteItem {
-    pub async fn execute(self) -> Result<Written, Error> {
+    pub(super) async fn execute(self) -> Result<Written, Error> {
         self.items.write(&self.action?, &self.requires).await
     }
 }
 
 impl UpdateItem {
-    pub async fn execute(self) -> Result<Written, Error> {
+    pub(super) async fn execute(self) -> Result<Written, Error> {
         self.items.write(&WriteAction::Update(self.key, self.changes), &self.requires).await
     }
 }

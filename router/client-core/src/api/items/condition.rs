@@ -7,7 +7,7 @@
 use super::value::{ToValue, is_empty_set, null_if_empty_set};
 use evenkeel_caller::{Error, ItemFault};
 use evenkeel_expression::{
-    Comparator, Condition as Program, ConditionView, Logic, OPERATORS_MAX, Operand, Path, Step, Test,
+    Comparator, Condition as Program, Logic, OPERATORS_MAX, Operand, Path, Step, Test,
 };
 use evenkeel_model::limits::ENCODED_ITEM_BYTES_MAX;
 use evenkeel_wire::BODY_BYTES_MAX;
@@ -270,16 +270,6 @@ impl Not for Condition {
     }
 }
 
-/// A condition that was parsed, or put together, elsewhere.
-impl From<Program> for Condition {
-    fn from(program: Program) -> Condition {
-        Condition(match ConditionView::check(&program.encode()) {
-            Ok(_) => bounded(program),
-            Err(error) => Err(ItemFault::new(error)),
-        })
-    }
-}
-
 fn bounded(program: Program) -> Result<Program, ItemFault> {
     match program.logic.len().max(program.tests.len()) {
         ..=OPERATORS_MAX => Ok(program),
@@ -302,6 +292,7 @@ mod tests {
     use super::*;
     use crate::api::items::value::Set;
     use evenkeel_dynamodb::expression::{Placeholders, parse_condition};
+    use evenkeel_expression::ConditionView;
     use evenkeel_model::{AttributeValue, Attributes, ItemView, encode_item};
     use std::collections::HashMap;
 
@@ -385,7 +376,6 @@ mod tests {
             let expected = matching(&parsed.encode());
             assert!(expected.contains(&true) && expected.contains(&false), "{text} tells items apart");
             assert_eq!(matching(&built.encode().unwrap()), expected, "{text}");
-            assert_eq!(matching(&Condition::from(parsed).encode().unwrap()), expected, "{text}");
         }
     }
 
@@ -398,7 +388,6 @@ mod tests {
             (tons.clone().between(1, f64::INFINITY), "attribute cargo.tons[2]: The parameter"),
             (tons.clone().one_of(many), "attribute cargo.tons[2]: 101 values exceed the limit of 100"),
             (tons.has_type("TEXT"), "attribute cargo.tons[2]: \"TEXT\" is not one of the types S, N"),
-            (Condition::from(Program::default()), "invalid compiled expression"),
         ];
         for (condition, expected) in cases {
             let invalid = attribute("port").exists().and(!condition).encode().unwrap_err().to_string();

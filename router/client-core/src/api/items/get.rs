@@ -33,7 +33,7 @@ pub struct GetItems {
 }
 
 impl GetItem {
-    pub async fn execute(self) -> Result<Option<StoredItem>, Error> {
+    pub(super) async fn execute(self) -> Result<Option<StoredItem>, Error> {
         let Items { client, table } = &self.items;
         with_table!(client, table, || self.key.hint(), |client, table| {
             let key = self.key.encode(&table.schema)?;
@@ -52,7 +52,7 @@ impl GetItems {
     }
 
     /// Stops at the first error and drops in-flight requests.
-    pub async fn execute(self) -> Result<Vec<Option<StoredItem>>, Error> {
+    pub(super) async fn execute(self) -> Result<Vec<Option<StoredItem>>, Error> {
         if self.is_atomic {
             return self.read_atomic().await;
         }

@@ -60,6 +60,7 @@ pub trait ToKey {
 
 /// A primary key not yet validated against a schema.
 #[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
 pub enum ItemKey {
     /// The partition key and, in tables that have one, the sort key.
     Values(KeyValue, Option<KeyValue>),

@@ -49,6 +49,14 @@ pub struct ItemStream {
 }
 
 /// A secondary or vector index of a table. All but local indexes are eventually consistent.
+///
+/// ```no_run
+/// # use evenkeel_client_core::{Client, Error, SortCondition, StoredItem};
+/// # async fn example(client: &Client) -> Result<Vec<StoredItem>, Error> {
+/// let orders = client.items("orders");
+/// orders.index("byCustomer").query("Ada").sort(SortCondition::at_least(2026)).limit(10).await
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct Index {
     pub(super) items: Items,
@@ -121,7 +129,7 @@ macro_rules! reads_of_many {
                 self.pages().read().await
             }
 
-            pub async fn execute(self) -> Result<Vec<StoredItem>, Error> {
+            pub(super) async fn execute(self) -> Result<Vec<StoredItem>, Error> {
                 let (mut pages, mut all) = (self.pages(), Vec::new());
                 loop {
                     let (items, after) = pages.read().await?;

@@ -44,7 +44,7 @@ impl SearchItems {
         self
     }
 
-    pub async fn execute(self) -> Result<Vec<VectorMatch>, Error> {
+    pub(super) async fn execute(self) -> Result<Vec<VectorMatch>, Error> {
         let Items { client, table } = &self.items;
         let mut found = with_table!(client, table, || KeyHint::Nothing, |client, table| {
             client.search_vectors(&table, &self.encode(&table)?).await

@@ -20,6 +20,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// An atomic set of up to 100 writes and checks on distinct items, in any tables. Awaiting it sends it.
+///
+/// ```no_run
+/// # use evenkeel_client_core::{Client, TransactionFailure, attribute};
+/// # async fn example(client: &Client) -> Result<(), TransactionFailure> {
+/// client
+///     .transaction()
+///     .put("orders", &serde_json::json!({ "id": 17, "customer": "Ada", "bolts": 4 }))
+///     .when(attribute("id").is_missing())
+///     .update("stock", "bolt", |bolt| bolt.add("count", -4).when(attribute("count").at_least(4)))
+///     .check("customers", "Ada", attribute("blocked").is_missing())
+///     .send()
+///     .await
+/// # }
+/// ```
 #[must_use = "nothing is written until this is awaited"]
 pub struct Transaction {
     client: Client,
@@ -167,7 +181,7 @@ impl Transaction {
         self.await
     }
 
-    pub async fn execute(self) -> Result<(), TransactionFailure> {
+    pub(super) async fn execute(self) -> Result<(), TransactionFailure> {
         if let Some(misuse) = self.misuse {
             return Err(Error::invalid(misuse).into());
         }

@@ -7,20 +7,16 @@ use super::key::ItemKey;
 use super::value::{ToValue, is_empty_set, null_if_empty_set};
 use crate::api::attributes::check_name;
 use evenkeel_caller::{Error, ItemFault};
-use evenkeel_expression::{Action, Path, SetOperand, Update, UpdateView};
+use evenkeel_expression::{Action, Path, SetOperand, Update};
 use evenkeel_model::{AttributeValue, KeySchema};
 
 /// Maximum changes per update: as many as fit in DynamoDB's longest expression.
 const CHANGES_MAX: usize = 2048;
 /// Maximum changes listed in an error.
 const CHANGES_LISTED_MAX: usize = 5;
-/// Maximum operands in externally built programs.
-const OPERANDS_MAX: usize = 4 * CHANGES_MAX;
 
-const _: () = assert!(
-    OPERANDS_MAX + 4 * CHANGES_MAX < u16::MAX as usize,
-    "a change has at most 4 operands, with numbers of 16 bits"
-);
+const _: () =
+    assert!(4 * CHANGES_MAX < u16::MAX as usize, "a change has at most 4 operands, with numbers of 16 bits");
 
 /// Updates or creates an item. All operands are read from the old item, then all changes apply at once.
 #[must_use = "nothing is written until this is awaited"]
@@ -66,12 +62,6 @@ impl UpdateItem {
     /// Removes the members of a [`Set`](crate::Set) from the stored set. An emptied set is removed.
     pub fn take_from(mut self, path: impl Into<AttributePath>, set: impl ToValue) -> UpdateItem {
         self.changes.take_from(path.into(), set);
-        self
-    }
-
-    /// Appends the actions of a program.
-    pub fn program(mut self, program: Update) -> UpdateItem {
-        self.changes.join(program);
         self
     }
 
@@ -158,31 +148,6 @@ impl Changes {
         self.fault.get_or_insert(fault);
     }
 
-    /// Appends a program. Its operands get new numbers.
-    fn join(&mut self, program: Update) {
-        if let Err(error) = UpdateView::check(&program.encode()) {
-            return self.fail(ItemFault::new(error));
-        }
-        let before = self.program.operands.len();
-        if before + program.operands.len() > OPERANDS_MAX {
-            return self.fail(too_many());
-        }
-        let before = u16::try_from(before).expect("at most OPERANDS_MAX");
-        self.program.operands.extend(program.operands.into_iter().map(|operand| match operand {
-            SetOperand::IfNotExists(path, other) => SetOperand::IfNotExists(path, other + before),
-            SetOperand::ListAppend(a, b) => SetOperand::ListAppend(a + before, b + before),
-            SetOperand::Plus(a, b) => SetOperand::Plus(a + before, b + before),
-            SetOperand::Minus(a, b) => SetOperand::Minus(a + before, b + before),
-            other => other,
-        }));
-        for action in program.actions {
-            self.push(match action {
-                Action::Set(path, operand) => Action::Set(path, operand + before),
-                other => other,
-            });
-        }
-    }
-
     /// Lists the changes, for an error message.
     pub(super) fn describe(&self) -> String {
         let mut targets = self.program.targets().map(shown);
@@ -234,6 +199,7 @@ mod tests {
     use crate::api::items::condition::attribute;
     use crate::api::items::value::Set;
     use evenkeel_dynamodb::expression::{Placeholders, parse_update};
+    use evenkeel_expression::UpdateView;
     use evenkeel_model::{Attributes, ItemView, KeyAttribute, KeyType, encode_item};
 
     fn schema() -> KeySchema {
@@ -313,22 +279,6 @@ mod tests {
             let parsed = parse_update(text, &placeholders).unwrap();
             let expected = outcomes(&parsed.encode());
             assert_eq!(outcomes(&built.encode(&schema()).unwrap()), expected, "{text}");
-            let joined = build(|all| {
-                all.set_if_missing("other".into(), 7);
-                all.join(parsed);
-            });
-            let with_other = outcomes(&joined.encode(&schema()).unwrap());
-            for (joined, alone) in with_other.into_iter().zip(expected) {
-                let without = |item: Attributes| {
-                    Attributes::new(item.into_vec().into_iter().filter(|a| a.name != "other").collect())
-                };
-                let key_only = Attributes::from_iter([("port", stored("Hull"))]);
-                assert_eq!(
-                    joined.map(|item| item.map(without)),
-                    alone.map(|item| item.or(Some(key_only))),
-                    "{text}"
-                );
-            }
         }
     }
 
@@ -359,12 +309,6 @@ mod tests {
             (
                 build(|all| (0..=CHANGES_MAX).for_each(|n| all.set(cargo().element(n as u32), 1))),
                 "at most 2048 actions",
-            ),
-            (
-                build(|all| {
-                    all.join(Update { operands: vec![], actions: vec![Action::Set(Path::attribute("a"), 0)] })
-                }),
-                "invalid compiled expression",
             ),
         ];
         for (changes, expected) in cases {

@@ -169,7 +169,7 @@ impl Source {
     /// The index of a node that leads the catalogue or a partition under load.
     async fn random_leader(&mut self) -> usize {
         self.cluster.until_synced().await;
-        let mut partitions = self.cluster.client.partitions().await.expect("all nodes run");
+        let mut partitions = self.cluster.client.admin().partitions().await.expect("all nodes run");
         partitions.retain(|one| one.partition.0 == 0 || self.load.history().tables.contains(&one.table));
         let replicas = partitions.iter().flat_map(|partition| &partition.replicas);
         let leaders: Vec<_> =

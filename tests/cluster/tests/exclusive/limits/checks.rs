@@ -82,7 +82,7 @@ pub async fn flush_and_compare_replicas(cluster: &Cluster) {
     let mut compared = BTreeSet::new();
     eventually("all replicas are compared", async || {
         // A split or an election interrupts a comparison, so the partitions are listed again after that.
-        for partition in cluster.client.partitions().await.map_err(|error| error.to_string())? {
+        for partition in cluster.client.admin().partitions().await.map_err(|error| error.to_string())? {
             let id = partition.partition;
             if !compared.contains(&id) {
                 let result =

@@ -16,12 +16,12 @@ pub async fn run(api: &Api, client: &Client) -> Result<(), String> {
     let sets = api.list(Kind::StatefulSet).await?;
     let wanted: Vec<String> = sets.into_iter().flat_map(|set| StatefulSet(set).pod_names()).collect();
     let claims = api.list(Kind::Claim).await?;
-    let names = client.node_names().await.map_err(failed)?;
-    for node in client.cluster_state().await.map_err(failed)?.nodes {
+    let names = client.admin().node_names().await.map_err(failed)?;
+    for node in client.admin().cluster_state().await.map_err(failed)?.nodes {
         let Some(pod) = names.get(&node.address.id) else { continue };
         let obsolete = obsolete_claims(&node, pod, &wanted, &claims);
         if !obsolete.is_empty() {
-            client.change_node(node.address.id, NodeChange::Remove).await.map_err(failed)?;
+            client.admin().change_node(node.address.id, NodeChange::Remove).await.map_err(failed)?;
             for claim in obsolete {
                 api.delete(Kind::Claim, claim).await?;
             }

@@ -37,6 +37,7 @@ impl RegionRole {
     }
 }
 
+#[doc(hidden)]
 impl TableRow {
     /// The users' tags and the internal ones, as they are stored.
     pub fn stored_tags(&self) -> BTreeMap<String, String> {
