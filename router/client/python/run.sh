@@ -76,7 +76,7 @@ PYTHONPATH=$root/tests/cluster/clients \
 "$work/venv/bin/pip" install --quiet --disable-pip-version-check boto3 pytest ||
     not_run "boto3 and pytest cannot be installed"
 EVENKEEL_TEST_CLIENT_FILE=$file EVENKEEL_TEST_ENDPOINT=$(sed -n 's/^ready: //p' "$work/said") \
-    "$work/venv/bin/pytest" -q -rA -p no:cacheprovider "$here/tests/test_boto3.py" >>"$work/output" 2>&1 || status=1
+    "$work/venv/bin/pytest" -q -rA -p no:cacheprovider "$here"/tests/test_{boto3,guide}.py >>"$work/output" 2>&1 || status=1
 # The closing line comes last, whatever happens to the cluster.
 sed -E '/^[0-9]+ passed, [0-9]+ failed$/d' "$work/output"
 
