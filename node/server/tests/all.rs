@@ -4,4 +4,3 @@
 mod admission;
 mod common;
 mod metadata;
-mod policies;

@@ -154,11 +154,9 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         }
         // A slow follower leaves even eventually consistent reads to the leader.
         if self.sheds_reads.get() && partition.tenure().is_none() && partition.is_led() {
-            return Err(self.context.add_route(
-                session,
-                partition,
-                Rejection::Elsewhere(Box::new(partition.redirect())),
-            ));
+            return Err(self
+                .context
+                .add_route(partition, Rejection::Elsewhere(Box::new(partition.redirect()))));
         }
         match self.meters.begin(partition, access, units, tenant) {
             Ok(charge) => Ok(Some(RequestCharge { charge, share })),

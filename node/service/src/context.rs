@@ -5,7 +5,6 @@ use crate::archive::ShardArchive;
 use crate::gateway::Origin;
 use crate::identity::{CATALOGUE_GENERATION, Identity};
 use crate::node_state::NodeState;
-use crate::old_clients::Downgrade;
 use crate::requests::RequestCounts;
 use crate::response::{Rejection, Response, damage_message, quarantine_message};
 use crate::session::{Channel, Principal, Session};
@@ -96,12 +95,6 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
             dispatcher.start_request(Rc::new(LocalChannel(session, Cell::new(Some(sender)))), request);
         }
         response
-    }
-
-    /// The converter of a session's responses, if it needs one.
-    #[inline]
-    pub(crate) fn downgrade(&self, session: &Session) -> Option<Downgrade<'_, D, R>> {
-        (!session.reads_compact_items()).then_some(Downgrade(&self.shard, &self.runtime))
     }
 
     pub(crate) fn end_request(&self, session: &Session) {

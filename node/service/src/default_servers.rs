@@ -2,7 +2,7 @@
 //! [`SERVERS_MAX`] nodes.
 //!
 //! A node advertises a first shard only after that has confirmed a complete map, so clients are not sent to one that is
-//! loading or runs an earlier release.
+//! loading.
 
 use crate::context::ShardContext;
 use evenkeel_host::join::all;

@@ -13,7 +13,7 @@ use evenkeel_control::DropGuard;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{NodeId, ShardAddr};
 use evenkeel_partition::Job;
-use evenkeel_wire::frame::{BODY_BYTES_MAX, COMPACT_ITEMS_SINCE_VERSION, open_exact};
+use evenkeel_wire::frame::{BODY_BYTES_MAX, open_exact};
 use evenkeel_wire::message::{AskClock, Detour, Detoured, LocateNode, NodeLocation};
 use evenkeel_wire::{Cause, Frame, Kind, Rule, decode};
 use std::cell::{Cell, RefCell};
@@ -121,8 +121,6 @@ impl<D: Disk, R: Runtime> Detours<D, R> {
             Session::established(Principal { is_router, is_admin, is_client, ..Principal::default() })
                 .with_peer(detoured.user.as_ref().map(ToString::to_string), address)
                 .with_fingerprint(detoured.fingerprint.as_ref().copied());
-        // The message does not name the client's version, and every client reads version 1 items.
-        client.version.set(COMPACT_ITEMS_SINCE_VERSION - 1);
         let at = address.map(|address| format!(" at {}", address.ip().to_canonical())).unwrap_or_default();
         let problem =
             format!("{}{at} cannot reach it, and sends through {}", client.caller(), sender.caller());

@@ -9,13 +9,11 @@ use crate::context::ShardContext;
 use crate::item_request::{KeyRequest, leader_timeout};
 use crate::mutants::{ABSENT_CHILD_SKIPPED, KEY_NOT_FORWARDED};
 use crate::response::Rejection;
-use crate::session::Session;
 use evenkeel_control::Nodes;
 use evenkeel_host::{Disk, Mutant, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_partition::{Partition, Redirect, Shard};
-use evenkeel_wire::frame::OWNERS_SINCE_VERSION;
 use evenkeel_wire::message::{LookupResponse, LookupResult, NodeAddress, PartitionLocation, RouteVersion};
 use std::borrow::Cow;
 use std::rc::Rc;
@@ -139,7 +137,6 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
     /// Calls the key's owner or, after a concurrent split, the child that owns the key.
     pub(crate) async fn call_owner<T, E: Into<Rejection>>(
         &self,
-        session: &Session,
         target: &KeyRequest<'_>,
         mut owner: Rc<Partition<D, R>>,
         ask: impl AsyncFn(&Partition<D, R>) -> Result<T, E>,
@@ -147,22 +144,16 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
         let max_wait = || if target.leader_only { leader_timeout(target.header) } else { Duration::ZERO };
         loop {
             let reply = self.ask(&owner, max_wait, &ask).await;
-            if let Some(reply) = reply.map_err(|rejection| self.add_route(session, &owner, rejection))? {
+            if let Some(reply) = reply.map_err(|rejection| self.add_route(&owner, rejection))? {
                 return Ok(reply);
             }
             owner = self.owner(target)?;
         }
     }
 
-    /// Adds the owner's route to a redirect, if the client supports that and this member knows it.
-    pub(crate) fn add_route(
-        &self,
-        session: &Session,
-        owner: &Partition<D, R>,
-        rejection: Rejection,
-    ) -> Rejection {
-        let is_understood = session.version.get() >= OWNERS_SINCE_VERSION;
-        if !matches!(rejection, Rejection::Elsewhere(_)) || !is_understood {
+    /// Adds the owner's route to a redirect, if this member knows it.
+    pub(crate) fn add_route(&self, owner: &Partition<D, R>, rejection: Rejection) -> Rejection {
+        if !matches!(rejection, Rejection::Elsewhere(_)) {
             return rejection;
         }
         // Both are as of now: the ballot is that of the leader.

@@ -11,6 +11,7 @@ mod departures;
 mod failover;
 mod inbound;
 mod outbound;
+mod release;
 mod trust;
 
 pub use budget::RegionBuffers;
@@ -28,6 +29,7 @@ use evenkeel_model::catalogue::pairing::{Pairings, PeerRegion};
 use evenkeel_wire::message::{RegionError, RegionResponse, TrafficClass};
 use evenkeel_wire::{Frame, encode};
 use failover::Failover;
+use release::Releases;
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -64,6 +66,7 @@ pub struct Gateway<D: Disk, R: Runtime> {
     outbound: Budget,
     inbound: Budget,
     pending: PendingCalls,
+    releases: Releases,
     is_closed: Cell<bool>,
     closed: Notify,
 }
@@ -77,6 +80,7 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
             outbound: Budget::default(),
             inbound: Budget::default(),
             pending: PendingCalls::default(),
+            releases: Releases::default(),
             is_closed: Cell::default(),
             closed: Notify::default(),
             context,

@@ -228,20 +228,19 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 self.items.write(session, frame, permit).await
             }
             Class::Routing(RoutingKind::LookUps) => self.maps.look_ups(session, frame).await,
-            Class::Routing(RoutingKind::Watch) => replicas::watch(&self.context, frame).await,
             // Boxed, or these futures would enlarge the task of every get and put.
             Class::Item(ItemKind::Range) => Box::pin(self.items.range(session, frame, permit)).await,
             Class::Item(kind) => Box::pin(self.items.execute(session, kind, frame, permit)).await,
             Class::Routing(RoutingKind::TakeChanges) => {
-                Box::pin(changes::apply_changes(&self.admission, session, frame)).await
+                Box::pin(changes::apply_changes(&self.admission, frame)).await
             }
             Class::Routing(RoutingKind::ToPartition) => {
-                Box::pin(self.region_feed.routed_request(session, frame)).await
+                Box::pin(self.region_feed.routed_request(frame)).await
             }
             Class::Routing(RoutingKind::Detour) => Box::pin(self.detours.detour(session, frame)).await,
             Class::Routing(RoutingKind::Detoured) => Box::pin(self.detours.detoured(session, frame)).await,
             Class::Auxiliary(kind) => Box::pin(self.dispatch_auxiliary(session, kind, frame, permit)).await,
-            Class::Stream(kind) => Box::pin(self.dispatch_stream(session, kind, frame)).await,
+            Class::Stream(kind) => Box::pin(self.dispatch_stream(kind, frame)).await,
             Class::Command(_) => Box::pin(self.run_table_command(frame)).await,
             Class::Table(kind) => Box::pin(self.dispatch_table(kind, frame)).await,
             Class::Admin(kind) => Box::pin(self.dispatch_admin(kind, frame)).await,
@@ -261,21 +260,21 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         match kind {
             AuxiliaryKind::PartitionStatistics => replicas::partition_statistics(context, frame),
             AuxiliaryKind::WeighCollection => local_indexes::weigh_collection(context, frame).await,
-            AuxiliaryKind::CancelWrite => retries::cancel_write(context, session, frame).await,
-            AuxiliaryKind::FindWrite => retries::find_write(context, session, frame).await,
+            AuxiliaryKind::CancelWrite => retries::cancel_write(context, frame).await,
+            AuxiliaryKind::FindWrite => retries::find_write(context, frame).await,
             AuxiliaryKind::FindTransaction => retries::find_transaction(context, session, frame).await,
             AuxiliaryKind::Traced => self.items.traced(session, frame, permit).await,
             AuxiliaryKind::KeepTrace => trace::keep_trace(context, frame),
         }
     }
 
-    async fn dispatch_stream(&self, session: &Session, kind: StreamKind, frame: &Frame) -> Response {
+    async fn dispatch_stream(&self, kind: StreamKind, frame: &Frame) -> Response {
         let context = &*self.context;
         match kind {
             StreamKind::AskFeed => changes::feed_state(context, frame).await,
             StreamKind::ListStreamShards => changes::list_stream_shards(context, frame).await,
             StreamKind::SeekStream => changes::seek_stream(context, frame).await,
-            StreamKind::ReadChanges => changes::read_changes(context, session, frame).await,
+            StreamKind::ReadChanges => changes::read_changes(context, frame).await,
         }
     }
 
@@ -351,7 +350,6 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     fn hello(&self, session: &Session, frame: &Frame) -> Response {
         let own = self.context.identity.cluster;
         let version = session.negotiate(own, frame)?;
-        self.old_routers.admit(session, &self.context.directory)?;
         crate::access::record_handshake(&self.context, session);
         let welcome = Welcome {
             cluster: own,

@@ -30,12 +30,9 @@ pub async fn report<D: Disk, R: Runtime>(
             heartbeats.monitor.borrow_mut().on_ack(reply)
         };
         if place != own {
-            let mut reply = heartbeats.context.transport.ask(place, &message).await;
-            if reply.as_ref().is_ok_and(|frame| refusal_code(frame) == Some(RefusalCode::Unsupported)) {
-                // That node runs an earlier version.
-                reply = heartbeats.context.transport.ask(place, &*report).await;
-            }
-            let Ok(frame) = reply else { return HeartbeatOutcome::Silent };
+            let Ok(frame) = heartbeats.context.transport.ask(place, &message).await else {
+                return HeartbeatOutcome::Silent;
+            };
             let nodes = &heartbeats.context.identity.nodes;
             let is_unknown = |leader: ShardAddr| nodes.address(leader).is_none();
             let lacks_address = decode::<Redirect>(&frame).is_ok_and(|redirect| {
@@ -71,12 +68,6 @@ fn read(frame: &Frame, on_ack: impl Fn(HealthReportAck) -> ShardReportAck) -> He
     match Kind::from_number(frame.header.kind) {
         Some(Kind::HealthReportAck) => match decode::<HealthReportAck>(frame) {
             Ok(reply) => HeartbeatOutcome::Acked(on_ack(reply.into())),
-            Err(_) => HeartbeatOutcome::Elsewhere(None),
-        },
-        Some(Kind::ShardReportAck) => match decode::<ShardReportAck>(frame) {
-            Ok(heard) => {
-                HeartbeatOutcome::Acked(on_ack(HealthReportAck { heard: heard.into(), is_behind: false }))
-            }
             Err(_) => HeartbeatOutcome::Elsewhere(None),
         },
         Some(Kind::Redirect) => {

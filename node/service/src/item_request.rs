@@ -2,14 +2,12 @@
 
 use crate::limits::{INLINE_PROGRAM_BYTES_MAX, LEADER_TIMEOUT_MAX};
 use crate::response::{Rejection, bad_program, reply};
-use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_expression::{ConditionView, UpdateView};
 use evenkeel_model::item::{HEADER_BYTES, ReturnContent, outline, stored_item_bytes};
 use evenkeel_model::units::write_units;
 use evenkeel_model::{Generation, PartitionId, Units};
 use evenkeel_partition::{AttemptKind, Change, Outcome, RequestToken, WriteOptions};
-use evenkeel_wire::frame::SIZES_SINCE_VERSION;
 use evenkeel_wire::hint::AttemptHint;
 use evenkeel_wire::message::{
     ArchivedAttempt, ArchivedWriteOptions, CancelWrite, ConditionFailed, Delete, FindWrite, Put, Update,
@@ -161,12 +159,11 @@ pub(crate) struct SizesWanted {
 
 impl SizesWanted {
     #[inline]
-    pub fn new(session: &Session, options: &WriteOptions<'_>) -> SizesWanted {
-        let is_supported = session.version.get() >= SIZES_SINCE_VERSION;
+    pub fn new(options: &WriteOptions<'_>) -> SizesWanted {
         SizesWanted {
-            old: is_supported && options.return_old == ReturnContent::Nothing,
-            new: is_supported && options.return_new == ReturnContent::Nothing,
-            on_failure: is_supported && !options.return_old_on_failure,
+            old: options.return_old == ReturnContent::Nothing,
+            new: options.return_new == ReturnContent::Nothing,
+            on_failure: !options.return_old_on_failure,
         }
     }
 
@@ -217,10 +214,8 @@ mod tests {
         FrameHeader { kind: 0, request_id: 5, timeout_us: 0, body_bytes: 0, checksum: 0 };
 
     /// The old and new item sizes in a response. Full items in this test have one byte.
-    fn reported(outcome: &Outcome, options: &WriteOptions<'_>, reports_sizes: bool) -> [Option<u64>; 2] {
-        let session = Session::new(Default::default());
-        session.version.set(SIZES_SINCE_VERSION - u16::from(!reports_sizes));
-        let frame = frame::open(SizesWanted::new(&session, options).reply(&HEADER, outcome)).unwrap();
+    fn reported(outcome: &Outcome, options: &WriteOptions<'_>) -> [Option<u64>; 2] {
+        let frame = frame::open(SizesWanted::new(options).reply(&HEADER, outcome)).unwrap();
         match decode::<Written>(&frame) {
             Ok(written) => {
                 [&written.old, &written.new].map(|item| item.as_ref().map(|item| stored_item_bytes(item)))
@@ -233,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_replace_unrequested_items_if_the_client_supports_them() {
+    fn sizes_replace_unrequested_items() {
         let sizes = Sizes { old: Some(0), new: Some(700) };
         let written = |old: Option<&[u8]>| {
             let done =
@@ -241,15 +236,14 @@ mod tests {
             Outcome::Written(done)
         };
         let plain = WriteOptions::default();
-        assert_eq!(reported(&written(None), &plain, true), [Some(0), Some(700)]);
-        assert_eq!(reported(&written(None), &plain, false), [None, None], "it would take them for items");
+        assert_eq!(reported(&written(None), &plain), [Some(0), Some(700)]);
         let asks = WriteOptions { return_old: ReturnContent::Item, ..WriteOptions::default() };
-        assert_eq!(reported(&written(Some(b"x")), &asks, true), [Some(1), Some(700)]);
-        assert_eq!(reported(&written(None), &asks, true), [None, Some(700)], "there was none");
+        assert_eq!(reported(&written(Some(b"x")), &asks), [Some(1), Some(700)]);
+        assert_eq!(reported(&written(None), &asks), [None, Some(700)], "there was none");
 
         let failed = Outcome::ConditionFailed { old: None, sizes: Sizes { old: Some(9), new: None } };
-        assert_eq!(reported(&failed, &plain, true), [Some(9), None]);
+        assert_eq!(reported(&failed, &plain), [Some(9), None]);
         let asks = WriteOptions { return_old_on_failure: true, ..WriteOptions::default() };
-        assert_eq!(reported(&failed, &asks, true), [None, None]);
+        assert_eq!(reported(&failed, &asks), [None, None]);
     }
 }

@@ -34,8 +34,6 @@ pub mod meters;
 pub mod mutants;
 mod node_rows;
 mod node_state;
-mod old_clients;
-mod old_routers;
 mod pacing;
 mod quota_server;
 mod rebuild;

@@ -67,14 +67,6 @@ pub const CONTINUED_PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 const _: () =
     assert!(PAGE_OF_ONE_BYTES_MAX + CONTINUED_PAGE_BYTES_MAX < BODY_BYTES_MAX, "a page fits in a frame");
 
-/// Maximum key and item bytes of a page that is converted for an old client.
-pub const CONVERTED_PAGE_BYTES_MAX: usize = BODY_BYTES_MAX - 16 * PAGE_ITEMS_MAX - 2 * ENCODED_KEY_BYTES_MAX;
-
-const _: () = assert!(
-    2 * (ENCODED_ITEM_BYTES_MAX + ENCODED_KEY_BYTES_MAX) < CONVERTED_PAGE_BYTES_MAX,
-    "a converted page holds any item or stream record"
-);
-
 /// Maximum size of the programs of a request that runs without a task. Validating them takes about 0.1 ms.
 pub const INLINE_PROGRAM_BYTES_MAX: usize = 32 * 1024;
 /// How long requests that arrive together may hold the core, in nanoseconds.

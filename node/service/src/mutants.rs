@@ -4,7 +4,7 @@ use evenkeel_host::Mutant;
 
 /// A request for a split partition is rejected although the child that owns its key is here.
 pub const KEY_NOT_FORWARDED: Mutant = Mutant("service: a request is not forwarded to a child partition");
-/// As up to release 0.2.0. A reader that means the right child's shard gets the left child's records.
+/// A reader that means the right child's shard gets the left child's records.
 pub const STREAM_READ_FORWARDED: Mutant =
     Mutant("service: the left child answers a stream read for its parent");
 /// The sender takes one child's cursor for both, and skips rows that the other lacks.

@@ -4,14 +4,11 @@
 //! nothing is missing is final, so later faults of other nodes do not affect this node's readiness.
 
 use crate::context::ShardContext;
-use crate::transport::refusal_code;
 use evenkeel_control::{HEARTBEAT_INTERVAL, REGISTER_PAUSE};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId};
-use evenkeel_wire::message::{
-    AskRebuild, AskVersions, ClusterState, DescribeCluster, NodeState, RebuildState, Versions,
-};
-use evenkeel_wire::{Kind, RefusalCode, decode};
+use evenkeel_model::{NodeId, ShardAddr, ShardId};
+use evenkeel_wire::message::{AskRebuild, RebuildState};
+use evenkeel_wire::{Kind, decode};
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -19,10 +16,8 @@ use std::time::Duration;
 /// In a healthy cluster a node waits only for one heartbeat of each other node, which takes less than this.
 const HEARTBEAT_WAIT_MS: u64 = 1_500;
 /// A group needs its former members for up to a second after a change. The catalogue's leader checks that only for this
-/// node's own replicas, and release 0.2.0 not at all, so a node that had to wait adds this delay.
+/// node's own replicas, so a node that had to wait adds this delay.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
-/// The request version of the first release whose leader waits for missing replicas in all zones.
-const ALL_ZONES_SINCE_VERSION: u16 = 9;
 
 /// The progress of a node that started empty, as its host sees it.
 pub struct Rebuild {
@@ -127,13 +122,10 @@ impl<'a, D: Disk, R: Runtime> RebuildPoller<'a, D, R> {
         let (context, seen) =
             (self.context, (!self.rebuild.is_resumed).then(|| self.seen.iter().copied().collect()));
         let request = AskRebuild { node: context.identity.place.node, uptime_ms: self.uptime_ms(), seen };
-        let Some(reply) = context.call_leader(&mut self.leader, &request, Kind::RebuildState).await else {
-            return self.ask_earlier_release(&request).await;
-        };
+        let reply = context.call_leader(&mut self.leader, &request, Kind::RebuildState).await?;
         let RebuildState { awaited, running } = decode::<RebuildState>(&reply).ok()?.into();
         self.seen.extend(running);
         Some(match awaited {
-            None if self.leader_ignores_other_zones().await? => self.ask_summary(&request).await?,
             None => Verdict::Complete,
             Some(_) if request.uptime_ms < HEARTBEAT_WAIT_MS => Verdict::Undecided,
             Some(id) => Verdict::Wait(format!(
@@ -142,45 +134,7 @@ impl<'a, D: Disk, R: Runtime> RebuildPoller<'a, D, R> {
         })
     }
 
-    /// Decides from the cluster's summary, if the leader does not know the request.
-    async fn ask_earlier_release(&mut self, request: &AskRebuild) -> Option<Verdict> {
-        let verdict = self.ask_summary(request).await?;
-        let reply = self.context.call_shard(self.leader?, request).await?;
-        (refusal_code(&reply) == Some(RefusalCode::Unsupported)).then_some(verdict)
-    }
-
-    /// Whether the leader runs release 0.3.0, which waits only for the replicas that this node could supply.
-    async fn leader_ignores_other_zones(&self) -> Option<bool> {
-        let reply = self.context.call_shard(self.leader?, &AskVersions {}).await?;
-        Some(u16::from(decode::<Versions>(&reply).ok()?.requests.highest) < ALL_ZONES_SINCE_VERSION)
-    }
-
-    /// Decides from the cluster's summary, which every release has. Machines are often replaced in order to upgrade them, so
-    /// that must be safe too.
-    async fn ask_summary(&mut self, request: &AskRebuild) -> Option<Verdict> {
-        let reply =
-            self.context.call_leader(&mut self.leader, &DescribeCluster {}, Kind::ClusterState).await?;
-        let state = ClusterState::from(decode::<ClusterState>(&reply).ok()?);
-        Some(if may_lack_replicas(&state, request) {
-            Verdict::Wait("partitions may still lack replicas".to_owned())
-        } else {
-            Verdict::Complete
-        })
-    }
-
     fn uptime_ms(&self) -> u64 {
         (self.context.runtime.now_ns() - self.started_ns) / 1_000_000
     }
-}
-
-/// Whether any partition with a quorum may lack a replica.
-fn may_lack_replicas(state: &ClusterState, request: &AskRebuild) -> bool {
-    let is_doubtful = |node: &NodeState| match node.life {
-        _ if node.copies == 0 || node.address.id == request.node => false,
-        NodeStatus::Up => node.silent_ms >= request.uptime_ms,
-        life => life == NodeStatus::Suspect,
-    };
-    state.partitions[2] > 0
-        || state.endangered.iter().any(|one| one.copies == 1 && (one.voters > 1 || one.lost.is_empty()))
-        || state.nodes.iter().any(is_doubtful)
 }

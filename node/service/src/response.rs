@@ -267,11 +267,6 @@ pub fn quarantine_message(id: PartitionId) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::session::check_cluster;
-    use evenkeel_archive::ArchiverError;
-    use evenkeel_model::ClusterId;
-    use evenkeel_wire::legacy;
-    use evenkeel_wire::refusal::RestoreProgress;
 
     fn refusal(rejection: impl Into<Rejection>) -> Refusal {
         let Rejection::Refusal(refusal) = rejection.into() else { panic!("it is a redirect") };
@@ -279,33 +274,8 @@ mod tests {
     }
 
     #[test]
-    fn release_0_3_0_finds_its_codes_and_phrases() {
-        let id = PartitionId(7);
-        let loading = ArchiverError::Loading(RestoreProgress { done_mb: 40, total_mb: 100 });
-        let expected = [
-            (refusal(Rejection::new(Cause::ReplicaQuarantined, quarantine_message(id))), 1, "quarantined"),
-            (refusal(RecoverError::HasOthers(id)), 5, "has other replicas"),
-            (refusal(crate::archive::NoArchive::Never), 6, "[archive]"),
-            (refusal(check_cluster(ClusterId(1), 2).unwrap_err()), 13, "belongs to cluster"),
-            (refusal(loading), 2, "40 of 100 MB"),
-        ];
-        for (refusal, code, phrase) in expected {
-            assert!(refusal.code == code && refusal.message.contains(phrase), "{refusal:?}");
-        }
-    }
-
-    #[test]
-    fn a_cause_is_recovered_if_a_node_of_release_0_3_0_passes_on_only_the_text() {
-        let refusals = [
-            refusal(RecoverError::HasOthers(PartitionId(7))),
-            refusal(WriteError::Behind("byPort".to_owned())),
-            refusal(DecodeError::UnknownField(2)),
-            refusal(crate::archive::NoArchive::Never),
-        ];
-        for refusal in refusals {
-            let cause = refusal.cause().unwrap();
-            assert_eq!(legacy::cause(cause.code(), &refusal.message), cause);
-        }
+    fn a_missing_archive_is_recognized_by_its_text() {
+        assert!(evenkeel_wire::phrase::lacks_archive(&refusal(crate::archive::NoArchive::Never).message));
     }
 
     #[test]

@@ -16,7 +16,6 @@ use crate::identity::Identity;
 use crate::limits::{DRAIN_TIMEOUT, HAND_OVER_TIMEOUT};
 use crate::map_server::MapServer;
 use crate::node_state::NodeState;
-use crate::old_routers::OldRouters;
 use crate::quota_server::QuotaServer;
 use crate::requests::RequestCounts;
 use crate::rpc::regions::RegionRouter;
@@ -57,7 +56,6 @@ pub struct Service<D: Disk, R: Runtime> {
     pub(crate) forwarded_calls: CallRelay<D, R>,
     pub(crate) region_router: RegionRouter<D, R>,
     pub(crate) region_feed: RegionFeed<D, R>,
-    pub(crate) old_routers: OldRouters,
 }
 
 impl<D: Disk, R: Runtime> Service<D, R> {
@@ -118,7 +116,6 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             forwarded_calls: CallRelay::new(context.clone(), gateway.clone()),
             region_router: RegionRouter::new(context.clone()),
             region_feed: RegionFeed::new(context.clone(), admission.clone(), replicator.clone()),
-            old_routers: OldRouters::default(),
             context,
             control,
             admission,

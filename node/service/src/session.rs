@@ -1,13 +1,12 @@
-//! Sessions: the authenticated peer of a connection, its protocol version and its limit of requests in flight.
+//! Sessions: the authenticated peer of a connection, its handshake and its limit of requests in flight.
 
 use crate::limits::REQUESTS_IN_FLIGHT_MAX;
 use crate::response::Rejection;
 use bytes::{Bytes, BytesMut};
 use evenkeel_model::{ClusterId, NodeId};
-use evenkeel_wire::frame::{COMPACT_ITEMS_SINCE_VERSION, common_version, versions};
+use evenkeel_wire::frame::{OldPeer, common_version, versions};
 use evenkeel_wire::message::Hello;
 use evenkeel_wire::node_times::stale_bits;
-use evenkeel_wire::refusal::phrase;
 use evenkeel_wire::{
     Cause, Frame, FrameHeader, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, decode, encode_into,
     encode_with,
@@ -15,7 +14,6 @@ use evenkeel_wire::{
 use std::any::Any;
 use std::cell::Cell;
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 /// What a peer's certificate proves. It may have several roles.
 #[derive(Clone, Copy, Debug, Default)]
@@ -79,11 +77,8 @@ impl dyn Channel + '_ {
 /// The server's state of one connection.
 pub struct Session {
     pub(crate) principal: Principal,
-    /// The negotiated protocol version; 0 before the handshake.
-    pub(crate) version: Cell<u16>,
+    is_established: Cell<bool>,
     in_flight: Cell<u32>,
-    /// Its reference to `Service::old_routers`, if the peer is one.
-    pub(crate) old_router: Cell<Option<Arc<()>>>,
     user: Option<String>,
     address: Option<SocketAddr>,
     /// The hash of the peer's public key.
@@ -97,9 +92,8 @@ impl Session {
     pub fn new(principal: Principal) -> Session {
         Session {
             principal,
-            version: Cell::new(0),
+            is_established: Cell::new(false),
             in_flight: Cell::new(0),
-            old_router: Cell::new(None),
             user: None,
             address: None,
             fingerprint: None,
@@ -109,7 +103,7 @@ impl Session {
 
     /// A session within one program, which needs no handshake.
     pub fn established(principal: Principal) -> Session {
-        Session { version: Cell::new(PROTOCOL_VERSION), ..Session::new(principal) }
+        Session { is_established: Cell::new(true), ..Session::new(principal) }
     }
 
     /// Sets the user to which the peer's certificate is bound, and the peer's address.
@@ -160,12 +154,6 @@ impl Session {
         self.principal.is_client && !self.principal.is_router
     }
 
-    /// Whether responses may carry items as they are stored. If not, [`crate::old_clients`] converts them.
-    #[inline]
-    pub(crate) fn reads_compact_items(&self) -> bool {
-        self.version.get() >= COMPACT_ITEMS_SINCE_VERSION
-    }
-
     #[inline]
     pub(crate) fn begin(&self) {
         self.in_flight.set(self.in_flight.get() + 1);
@@ -184,7 +172,8 @@ impl Session {
                 format!("more than {REQUESTS_IN_FLIGHT_MAX} requests are in flight on this connection");
             return Err(Rejection::new(Cause::TooManyRequests, message));
         }
-        if self.version.get() == 0 && !matches!(kind, Some(Kind::Hello | Kind::AskMembership | Kind::Enroll))
+        if !self.is_established.get()
+            && !matches!(kind, Some(Kind::Hello | Kind::AskMembership | Kind::Enroll))
         {
             return Err(Rejection::new(Cause::Mismatch, "the first message on a connection must be Hello"));
         }
@@ -194,12 +183,12 @@ impl Session {
     /// Checks the peer's `Hello`, and chooses the protocol version.
     pub(crate) fn negotiate(&self, own: ClusterId, frame: &Frame) -> Result<u16, Rejection> {
         let hello = decode::<Hello>(frame)?;
-        let mismatch = |message: String| Rejection::new(Cause::VersionMismatch, message);
         hello.cluster.iter().try_for_each(|wanted| check_cluster(own, wanted.0.into()))?;
         let (lowest, highest) = (u16::from(hello.version_min), u16::from(hello.version_max));
-        let version =
-            common_version(versions(), lowest..=highest).inspect(|version| self.version.set(*version));
-        version.ok_or_else(|| mismatch(no_common_version(lowest, highest)))
+        let version = choose_version(own, lowest, highest)
+            .map_err(|text| Rejection::new(Cause::VersionMismatch, text))?;
+        self.is_established.set(true);
+        Ok(version)
     }
 }
 
@@ -216,23 +205,31 @@ pub(crate) fn check_cluster(own: ClusterId, wanted: u128) -> Result<(), Rejectio
     }
     Err(Rejection::new(
         Cause::OtherCluster,
-        format!("this server {} {own}, not to {wanted:032x}", phrase::OTHER_CLUSTER),
+        format!("this server belongs to cluster {own}, not to {wanted:032x}"),
     ))
 }
 
-/// The error message for a peer whose versions are too old or too new.
-fn no_common_version(lowest: u16, highest: u16) -> String {
-    let older = if highest < PROTOCOL_VERSION_MIN { "the client" } else { "the server" };
-    format!(
-        "the server supports protocol versions {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION}, and the client \
-         supports {lowest} to {highest}; upgrade {older}"
-    )
+/// The highest common version, or the message for a peer that is too old or too new.
+fn choose_version(cluster: ClusterId, lowest: u16, highest: u16) -> Result<u16, String> {
+    // At the words "belongs to cluster", an old router exits with this message. Otherwise it would wait for ever.
+    OldPeer::check(highest).map_err(|old| {
+        format!(
+            "the connecting program {old}; upgrade that program, because this server belongs to cluster {cluster}, \
+             which has been upgraded"
+        )
+    })?;
+    common_version(versions(), lowest..=highest).ok_or_else(|| {
+        format!(
+            "the server supports protocol versions {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION}, and the client \
+             supports {lowest} to {highest}; upgrade the server"
+        )
+    })
 }
 
 /// Prepares a frame for a task. A long poll gets a copy, because it would pin a receive buffer for many seconds.
 pub(crate) fn detach(frame: Frame) -> Frame {
     match Kind::from_number(frame.header.kind) {
-        Some(Kind::Watch | Kind::CompareMaps) => Frame { body: Bytes::copy_from_slice(&frame.body), ..frame },
+        Some(Kind::CompareMaps) => Frame { body: Bytes::copy_from_slice(&frame.body), ..frame },
         _ => frame,
     }
 }
@@ -252,14 +249,12 @@ mod tests {
 
     #[test]
     fn a_version_mismatch_says_which_side_to_upgrade() {
-        let (before, later) = (PROTOCOL_VERSION_MIN - 1, PROTOCOL_VERSION + 1);
-        let ours = format!(
-            "the server supports protocol versions {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION}, and "
-        );
-        let cases = [(before, "the client"), (later, "the server")];
-        for (version, older) in cases {
-            let theirs = format!("the client supports {version} to {version}; upgrade {older}");
-            assert_eq!(no_common_version(version, version), format!("{ours}{theirs}"));
+        let choose = |lowest, highest| choose_version(ClusterId(1), lowest, highest);
+        assert_eq!((choose(2, 9), choose(2, 99)), (Ok(9), Ok(PROTOCOL_VERSION)));
+        let old = choose(2, 8).unwrap_err();
+        for part in ["runs release 0.3.0 (request version 8)", "upgrade that program", "belongs to cluster"] {
+            assert!(old.contains(part), "{old}");
         }
+        assert!(choose(99, 99).unwrap_err().ends_with("the client supports 99 to 99; upgrade the server"));
     }
 }

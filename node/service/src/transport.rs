@@ -7,11 +7,9 @@ use crate::limits::PEER_CALL_TIMEOUT;
 use bytes::Bytes;
 use evenkeel_control::{CallError, Nodes, Reply};
 use evenkeel_model::{ClusterId, ShardAddr};
+use evenkeel_wire::frame::OldPeer;
 use evenkeel_wire::message::{ArchivedWelcome, Hello, Welcome};
-use evenkeel_wire::{
-    Frame, HEADER_BYTES, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, RefusalCode, decode,
-    encode, frame,
-};
+use evenkeel_wire::{Frame, HEADER_BYTES, Kind, Message, Refusal, RefusalCode, decode, encode, frame};
 use std::collections::VecDeque;
 
 /// Encodes a request with the id that the transport has chosen for it.
@@ -85,12 +83,7 @@ pub fn encoder<M: Message>(message: &M) -> impl Fn(u64) -> Bytes {
 
 /// The first request on a connection.
 pub fn hello(cluster: ClusterId, incarnation: u64) -> Hello {
-    Hello {
-        cluster: Some(cluster),
-        version_min: PROTOCOL_VERSION_MIN,
-        version_max: PROTOCOL_VERSION,
-        incarnation,
-    }
+    Hello::new(Some(cluster), incarnation)
 }
 
 /// Checks a shard's response to [`hello`], and records the nodes and catalogue members that it lists.
@@ -104,6 +97,7 @@ pub fn accept_welcome(frame: &Frame, place: ShardAddr, nodes: &Nodes) -> Result<
     let welcome: &ArchivedWelcome = decode::<Welcome>(frame).map_err(|error| error.to_string())?;
     let found = ShardAddr::from(&welcome.place);
     let version = u16::from(welcome.version);
+    OldPeer::check(version).map_err(|old| format!("it {old}; {}", OldPeer::NODE_ADVICE))?;
     if !frame::versions().contains(&version) {
         return Err(format!("the peer chose protocol version {version}, which was not offered"));
     }
@@ -160,4 +154,26 @@ pub async fn try_in_turn<T, Fut: Future<Output = Result<T, Option<ShardAddr>>>>(
         }
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_rejects_the_welcome_of_an_old_peer() {
+        let (cluster, place) = (ClusterId(1), ShardAddr::default());
+        let accept = |version| {
+            let welcome =
+                Welcome { cluster, version, place, incarnation: 1, nodes: vec![], catalogue: vec![] };
+            accept_welcome(&frame::open(encode(&welcome, 1, 0)).unwrap(), place, &Nodes::new(vec![], vec![]))
+        };
+        assert_eq!(hello(cluster, 1).version_min, 2, "an old peer must respond with its version");
+        assert_eq!(accept(9), Ok(()));
+        let error = accept(7).unwrap_err();
+        assert!(
+            error.starts_with("it runs release 0.2.0") && error.contains("stop all its nodes"),
+            "{error}"
+        );
+    }
 }

@@ -3,7 +3,6 @@
 use crate::transport::{Failure, Hint};
 use crate::{Caller, Deadline, LaneChoice, Outcome, Replicas, RequestWriter, Route, Target, Transport, lock};
 use bytes::BytesMut;
-use evenkeel_model::compact::Format;
 use evenkeel_model::{NodeId, ShardAddr};
 use evenkeel_wire::message::{
     ArchivedLookupResponse, Detour, LookupResponse, NodeAddress, Redirect, named_leader,
@@ -56,8 +55,7 @@ impl<T: Transport> Caller<'_, T> {
         let to = hint.unreachable.take().filter(|to| *to != T::peer(link).place)?;
         let wrap = move |out: RequestWriter<'_>| {
             let mut frame = BytesMut::new();
-            // The leader's version is unknown without a connection to it.
-            encode(RequestWriter { buffer: &mut frame, item_format: Format::Archive, ..out });
+            encode(RequestWriter { buffer: &mut frame, ..out });
             out.write(&Detour { to, frame: &frame });
         };
         let reply = self.0.exchange(link, lane, wrap, self.deadline(deadline, None)).await;

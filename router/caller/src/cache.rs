@@ -309,14 +309,13 @@ impl RouteCache {
     /// Subtracts a newer route's range from an older one.
     fn subtract(&mut self, index: usize, newer: &Route) {
         let older = self.detach(index);
-        let trimmed = || Route { is_trimmed: true, ..Route::clone(&older) };
         if older.lower < newer.lower {
-            self.attach(Arc::new(Route { upper: Some(newer.lower.clone()), ..trimmed() }));
+            self.attach(Arc::new(Route { upper: Some(newer.lower.clone()), ..Route::clone(&older) }));
         }
         if let Some(upper) = &newer.upper
             && older.upper.as_ref().is_none_or(|end| end > upper)
         {
-            self.attach(Arc::new(Route { lower: upper.clone(), ..trimmed() }));
+            self.attach(Arc::new(Route { lower: upper.clone(), ..Route::clone(&older) }));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Operation errors and their attribution.
 
 use crate::{GiveUpReason, StoredItem};
-use evenkeel_wire::{Cause, Kind, RefusalCode, legacy};
+use evenkeel_wire::{Cause, RefusalCode};
 use std::fmt;
 
 const ISOLATED: &str = "this region is isolated and has no quorum; use another region";
@@ -105,10 +105,12 @@ pub enum Error {
         message: String,
     },
     /// The node belongs to another cluster or speaks another protocol version.
-    #[error("the cluster refused the connection: {message}")]
+    #[error("cannot connect to the cluster: {message}")]
     Mismatch {
         /// The cause.
         cause: Cause,
+        /// The node's highest request version, if its release is too old for this client.
+        node_version: Option<u16>,
         /// The node's message.
         message: String,
     },
@@ -330,7 +332,7 @@ impl Error {
         }
     }
 
-    /// Whether the node's release predates the request or one of its options.
+    /// Whether the node runs the previous release, which predates the request or one of its options.
     #[doc(hidden)]
     pub fn is_node_too_old(&self) -> bool {
         matches!(self.cause(), Some(Cause::UnknownRequest | Cause::UnknownField))
@@ -357,15 +359,6 @@ impl Error {
         Error::Unavailable { cause: Cause::RegionIsolated, message: ISOLATED.to_owned() }
     }
 
-    /// Whether the node's release predates this wrapper, and not only the request inside it.
-    #[doc(hidden)]
-    pub fn is_unknown_kind(&self, kind: Kind) -> bool {
-        match self {
-            Error::Unsupported { cause: Cause::UnknownRequest, message } => legacy::names_kind(message, kind),
-            _ => false,
-        }
-    }
-
     /// The error for a final rejection. It has no cause if its code is unknown.
     #[doc(hidden)]
     pub fn refused(cause: Option<Cause>, message: String) -> Error {
@@ -385,7 +378,7 @@ impl Error {
             Code::CollectionFull => Error::CollectionFull { message },
             Code::IndexKey => Error::IndexKey { message },
             Code::Forbidden => Error::Forbidden { cause, message },
-            Code::Mismatch => Error::Mismatch { cause, message },
+            Code::Mismatch => Error::Mismatch { cause, node_version: None, message },
             Code::Expired => Error::Expired { message },
             Code::Overloaded | Code::TableFull | Code::LogFull => Error::Overloaded { cause, message },
             Code::Failed | Code::WrongPartition => Error::Unavailable { cause, message },
@@ -426,18 +419,6 @@ impl Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_wire::refusal::phrase;
-
-    #[test]
-    fn an_unknown_kind_is_recognised_in_the_words_of_every_release() {
-        let current = phrase::unknown_kind(Kind::SeekStream as u16);
-        assert_eq!(current, "unknown request kind 0x0251");
-        for message in [current, "requests of kind 0x0251 are not known here".to_owned()] {
-            let error = Error::refused(Some(legacy::cause(RefusalCode::Unsupported, &message)), message);
-            assert!(error.is_node_too_old());
-            assert!(error.is_unknown_kind(Kind::SeekStream) && !error.is_unknown_kind(Kind::OnBehalf));
-        }
-    }
 
     #[test]
     fn a_fault_or_a_missing_feature_is_not_taken_for_an_old_node() {

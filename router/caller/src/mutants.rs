@@ -4,9 +4,6 @@ use evenkeel_host::Mutant;
 
 /// The load on metadata servers then depends on the clients' caches.
 pub const HIT_NOT_ASKED: Mutant = Mutant("client: an operation whose route is cached is not looked up");
-/// As up to release 0.2.0. Nodes of that release then return the records of another shard.
-pub const FEED_ROUTE_UNCHECKED: Mutant =
-    Mutant("client: a stream shard is read by a route from before its split");
 /// The write can be applied twice.
 pub const RESENT_AS_NEW: Mutant = Mutant("client: a write of unknown outcome is resent with a new token");
 /// A write that was applied can be reported as not applied.
@@ -14,7 +11,7 @@ pub const LOST_WRITE_REPORTED_FAILED: Mutant =
     Mutant("client: a write whose reply is lost counts as not sent");
 /// One partition commits before the ledger has the decision.
 pub const FINISHED_BEFORE_DECIDED: Mutant = Mutant("client: a transaction is finished before it is decided");
-/// As up to release 0.2.0: an earlier attempt can commit after its retry was cancelled.
+/// An earlier attempt can commit after its retry was cancelled.
 pub const CANCELLATION_NOT_FINAL: Mutant = Mutant("client: the cancellation of a retry is not final");
 /// Recovery deletes the row without finishing the transaction.
 pub const PARTICIPANTS_NOT_RECORDED: Mutant =

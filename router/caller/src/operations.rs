@@ -218,12 +218,10 @@ impl Request for WriteItem<'_> {
         let hint = self.hint_bytes();
         match self.change {
             Change::Put(item) => {
-                let item = &out.readable(item);
                 out.write_with_hint(hint, &Put { partition, generation, options, key, item });
             }
             Change::Delete => out.write_with_hint(hint, &Delete { partition, generation, options, key }),
             Change::Update { program, key_item } => {
-                let key_item = &out.readable(key_item);
                 let update = Update { partition, generation, options, key, key_item, program };
                 out.write_with_hint(hint, &update);
             }

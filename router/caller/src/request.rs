@@ -4,11 +4,9 @@ use crate::{Effect, Error, LookupOutcome, PrefetchedRoute, Route, Transport};
 use bytes::BytesMut;
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::compact::Format;
 use evenkeel_model::limits::ENCODED_ITEM_BYTES_MAX;
 use evenkeel_wire::message::{Lookup, LookupTarget};
 use evenkeel_wire::{BODY_BYTES_MAX, DecodeError, Frame, Message, encode_with_hint};
-use std::borrow::Cow;
 use std::time::Duration;
 
 /// Maximum bytes of items, keys and expressions per request. The rest of a frame is for other fields.
@@ -56,19 +54,9 @@ pub struct RequestWriter<'a> {
     pub request_id: u64,
     /// The remaining time; 0 for no timeout.
     pub timeout_us: u64,
-    /// The newest item format that the receiver reads.
-    pub item_format: Format,
 }
 
 impl RequestWriter<'_> {
-    /// An item in a format that the receiver reads. That can differ between the attempts of a request.
-    pub(crate) fn readable<'i>(&self, item: &'i [u8]) -> Cow<'i, [u8]> {
-        match self.item_format {
-            Format::Archive => Format::Archive.convert(item),
-            Format::Compact => Cow::Borrowed(item),
-        }
-    }
-
     /// Encodes the message in place.
     pub fn write(self, message: &impl Message) {
         self.write_with_hint(&[], message);

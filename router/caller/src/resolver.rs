@@ -105,7 +105,7 @@ impl<T: Transport> Caller<'_, T> {
             return Ok(Resolution::known(route));
         }
         if let Some(route) = self.cached(to) {
-            let owes_lookup = self.0.has_metadata_servers() && !self.0.mutant_enabled(HIT_NOT_ASKED);
+            let owes_lookup = !self.0.mutant_enabled(HIT_NOT_ASKED);
             return Ok(Resolution { owes_lookup, ..Resolution::known(route) });
         }
         self.counters().lookup_misses.add(1);
@@ -218,9 +218,6 @@ impl<T: Transport> Caller<'_, T> {
         deadline: T::Instant,
         call: &mut Call,
     ) -> Result<LookupOutcome, Error> {
-        if !self.0.has_metadata_servers() {
-            return Box::pin(self.0.lookup_in_catalogue(query, deadline)).await;
-        }
         loop {
             if mode.is_consistent() {
                 self.0.state().isolation.check()?;
@@ -309,13 +306,10 @@ impl<T: Transport> Caller<'_, T> {
             }
         }
         loop {
-            let answered = if self.0.has_metadata_servers() {
-                self.0.lookup_result(&self.0.start_lookup(mode, to.query(), deadline), deadline).await.ok()
-            } else {
-                self.0.lookup_in_catalogue(to.query(), deadline).await.ok()
-            };
+            let answered =
+                self.0.lookup_result(&self.0.start_lookup(mode, to.query(), deadline), deadline).await;
             // Without a newer route, the retry goes to another replica of the old one.
-            let Some(answered) = answered else { return Ok(stale) };
+            let Ok(answered) = answered else { return Ok(stale) };
             if to.matches_table(&answered) {
                 return Ok(self.newest_route(to, &answered).unwrap_or(stale));
             }

@@ -13,7 +13,7 @@ use crate::{
 };
 use evenkeel_model::backoff::Backoff;
 use evenkeel_wire::node_times::is_stale;
-use evenkeel_wire::{Cause, Frame, RefusalCode};
+use evenkeel_wire::{Cause, Frame};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -324,11 +324,6 @@ impl<'t, T: Transport> Caller<'t, T> {
         Progress { call, resolved, options, hint, .. }: &mut Progress<'_, T>,
         failure: Failure,
     ) -> Result<(), Error> {
-        if options.trace.is_some() && failure.code() == Some(RefusalCode::Unsupported) {
-            // A node of a release without tracing has rejected the wrapper.
-            options.trace = None;
-            return Ok(());
-        }
         if self.is_closed() && matches!(failure.outcome, Outcome::ConnectionLost { sent: false }) {
             // An earlier attempt may have arrived.
             let may_be_done = call.is_uncertain() && effect != Effect::Read;

@@ -20,9 +20,6 @@ pub struct Route {
     pub lower: Vec<u8>,
     /// The exclusive upper bound, encoded; `None` for the last partition.
     pub upper: Option<Vec<u8>>,
-    /// Whether the cache has cut the range of a newer route out of this one. The partition has then been split, and
-    /// these bounds are not its own.
-    pub is_trimmed: bool,
     pub replicas: Replicas,
 }
 
@@ -43,17 +40,7 @@ impl Route {
             return None;
         }
         let replicas = Replicas::with_logs(copies, logs);
-        Some(Route {
-            table,
-            partition,
-            generation,
-            version,
-            ballot,
-            lower,
-            upper,
-            is_trimmed: false,
-            replicas,
-        })
+        Some(Route { table, partition, generation, version, ballot, lower, upper, replicas })
     }
 
     /// Like [`Route::new`], from a catalogue row.

@@ -1,9 +1,8 @@
 //! The stream reader: lists a partition's stream shards, and reads their records.
 //!
 //! A feed is identified by the lower bound of its partition, because the left child of a split continues it. A cached
-//! route that owns that key may predate the split that began the feed, so a response counts only if the bounds are equal.
+//! route that owns that key may predate the split that began the feed, but nodes reject a read of a split partition.
 
-use crate::mutants::FEED_ROUTE_UNCHECKED;
 use crate::{
     Caller, Destination, Effect, Error, LaneChoice, Options, Request, RequestWriter, Route, StoredItem,
     Transport,
@@ -63,16 +62,8 @@ impl<T: Transport> Caller<'_, T> {
         key: &[u8],
         options: Options<'_, T>,
     ) -> Result<(Bounds, Vec<FeedShard>), Error> {
-        let mut request =
-            DescribeFeed { table, key, stream: table.features.stream.map(|stream| stream.since) };
-        let (bounds, feed) = loop {
-            match self.call(&request, options).await {
-                Err(error) if request.stream.is_some() && error.is_node_too_old() => {
-                    request.stream = None;
-                }
-                described => break described?,
-            }
-        };
+        let request = DescribeFeed { table, key, stream: table.features.stream.map(|stream| stream.since) };
+        let (bounds, feed) = self.call(&request, options).await?;
         Ok((bounds, feed.shards.iter().map(|state| listed_shard(state, &feed)).collect()))
     }
 
@@ -105,15 +96,7 @@ impl<T: Transport> Caller<'_, T> {
         options: Options<'_, T>,
     ) -> Result<FeedPage, Error> {
         let stream = table.features.stream.ok_or_else(|| Error::invalid("the table has no stream"))?.since;
-        let trusts_any_route = self.0.mutant_enabled(FEED_ROUTE_UNCHECKED);
-        let read = ReadShard { table, shard, stream, from, records_max, trusts_any_route };
-        let page = loop {
-            match self.call(&read, options).await? {
-                Some(page) => break page,
-                // Nodes of all releases reject a listing of a split partition, which replaces the cached route.
-                None => drop(self.refresh_shard(table, shard, options).await?),
-            }
-        };
+        let page = self.call(&ReadShard { table, shard, stream, from, records_max }, options).await?;
         if shard.ends.is_some() {
             return Ok(page);
         }
@@ -211,13 +194,10 @@ struct ReadShard<'a> {
     stream: u64,
     from: FeedPosition,
     records_max: u32,
-    /// Set only by a mutant.
-    trusts_any_route: bool,
 }
 
 impl Request for ReadShard<'_> {
-    /// `None` if the route led to an ancestor of the partition that has the feed.
-    type Answer = Option<FeedPage>;
+    type Answer = FeedPage;
 
     fn effect(&self) -> Effect {
         Effect::Read
@@ -240,23 +220,17 @@ impl Request for ReadShard<'_> {
         out.write(&read);
     }
 
-    fn read(&self, route: &Route, frame: &Frame) -> Result<Option<FeedPage>, DecodeError> {
-        // An ancestor with the same lower bound had the same feed. For any other, a node of release 0.2.0 or earlier
-        // responds with the left child's records. What is left of a parent's route beside its left child's starts at
-        // the right child's bound, so a trimmed route proves nothing.
-        if (route.is_trimmed || route.lower != self.shard.lower) && !self.trusts_any_route {
-            return Ok(None);
-        }
+    fn read(&self, _: &Route, frame: &Frame) -> Result<FeedPage, DecodeError> {
         let page = decode::<Changes>(frame)?;
         let change = |row: &ArchivedRow<'_>| {
             Some((position_of(&row.key)?, StoredItem::change(frame.body.slice_ref(&row.item))))
         };
         let changes: Option<Vec<_>> = page.rows.iter().map(change).collect();
-        Ok(Some(FeedPage {
+        Ok(FeedPage {
             next: page.next.as_ref().map(FeedPosition::from),
             oldest: (&page.oldest).into(),
             changes: changes.ok_or_else(|| DecodeError::Malformed("invalid change record key".to_owned()))?,
-        }))
+        })
     }
 }
 

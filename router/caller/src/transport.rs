@@ -115,14 +115,6 @@ pub trait Transport {
     ) -> impl Future<Output = Result<LookupOutcome, Failure>>;
     /// The server that a look-up was sent to.
     fn lookup_server(lookup: &Self::Lookup) -> Option<&Self::Link>;
-    /// False in a cluster of a release without metadata servers.
-    fn has_metadata_servers(&self) -> bool;
-    /// Answers a look-up from the catalogue, in such a cluster.
-    fn lookup_in_catalogue(
-        &self,
-        query: Lookup<'_>,
-        deadline: Self::Instant,
-    ) -> impl Future<Output = Result<LookupOutcome, Error>>;
 
     /// The route to the catalogue. It is discovered again if the known one is `unreachable`.
     fn catalogue_route(

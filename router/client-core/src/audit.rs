@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use evenkeel_caller::{Destination, Effect, Error, Request, RequestWriter, Route};
 use evenkeel_wire::message::{AppendAudit, AuditAck, OnBehalf, ReadAudit};
 pub use evenkeel_wire::message::{AuditPage, AuditPart};
-use evenkeel_wire::{DecodeError, Frame, Kind, decode};
+use evenkeel_wire::{DecodeError, Frame, decode};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -42,12 +42,7 @@ pub async fn append(client: &Client, events: Vec<String>) -> Result<u64, Error> 
 /// # Errors
 /// As [`append`], and those of the archive.
 pub async fn read(client: &Client, trail: u8, part: AuditPart) -> Result<AuditPage, Error> {
-    match client.inner().call(&Control(&ReadAudit { trail, part }), client.deadline()).await {
-        Err(error) if error.is_node_too_old() => Err(Error::invalid(
-            "the nodes' release has no audit log; upgrade them, then run `evenkeel rollout --finish`",
-        )),
-        result => result,
-    }
+    client.inner().call(&Control(&ReadAudit { trail, part }), client.deadline()).await
 }
 
 control_requests!(AppendAudit => u64, |frame| decode::<AuditAck>(frame).map(|ack| ack.backlog_ms.into()));
@@ -71,10 +66,8 @@ impl Client {
         Box::pin(async move {
             let deadline = self.deadline();
             if let Some(Delegation { event, is_recorded }) = self.delegation.as_deref() {
-                match self.inner().call_any(&Delegated(event, request), deadline).await {
-                    Err(error) if error.is_unknown_kind(Kind::OnBehalf) => {}
-                    result => return result.inspect(|_| is_recorded.store(true, Ordering::Relaxed)),
-                }
+                let result = self.inner().call_any(&Delegated(event, request), deadline).await;
+                return result.inspect(|_| is_recorded.store(true, Ordering::Relaxed));
             }
             self.inner().call_any(request, deadline).await
         })

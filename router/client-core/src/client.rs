@@ -389,7 +389,7 @@ impl Inner {
         // Unresponsive seeds may take longer than the timeout for reading a row.
         self.catalogue(None).await?;
         match self.find_leader(Instant::now() + CATALOGUE_READ_TIMEOUT).await {
-            Ok(leader) => self.find_servers(leader.version).await,
+            Ok(_) => self.find_servers(true).await,
             Err(error) => {
                 if !self.start_isolated().await {
                     return Err(error);

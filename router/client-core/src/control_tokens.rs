@@ -63,15 +63,12 @@ pub fn written_table(client: &Client, step: Step) -> Result<Option<TableRow>, Er
     outcome(client, step).map(table_row).transpose()
 }
 
-/// Reads the committed steps of a request. Returns `None` if the catalogue's leader predates tokens.
+/// Reads the committed steps of a request.
 ///
 /// # Errors
 /// The catalogue is unavailable.
-pub async fn read(client: &Client, token: u128) -> Result<Option<RecordedSteps>, Error> {
-    match client.inner().call(&Control(&ReadSteps { token }), client.deadline()).await {
-        Err(error) if error.is_node_too_old() => Ok(None),
-        steps => steps.map(Some),
-    }
+pub async fn read(client: &Client, token: u128) -> Result<RecordedSteps, Error> {
+    client.inner().call(&Control(&ReadSteps { token }), client.deadline()).await
 }
 
 /// Records a step, unless another attempt has done so or has been answered. Returns all steps of the request.

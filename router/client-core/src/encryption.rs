@@ -28,10 +28,7 @@ control_requests! {
 
 /// Which nodes are encrypted, and the state of the archive.
 pub async fn describe(client: &Client) -> Result<EncryptionState, Error> {
-    match client.inner().call(&Control(&AskEncryption { is_cluster_wide: true }), client.deadline()).await {
-        Err(error) if error.is_node_too_old() => Ok(EncryptionState::default()),
-        answer => answer,
-    }
+    client.inner().call(&Control(&AskEncryption { is_cluster_wide: true }), client.deadline()).await
 }
 
 /// The keyrings of these nodes.

@@ -336,13 +336,7 @@ impl Region {
             }
         };
         let age_ms_max = u64::try_from(age_max.as_millis()).unwrap_or(u64::MAX);
-        match client.submit(&AskCatchUp { lag_ms_max: LAG_MS_MAX, age_ms_max }).await {
-            // Earlier releases do not know the request.
-            Err(error) if error.is_node_too_old() || matches!(error, Error::Forbidden { .. }) => {
-                client.inner().find_leader(client.deadline()).await.map(|_| CatchUp::default())
-            }
-            state => state,
-        }
+        client.submit(&AskCatchUp { lag_ms_max: LAG_MS_MAX, age_ms_max }).await
     }
 
     /// Whether the region has the writes of all regions that this client can use.

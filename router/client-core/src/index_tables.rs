@@ -2,7 +2,7 @@
 
 use crate::admin::tables::table_row;
 use crate::{Client, IndexCapacity, RestoreTable};
-use evenkeel_caller::{Cause, Error};
+use evenkeel_caller::Error;
 use evenkeel_model::catalogue::features::{IndexStatus, index_table};
 use evenkeel_model::catalogue::{SettingsChange, TableRow, TableSettings};
 use evenkeel_model::{AttributeValue, Backup, ItemView};
@@ -56,7 +56,7 @@ pub fn capacity(table: &TableRow, rows: &[TableRow]) -> IndexCapacity {
     capacity
 }
 
-/// Restores a table with its source's index capacity, or without it while an upgrade is unfinished.
+/// Restores a table with its source's index capacity.
 ///
 /// # Errors
 /// Those of [`Client::restore_table`].
@@ -65,15 +65,9 @@ pub async fn restore(
     order: RestoreTable,
     capacity: IndexCapacity,
 ) -> Result<TableRow, Error> {
-    if capacity != IndexCapacity::default() {
-        match client.restore_table_with(order.clone(), capacity).await {
-            Err(error) if error.is_node_too_old() || error.cause() == Some(Cause::UpgradeUnfinished) => {}
-            result => return result,
-        }
-        tracing::warn!(
-            table = order.table.name,
-            "during an upgrade, restored indexes get the default capacity"
-        );
+    if capacity == IndexCapacity::default() {
+        client.restore_table(order).await
+    } else {
+        client.restore_table_with(order, capacity).await
     }
-    client.restore_table(order).await
 }

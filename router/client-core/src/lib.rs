@@ -87,12 +87,12 @@ pub use evenkeel_model::{
     PartitionId, ShardAddr, ShardId, encode_item,
 };
 pub use evenkeel_wire::frame::VersionSupport;
-pub use evenkeel_wire::legacy;
 pub use evenkeel_wire::message::{
     ClusterState, EndangeredPartition, ExpiryChange, HealingState, IndexChange, MetadataServer,
     MetadataState, NodeAddress, NodeChange, NodeState, PartitionLocation, ReasonCode, ShardLoad, Shares,
     SlowRequest, StreamChange, TakeShares, TracePart, TraceStep, Versions, WriteToken,
 };
+pub use evenkeel_wire::phrase;
 pub use failover::{FailoverClient, FailoverError};
 pub use file::{ClientFile, ClientFileError, TlsFiles};
 pub use routing::router_seed::check_plain_seed;

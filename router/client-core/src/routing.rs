@@ -5,7 +5,6 @@ pub(crate) mod catalogue;
 pub(crate) mod fan_out;
 pub(crate) mod fan_out_cache;
 pub(crate) mod isolation;
-pub(crate) mod legacy;
 pub(crate) mod lookups;
 pub(crate) mod metadata_servers;
 pub(crate) mod router_seed;

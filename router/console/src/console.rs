@@ -232,7 +232,6 @@ async fn cluster(client: &Client) -> Result<Value, Error> {
         NodeNames::read(client),
         health::restorable(client, false)
     );
-    // Nodes of an earlier version know of none.
     let (ClusterHealth { state, problems, .. }, servers) = (health?, servers.unwrap_or_default());
     let mut shown = json_view::cluster(&state, &servers);
     let global = client.global_tables().await?;

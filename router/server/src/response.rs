@@ -251,7 +251,7 @@ mod tests {
             Error::Internal { message: address() },
             Error::Unsupported { cause: Cause::Unsupported, message: address() },
             Error::Forbidden { cause: Cause::Forbidden, message: address() },
-            Error::Mismatch { cause: Cause::Mismatch, message: address() },
+            Error::Mismatch { cause: Cause::Mismatch, node_version: None, message: address() },
             Error::Seeds { seeds },
         ];
         for error in errors {

@@ -18,7 +18,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Retries until connected, and reports each failure.
 ///
 /// # Errors
-/// The configuration is wrong, so that waiting cannot help.
+/// The configuration is wrong, or the nodes' release cannot work with this one.
 pub async fn connect(config: &ClientConfig, report: impl Fn(String)) -> Result<Client, Error> {
     loop {
         match Client::connect(config.clone()).await {
@@ -32,7 +32,7 @@ pub async fn connect(config: &ClientConfig, report: impl Fn(String)) -> Result<C
 fn is_permanent(error: &Error) -> bool {
     match error {
         Error::Seeds { seeds } => seeds.iter().all(|seed| seed.cause == Some(Cause::OtherCluster)),
-        error => matches!(error, Error::Invalid { .. }),
+        error => matches!(error, Error::Invalid { .. } | Error::Mismatch { .. }),
     }
 }
 

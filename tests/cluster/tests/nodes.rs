@@ -32,7 +32,6 @@ async fn a_cluster_lists_its_nodes_and_keeps_required_ones() {
     until_status(&dev, |status| status["partitions"] == whole);
     let client = native::connect(&dev.client_file()).await;
     let health = evenkeel_client_core::health::describe(&client).await.expect("the cluster answers");
-    assert!(health.is_complete, "every shard reports its health: {health:?}");
     assert_eq!(dev.json_of(&["status"])["problems"]["jobs"], json!([]));
 
     let listed = dev.run(&["node", "list"]);

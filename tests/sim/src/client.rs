@@ -185,10 +185,9 @@ impl Clients {
         }
     }
 
-    /// Starts a stream consumer. Its routers are of this release, or behave like those of 0.2.0.
-    pub(crate) fn begin_stream(&mut self, is_old_release: bool) -> Rc<streams::Consumer> {
-        let faults =
-            Faults { silence: REPLY_TIMEOUT, misroute_once_in: 16, is_old_release, ..Faults::default() };
+    /// Starts a stream consumer.
+    pub(crate) fn begin_stream(&mut self) -> Rc<streams::Consumer> {
+        let faults = Faults { silence: REPLY_TIMEOUT, misroute_once_in: 16, ..Faults::default() };
         let ids = (self.clients.len() as u64..).take(streams::ROUTERS);
         let routers: Vec<_> = ids.map(|id| SimTransport::new(id, &self.env, faults)).collect();
         self.clients.extend_from_slice(&routers);

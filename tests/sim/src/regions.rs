@@ -19,11 +19,13 @@ pub mod oracle;
 mod random;
 mod rules;
 mod simulation;
+mod upgrade;
 mod wan;
 
 pub use idle::pause_and_resume;
 pub use lost_drives::lose_two_drives;
 pub use rules::{RULES, Rule};
+pub use upgrade::upgrade_in_turn;
 
 use crate::sweep::{Sweep, sweep_with};
 use evenkeel_host::Mutant;

@@ -101,8 +101,6 @@ pub struct Report {
 const ENCRYPTED_EVERY: u64 = 7;
 /// One seed in this many has machines that cannot detect pauses.
 const HIDDEN_PAUSES_EVERY: u64 = 23;
-/// One seed in this many reads streams through routers of this release.
-const UPGRADED_ROUTERS_EVERY: u64 = 3;
 /// One seed in this many has zones that are up to 200 ms apart.
 const STRETCHED_EVERY: u64 = 19;
 
@@ -147,11 +145,6 @@ impl Plan {
     /// Whether the run encrypts disks.
     pub fn is_encrypted(&self) -> bool {
         self.has_extra(ENCRYPTED_EVERY, 6)
-    }
-
-    /// Whether stream readers omit their own check of routes, which would mask that of the nodes.
-    pub fn has_old_routers(&self) -> bool {
-        self.seed % UPGRADED_ROUTERS_EVERY != 2
     }
 
     /// Whether the run has an extra that one seed in `every` gets.

@@ -71,7 +71,7 @@ pub async fn archive_samples(client: &Client, state: &ClusterState) -> Samples {
     if !health::has_recovery(client).await.unwrap_or(false) {
         return missing_archive(&[], &[]);
     }
-    let (waits, details) = tokio::join!(health::waits(client, state), health::recent_details(client, state));
+    let (waits, details) = tokio::join!(health::waits(client), health::recent_details(client, state));
     missing_archive(&waits.unwrap_or_default(), &details)
 }
 

@@ -160,7 +160,7 @@ async fn drain_state(client: &Client) -> Result<(ClusterState, Vec<String>), eve
     if state.waiting.is_empty() || !state.nodes.iter().any(is_still_draining) {
         return Ok((state, Vec::new()));
     }
-    let blocked = drain_lines(health::waits(client, &state).await?);
+    let blocked = drain_lines(health::waits(client).await?);
     Ok((state, blocked))
 }
 

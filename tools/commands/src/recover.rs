@@ -30,7 +30,7 @@ use crate::restore::{
 use crate::signals::waiting_runtime;
 use clap::Args;
 use evenkeel_archive::RebuildError;
-use evenkeel_client_core::{Client, ClientConfig, legacy};
+use evenkeel_client_core::{Client, ClientConfig, phrase};
 use evenkeel_model::ClusterId;
 use load::Loader;
 use progress::ProgressFile;
@@ -107,7 +107,7 @@ async fn require_archive(client: &Client, plan: &Plan) -> Result<(), CommandErro
         return Ok(());
     };
     let shards = client.archive_states().await.context(NEW_CLUSTER)?;
-    if !shards.iter().any(|shard| shard.state.as_ref().is_err_and(|reason| legacy::lacks_archive(reason))) {
+    if !shards.iter().any(|shard| shard.state.as_ref().is_err_and(|reason| phrase::lacks_archive(reason))) {
         return Ok(());
     }
     Err(failure!(

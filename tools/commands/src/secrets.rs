@@ -176,7 +176,7 @@ impl Delivery {
     }
 
     /// Checks, before any file changes, that the cluster supports these commands and the caller may use them.
-    async fn prepare(&self, client: &Client, replaces_files: bool) -> Result<Option<Fleet>, CommandError> {
+    async fn prepare(&self, client: &Client) -> Result<Option<Fleet>, CommandError> {
         let is_old =
             |node: &&NodeVersions| node.versions.as_ref().is_ok_and(|versions| versions.log < SINCE_VERSION);
         if let Some(NodeVersions { node, .. }) = client.admin().node_versions().await?.iter().find(is_old) {
@@ -185,10 +185,8 @@ impl Delivery {
                  rollout --finish`"
             ));
         }
-        let has_old_routers = client.loaded_credentials().await?.iter().any(|report| report.has_old_routers);
-        if has_old_routers && replaces_files {
-            self.object("routers or canaries of an earlier release are running: upgrade them first".into())?;
-        }
+        // Only an administrator may read these.
+        client.loaded_credentials().await?;
         let Some(file) = &self.machines else { return Ok(None) };
         Ok(Some(members(file, &client.admin().cluster_state().await?)?))
     }

@@ -77,12 +77,11 @@ pub struct Report {
 impl Report {
     pub async fn read(client: &Client) -> Result<Report, evenkeel_client_core::Error> {
         let ClusterHealth { state, problems, .. } = health::describe(client).await?;
-        // Nodes of an earlier version know of none.
         let servers = client.metadata_servers().await.unwrap_or_default();
         let rows = client.security_rows().await?;
         let (is_enforced, trusts_old_ca) = (rows.is_enforced(), rows.get(CA_REPLACEMENT).is_some());
         let (waits, details, archive, restorable, encryption, versions) = tokio::try_join!(
-            health::waits(client, &state),
+            health::waits(client),
             async { Ok(health::recent_details(client, &state).await) },
             client.archive_states(),
             health::restorable(client, true),

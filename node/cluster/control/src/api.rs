@@ -15,7 +15,7 @@ use evenkeel_wire::message::{
     ArchivedChangeSecurity, ArchivedChangeUser, ArchivedRegisterNode, ArchivedResealSecret, ArchivedSetUser,
     AuditPage, ChangeReplicas, ClusterHealth, ClusterState, HealthReport, HealthReportAck, NodeChange,
     RecordStep, RecordedSteps, Recovery, RecoveryChange, ReplicaCall, ReplicaReply, Restoring,
-    SecurityChanged, ShardReport, ShardReportAck, ShardWishes, TableRestorePoint,
+    SecurityChanged, ShardHealth, ShardReport, ShardReportAck, ShardWishes, TableRestorePoint,
 };
 use evenkeel_wire::table_command::TableCommand;
 use std::rc::Rc;
@@ -84,7 +84,7 @@ requests! {
     /// # Errors
     /// [`ControlError::Removed`] if the node does not belong to the cluster any more; others if this member does not
     /// lead the catalogue.
-    registry.on_report(report: &'a ShardReport) -> ShardReportAck;
+    registry.on_report(report: &'a ShardReport, health: &'a ShardHealth) -> ShardReportAck;
 
     /// Changes a node's state at an operator's request. Idempotent, and durable on return.
     ///

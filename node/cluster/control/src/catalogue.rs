@@ -34,7 +34,7 @@ use evenkeel_partition::{Change, RangeRequest, ReadError, WriteOptions};
 use evenkeel_policy::{DELETED_ROLE_PREFIX, ROLE_PREFIX};
 use evenkeel_trust::{MACHINE_PREFIX, REVOKED_PREFIX, split_machine_setting};
 use evenkeel_wire::message::DELETED_USER_PREFIX;
-use evenkeel_wire::refusal::phrase::DURING_UPGRADE;
+use evenkeel_wire::phrase::DURING_UPGRADE;
 use locks::{CatalogueGuard, CatalogueLocks};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

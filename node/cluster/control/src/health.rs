@@ -33,7 +33,7 @@ impl HealthController<'_> {
         message: &HealthReport,
     ) -> Result<HealthReportAck, ControlError> {
         let HealthReport { report, health } = message;
-        let heard = self.control.registry().take_report(report, Some(health)).await?;
+        let heard = self.control.registry().on_report(report, health).await?;
         let is_behind =
             health.is_catching_up && (self.awaits_reports() || self.health.is_behind(report.place));
         Ok(HealthReportAck { heard, is_behind })
@@ -51,7 +51,7 @@ impl HealthController<'_> {
         let view = self.catalogue.view().await?;
         let name = |id| Some((id, view.table(view.partition(id)?.table)?.name.clone()));
         problems.tables.extend(named.into_iter().filter_map(name));
-        Ok(ClusterHealth { state, problems, is_complete: self.health.is_complete() })
+        Ok(ClusterHealth { state, problems, is_complete: true })
     }
 
     /// Whether this leader is so new that a running node has not reported yet. A census would miss lagging replicas.

@@ -156,7 +156,7 @@ causes! {
     ArchiveNotStarted = 130, Overloaded;
     /// The feature is not available until the cluster's upgrade is finished.
     UpgradeUnfinished = 131, Invalid;
-    /// A connected router is too old to enforce the policy.
+    /// A connected router is too old to enforce the policy. Only nodes of release 0.4.0 report this.
     OldRouterConnected = 132, Invalid;
     /// Another region has not authorized the change to its replica of the global table.
     ReplicaDenied = 133, Invalid;

@@ -2,7 +2,7 @@
 //!
 //! One request of the DynamoDB API can take several changes of the catalogue, its *steps*. The message of each carries
 //! the request's token and the step's number as a [hint](crate::hint). The catalogue's leader stores them with the
-//! change, and answers a repeated step from that record. A leader of 0.3.0 ignores the hint.
+//! change, and answers a repeated step from that record.
 
 use crate::kinds::{AdminKind, Class, TableKind};
 use crate::{Frame, Kind};

@@ -36,24 +36,11 @@ pub const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const REQUESTS: VersionSupport = VersionSupport { lowest: 2, highest: 10, written: 2 };
 /// The highest protocol version that this program speaks.
 pub const PROTOCOL_VERSION: u16 = REQUESTS.highest;
-/// The lowest protocol version that this program speaks.
-pub const PROTOCOL_VERSION_MIN: u16 = REQUESTS.lowest;
-/// From this request version on, a write's response carries the old and new item sizes, if known and nothing more was
-/// requested, as [outlines](evenkeel_model::item::outline) in place of the items. They determine the charge. A missing
-/// item has size 0. Earlier versions would mistake an outline for an item.
-pub const SIZES_SINCE_VERSION: u16 = 3;
-/// From this request version on, a node that cannot serve a request returns the owner's route (`PartitionLocation`), if
-/// known, instead of a [redirect](crate::message::Redirect).
-pub const OWNERS_SINCE_VERSION: u16 = 4;
+/// A peer whose highest request version is lower is rejected in the handshake. This is not [`REQUESTS`]`.lowest`, because
+/// frames are still stamped with version 2.
+pub const PROTOCOL_VERSION_MIN: u16 = PREVIOUS[0].highest;
 /// The version of handshake frames. It never changes.
 pub const HANDSHAKE_VERSION: u16 = 1;
-/// Routers that speak this request version enforce IAM policies. It changes no message.
-pub const POLICIES_SINCE_VERSION: u16 = 5;
-/// From this request version on, requests and responses may carry items of either format. Earlier peers read only
-/// version 1.
-pub const COMPACT_ITEMS_SINCE_VERSION: u16 = 8;
-/// From this request version on, nodes read [tagged fields](crate::tagged).
-pub const TAGS_SINCE_VERSION: u16 = 8;
 /// The versions of frames between the cores of nodes.
 pub const LINKS: VersionSupport = VersionSupport { lowest: 3, highest: 3, written: 3 };
 
@@ -73,7 +60,6 @@ const CHECKSUM_AT: usize = 32;
 
 const _: () = assert!(REQUESTS.works_with(REQUESTS) && LINKS.works_with(LINKS));
 const _: () = assert!(REQUESTS.works_with(PREVIOUS[0]) && LINKS.works_with(PREVIOUS[1]));
-const _: () = assert!(REQUESTS.reads(SIZES_SINCE_VERSION) && REQUESTS.reads(OWNERS_SINCE_VERSION));
 const _: () = assert!(BODY_BYTES_MAX > 2 * evenkeel_model::limits::ENCODED_ITEM_BYTES_MAX + 64 * 1024);
 
 /// The versions of a kind of frames that a program reads, and the one that it writes.
@@ -95,6 +81,44 @@ impl VersionSupport {
 
     const fn reads(self, version: u16) -> bool {
         self.lowest <= version && version <= self.highest
+    }
+}
+
+/// A peer whose release is too old to work with this one. Its text continues a sentence that names the peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "runs release {} (request version {version}), but release {} works only with 0.4.0 (request version \
+     {PROTOCOL_VERSION_MIN}) or later",
+    self.release(),
+    env!("CARGO_PKG_VERSION")
+)]
+pub struct OldPeer {
+    /// Its highest request version.
+    pub version: u16,
+}
+
+const _: () = assert!(PROTOCOL_VERSION_MIN == 9, "update the releases that `OldPeer` names");
+
+impl OldPeer {
+    /// What to do about an old node.
+    pub const NODE_ADVICE: &str = "use the programs of that release, or upgrade the cluster: stop all its nodes, then \
+                                   start them with this release (see docs/upgrades.md)";
+
+    /// Checks a peer's highest request version.
+    ///
+    /// # Errors
+    /// It is below [`PROTOCOL_VERSION_MIN`].
+    pub fn check(version: u16) -> Result<(), OldPeer> {
+        if version < PROTOCOL_VERSION_MIN { Err(OldPeer { version }) } else { Ok(()) }
+    }
+
+    /// The release that has this request version.
+    pub fn release(self) -> &'static str {
+        match self.version {
+            ..=5 => "0.1",
+            6 | 7 => "0.2.0",
+            8.. => "0.3.0",
+        }
     }
 }
 

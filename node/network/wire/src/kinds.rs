@@ -4,6 +4,8 @@
 //! auditing match on those without a wildcard, so a new kind does not compile until each of them handles it.
 //!
 //! The type's name is also the kind's name in metrics and audit events, so a released name is as fixed as its number.
+//! A kind that neither this release nor the previous one sends is deleted, and marked `retired` in `kinds/released.txt`,
+//! which keeps its number reserved.
 
 use crate::Refusal;
 use crate::message::*;
@@ -165,7 +167,6 @@ kinds! {
     requests Routing(RoutingKind) {
         LookUps<'_> = 0x0090, Anyone, timed;
         TakeChanges<'_> = 0x00A0, Node, timed;
-        Watch = 0x0006, Monitor;
         ToPartition<'_> = 0x0213, Node;
         // The destination authorizes the request within a detour.
         Detour<'_> = 0x0270, Anyone;
@@ -231,7 +232,6 @@ kinds! {
     }
     /// Reports to the control plane, or queries it.
     requests Control(ControlKind) {
-        ShardReport = 0x0050, Node, open_to_removed;
         DescribeCluster = 0x0052, Monitor;
         ShardWishes = 0x0053, Node;
         DescribeHealth = 0x005D, Monitor;
@@ -309,7 +309,6 @@ kinds! {
         Written<'_> = 0x8003;
         ConditionFailed<'_> = 0x8004;
         Page<'_> = 0x8005;
-        Changed = 0x8006;
         PartitionCounts = 0x8007;
         ReplicaState = 0x800A;
         CompareResponse = 0x800B;
@@ -318,7 +317,6 @@ kinds! {
         LossAccepted = 0x8021;
         Rejoining = 0x8024;
         SplitResponse = 0x8033;
-        ShardReportAck = 0x8050;
         ClusterState = 0x8052;
         ArchiveState = 0x8056;
         Recovery = 0x8057;
@@ -462,7 +460,9 @@ mod tests {
     #[test]
     fn released_kinds_keep_their_number_name_rule_and_metrics() {
         for line in include_str!("kinds/released.txt").lines() {
-            let kind = Kind::from_number(u16::from_str_radix(&line[..4], 16).unwrap()).expect(line);
+            let kind = Kind::from_number(u16::from_str_radix(&line[..4], 16).unwrap());
+            assert_eq!(kind.is_none(), line.ends_with(" retired"), "{line}");
+            let Some(kind) = kind else { continue };
             let counted = if Kind::COUNTED.contains(&kind) { " counted" } else { "" };
             let timed = if Kind::TIMED.contains(&kind) { " timed" } else { "" };
             assert_eq!(format!("{:04X} {kind:?} {:?}{counted}{timed}", kind as u16, kind.rule()), line);

@@ -82,10 +82,6 @@ pub use transactions::*;
 pub use vectors::*;
 pub use versions::*;
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::RouteVersion as Word;
-
 pub trait Message: for<'a> Serialize<HighSerializer<FrameWriter, ArenaHandle<'a>, rancor::Panic>> {
     const KIND: Kind;
     /// The number in the frame header.

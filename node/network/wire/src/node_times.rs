@@ -21,7 +21,7 @@ pub fn stale_bits(is_stale: bool) -> u64 {
     if is_stale { STALE_BIT } else { 0 }
 }
 
-/// Whether the sender of a response cannot show that its data is recent. Releases up to 0.3.0 never say so.
+/// Whether the sender of a response cannot show that its data is recent.
 #[inline]
 pub fn is_stale(response: &FrameHeader) -> bool {
     response.timeout_us & STALE_BIT != 0

@@ -7,7 +7,7 @@
 //! | 2 | the cause's number |
 //! | 4 + 4 | optional, with [`Cause::InProgress`]: the [`RestoreProgress`] |
 
-use crate::{Cause, DecodeError, Frame, decode, legacy};
+use crate::{Cause, DecodeError, Frame, decode};
 use rkyv::rancor::Fallible;
 use rkyv::ser::Writer;
 use rkyv::with::{ArchiveWith, SerializeWith};
@@ -112,7 +112,7 @@ impl Refusal {
         Refusal { detail: Some(detail), code: detail.cause.code() as u16, message: progress.to_string() }
     }
 
-    /// A refusal as releases up to 0.3.0 send it, for tests.
+    /// A refusal with only a code, for tests.
     pub fn without_cause(code: RefusalCode, message: impl Into<String>) -> Refusal {
         Refusal { detail: None, code: code as u16, message: message.into() }
     }
@@ -125,9 +125,13 @@ impl Refusal {
         let archived = decode::<Refusal>(frame)?;
         let code = u16::from(archived.code);
         let message = archived.message.as_str();
-        let detail =
-            RefusalCode::from_number(code).map(|code| Detail::read(archived.hint(frame), code, message));
+        let detail = RefusalCode::from_number(code).map(|code| Detail::read(archived.hint(frame), code));
         Ok(Refusal { detail, code, message: message.to_owned() })
+    }
+
+    /// Whether a frame is a refusal that names no cause, as those of releases up to 0.3.0.
+    pub fn lacks_cause(frame: &Frame) -> bool {
+        decode::<Refusal>(frame).is_ok_and(|archived| archived.hint(frame).is_empty())
     }
 
     /// The cause. After [`read`](Refusal::read), it is `None` only for a code that this release does not know.
@@ -148,11 +152,9 @@ pub struct Detail {
 }
 
 impl Detail {
-    fn read(hint: &[u8], code: RefusalCode, message: &str) -> Detail {
+    fn read(hint: &[u8], code: RefusalCode) -> Detail {
         let Some((number, rest)) = hint.split_first_chunk() else {
-            let progress = legacy::restore_progress(code, message);
-            let cause = if progress.is_some() { Cause::InProgress } else { legacy::cause(code, message) };
-            return Detail { cause, progress };
+            return Detail { cause: code.into(), progress: None };
         };
         // Every release acts on the code, so a cause that contradicts it is ignored.
         let known = Cause::from_number(u16::from_le_bytes(*number)).filter(|cause| cause.code() == code);
@@ -214,38 +216,9 @@ impl RestoreProgress {
     }
 }
 
-/// Leaders up to 0.3.0 parse this text.
 impl fmt::Display for RestoreProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {} MB", self.done_mb, self.total_mb)
-    }
-}
-
-/// Parts of refusal messages that releases up to 0.3.0 act on, which makes them as fixed as codes.
-pub mod phrase {
-    /// `Unsupported`: the node's release predates the request.
-    pub const UNKNOWN_KIND: &str = "unknown request kind";
-    /// The same from release 564a2dec.
-    pub const UNKNOWN_KIND_LEGACY: &str = "are not known here";
-    /// `Invalid`: the request needs formats that the cluster has not adopted yet.
-    pub const DURING_UPGRADE: &str = "not available during an upgrade";
-    /// `Invalid`: a connected router is too old to enforce a policy.
-    pub const OLD_ROUTER: &str = "upgrade all routers";
-    /// `Mismatch`: the node is in another cluster. Unlike a version mismatch, that does not end with an upgrade.
-    pub const OTHER_CLUSTER: &str = "belongs to cluster";
-    /// A transaction's `Invalid` reason: an index key has the wrong type. The words are DynamoDB's.
-    pub const KEY_TYPE: &str = "Type mismatch";
-    /// A replica declines to accept data loss, because it is not the last one. The partition crate, which does not
-    /// depend on this one, has the text in its `HasOthers` error.
-    pub const HAS_OTHER_REPLICAS: &str = "has other replicas";
-
-    /// How every release names a request kind that it does not know.
-    pub fn kind_number(kind: u16) -> String {
-        format!("{kind:#06x}")
-    }
-
-    pub fn unknown_kind(kind: u16) -> String {
-        format!("{UNKNOWN_KIND} {}", kind_number(kind))
     }
 }
 
@@ -254,7 +227,7 @@ mod tests {
     use super::*;
     use crate::{Kind, Message, encode, encode_with, encode_with_hint, frame};
 
-    /// The struct of release 0.3.0.
+    /// The struct of releases up to 0.3.0, which must be able to print why their handshake is rejected.
     #[derive(Archive, Serialize)]
     struct Released {
         code: u16,
@@ -293,18 +266,19 @@ mod tests {
             let released = sent(&Released { code: 4, message: message.to_owned() });
             assert_eq!(current.body, [&[109, 0], &released.body[..]].concat());
             assert_eq!(Refusal::read(&released).unwrap().cause(), Some(Cause::StorageFull));
+            assert!(Refusal::lacks_cause(&released) && !Refusal::lacks_cause(&current));
         }
     }
 
     #[test]
-    fn text_is_matched_only_without_a_hint() {
+    fn the_code_stands_in_for_a_missing_or_unknown_cause() {
         let refusal = Refusal::without_cause(RefusalCode::WrongPartition, "it is quarantined");
         let cause = |hint: &[u8]| {
             let bytes = encode_with(&|buffer| encode_with_hint(buffer, hint, &refusal, 1, 0));
             Refusal::read(&frame::open(bytes).unwrap()).unwrap().cause()
         };
-        assert_eq!(cause(&[]), Some(Cause::ReplicaQuarantined));
-        assert_eq!(cause(&[1, 0]), Some(Cause::WrongPartition));
+        assert_eq!(cause(&[]), Some(Cause::WrongPartition));
+        assert_eq!(cause(&[102, 0]), Some(Cause::ReplicaQuarantined));
         assert_eq!(cause(&[0xFF, 0xFF, 7]), Some(Cause::WrongPartition), "a cause of a later release");
         assert_eq!(cause(&[109, 0]), Some(Cause::WrongPartition), "a cause of another code");
     }
@@ -316,14 +290,12 @@ mod tests {
     }
 
     #[test]
-    fn restore_progress_is_exchanged_with_every_release() {
+    fn restore_progress_travels_in_the_hint() {
         let progress = RestoreProgress::from_bytes(40_999_999, 100_000_000);
         let current = Refusal::restoring(progress);
         assert_eq!((current.code, &*current.message), (2, "40 of 100 MB"));
         let reworded = Refusal { message: String::new(), ..current };
-        for refusal in [reworded, Refusal::without_cause(RefusalCode::Overloaded, "40 of 100 MB")] {
-            assert_eq!(Refusal::read(&sent(&refusal)).unwrap().restore_progress(), Some(progress));
-        }
+        assert_eq!(Refusal::read(&sent(&reworded)).unwrap().restore_progress(), Some(progress));
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub const TAGGED_BIT: u16 = 0x4000;
 #[non_exhaustive]
 #[repr(u16)]
 pub enum Tag {
-    /// The request's index definitions include a vector index, which release 0.2.0 would skip. The value is empty.
+    /// The request's index definitions include a vector index. Only release 0.4.0 sends it, and it has no effect.
     VectorIndexes = 1,
     /// The new table stays closed to clients until its import is complete. The value is empty.
     Import = 2,

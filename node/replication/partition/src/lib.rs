@@ -62,7 +62,6 @@ pub use health::{FollowerProgress, Health, Job, JobFailure, ReplicaHealth, Retry
 pub use hub::CoreConfig;
 pub use hub::leader_changes::{ElectionTally, LeaderChanges};
 pub use hub::registry::LeadershipWatch;
-pub use hub::steps::is_cheap_to_convert;
 pub use hub::waits::{Wait, Waits};
 pub use hub::witness::WalReport;
 pub use message::{

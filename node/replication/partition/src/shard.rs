@@ -26,7 +26,6 @@ use crate::shard::recovery::parse_row;
 use crate::shard::restore::Restores;
 use crate::split::children::cut;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::compact::Format;
 use evenkeel_model::{Generation, NodeId, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_paxos::{Member, MemberId, MemberKind, Time};
 use evenkeel_storage::{
@@ -34,7 +33,6 @@ use evenkeel_storage::{
     PartitionError, RecoveredPartition, Recovery, ScrubCounts,
 };
 use rustc_hash::FxHashMap;
-use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -188,16 +186,6 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     /// Those of [`Engine::adopt_log_version`].
     pub async fn adopt_log_version(&self) -> Result<(), AdoptError> {
         self.core.engine.adopt_log_version().await
-    }
-
-    /// An item in a format. A long conversion waits for its turn, so that it does not hold the core.
-    pub async fn convert_in_turn<'a>(&self, format: Format, item: &'a [u8]) -> Cow<'a, [u8]> {
-        self.core.hub.convert_in_turn(format, item).await
-    }
-
-    /// The same for the images of a change record.
-    pub async fn convert_change_in_turn<'a>(&self, format: Format, row: &'a [u8]) -> Cow<'a, [u8]> {
-        self.core.hub.convert_change_in_turn(format, row).await
     }
 
     /// Waits until conditions and updates of this length may be validated. The turn lasts until the next await.

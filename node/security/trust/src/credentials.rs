@@ -24,9 +24,7 @@ pub struct Credentials {
     pub is_server: bool,
     /// Its id, if it is a node.
     pub node: Option<u32>,
-    /// Whether this node serves routers or canaries of a release that does not report.
-    pub has_old_routers: bool,
-    /// Whether its release can compare the regions and accounts in policies.
+    /// Always true. Commands of release 0.4.0 require it before policies may compare regions and accounts.
     pub compares_arns: bool,
     /// The key of its certificate.
     pub key: Option<Fingerprint>,

@@ -91,7 +91,6 @@ impl Demand {
             Class::Routing(
                 RoutingKind::LookUps
                 | RoutingKind::TakeChanges
-                | RoutingKind::Watch
                 | RoutingKind::ToPartition
                 | RoutingKind::Detoured,
             )

@@ -12,7 +12,6 @@ use evenkeel_model::changes::FeedPosition;
 use evenkeel_model::compact::Item;
 use evenkeel_model::item::ReturnContent;
 use evenkeel_model::{AttributeValue, NodeId};
-use evenkeel_wire::frame::COMPACT_ITEMS_SINCE_VERSION;
 use evenkeel_wire::kinds::{AuxiliaryKind, Class, ItemKind, StreamKind};
 use evenkeel_wire::message::{self as wire, ActionKind, RequestName, TransactAction, WriteOptions};
 use evenkeel_wire::{Cause, Frame, Kind, Message, Refusal, Rule, decode, encode};
@@ -278,9 +277,4 @@ fn acknowledged_increments(client: &Rc<Client>) -> usize {
 fn an_expired_request_is_dropped_only_if_it_is_a_clients_and_has_had_no_effect() {
     assert!((1..CLIENTS).contains(&acknowledged_increments(&Client::router())));
     assert_eq!(acknowledged_increments(&Client::new(Principal::node(NodeId(2)))), CLIENTS);
-
-    // Its response waits for a costly conversion after the write is applied.
-    let old = Client::router();
-    old.session.version.set(COMPACT_ITEMS_SINCE_VERSION - 1);
-    assert!((1..CLIENTS).contains(&acknowledged_increments(&old)));
 }

@@ -2,6 +2,7 @@
 
 use super::Gateway;
 use super::call::{Call, CallResult, Origin, check_size};
+use super::release::too_old;
 use crate::response::reply;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
@@ -9,8 +10,12 @@ use evenkeel_model::ClusterId;
 use evenkeel_wire::message::{
     AskPeerTrust, ChangeSecurity, Done, REGION_REMOVED, RegionError, RegionRequest,
 };
-use evenkeel_wire::{Frame, decode, frame};
+use evenkeel_wire::{Frame, Kind, decode, frame};
 use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a request waits for the probe of its sender's release. It is served if that fails, as over a one-way link.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl<D: Disk, R: Runtime> Gateway<D, R> {
     /// Starts a request from a region that the transport has authenticated. Responds once, unless the shard stops.
@@ -53,6 +58,16 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
         }
         let inner =
             frame::open_exact(call.request).map_err(|error| RegionError::Denied(error.to_string()))?;
+        if inner.header.kind == Kind::AskVersions as u16 {
+            // Only supported releases probe. Probing back would never end.
+            self.releases.record_supported(from);
+        } else if !self.releases.is_supported(from) {
+            let probe = Box::pin(self.probe_release(&pairings, &region, call.table.as_deref()));
+            self.context.runtime.within(PROBE_TIMEOUT, probe).await;
+            if self.releases.is_old(from) {
+                return Err(too_old(&pairings, &region));
+            }
+        }
         if let Ok(theirs) = decode::<AskPeerTrust>(&inner) {
             return Ok(reply(&inner.header, &self.compare_trust(peer, theirs)));
         }

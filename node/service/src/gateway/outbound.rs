@@ -5,10 +5,12 @@
 
 use super::Gateway;
 use super::call::{Attempt, Call, CallResult, PING_TIMEOUT, PendingResult, check_size};
+use super::release::too_old;
 use crate::limits::PEER_CALL_TIMEOUT;
 use crate::response::{Response, reply};
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::pairing::Pairings;
 use evenkeel_wire::message::{CallRegion, PollRegionCall, RegionCallPending, RegionError, RegionRequest};
 use evenkeel_wire::{Frame, decode, encode};
 use std::rc::Rc;
@@ -60,6 +62,18 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
     pub(super) async fn send_to_region(self: &Rc<Self>, call: Call) -> CallResult {
         check_size(&call.request)?;
         let pairings = self.pairings_for(&call.region, call.table.as_deref()).await?;
+        let cluster = pairings.peers[&call.region].cluster;
+        if !self.releases.is_supported(cluster) {
+            Box::pin(self.probe_release(&pairings, &call.region, call.table.as_deref())).await?;
+            if self.releases.is_old(cluster) {
+                return Err(too_old(&pairings, &call.region));
+            }
+        }
+        self.send_unchecked(&pairings, call).await
+    }
+
+    /// Sends a call to a paired region, whatever its release.
+    pub(super) async fn send_unchecked(self: &Rc<Self>, pairings: &Pairings, call: Call) -> CallResult {
         let mut addresses = pairings.peers[&call.region].gateways.clone();
         let preferred =
             pairings.gateways().iter().position(|gateway| gateway.shard == self.context.identity.place);

@@ -5,7 +5,6 @@ use crate::context::ShardContext;
 use crate::item_request::leader_timeout;
 use crate::mutants::{BATCH_FORWARDED, STREAM_READ_FORWARDED};
 use crate::response::{Rejection, Response, reply};
-use crate::session::Session;
 use evenkeel_changes::handlers;
 use evenkeel_control::commands;
 use evenkeel_host::{Disk, Runtime};
@@ -20,7 +19,6 @@ use evenkeel_wire::{Cause, Frame, decode};
 
 pub(super) async fn apply_changes<D: Disk, R: Runtime>(
     admission: &Admission<D, R>,
-    session: &Session,
     frame: &Frame,
 ) -> Response {
     let batch = decode::<TakeChanges>(frame)?;
@@ -30,7 +28,7 @@ pub(super) async fn apply_changes<D: Disk, R: Runtime>(
     let owner = context.feed_partition(id, generation, BATCH_FORWARDED)?;
     let take = async |owner: &Partition<D, R>| handlers::apply_changes(owner, batch).await;
     let taken = context.ask(&owner, || leader_timeout(&frame.header), take).await;
-    let taken = taken.map_err(|rejection| context.add_route(session, &owner, rejection))?;
+    let taken = taken.map_err(|rejection| context.add_route(&owner, rejection))?;
     let taken = taken.ok_or_else(|| context.missing(id, generation))?;
     // Writers were already charged, but this load may call for a split.
     for row in batch.rows.iter() {
@@ -47,15 +45,11 @@ pub(super) async fn feed_state<D: Disk, R: Runtime>(context: &ShardContext<D, R>
 
 pub(super) async fn read_changes<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
-    session: &Session,
     frame: &Frame,
 ) -> Response {
     let request = ReadChanges::from(decode::<ReadChanges>(frame)?);
     let partition = context.feed_partition(request.partition, request.generation, STREAM_READ_FORWARDED)?;
-    let mut records = handlers::read_changes(&partition, &request).await?;
-    if let Some(downgrade) = context.downgrade(session) {
-        downgrade.records(&mut records).await;
-    }
+    let records = handlers::read_changes(&partition, &request).await?;
     Ok(reply(&frame.header, &records.answer()))
 }
 

@@ -6,7 +6,6 @@ use crate::session::{Session, only_from};
 use evenkeel_control::Control;
 use evenkeel_wire::kinds::ControlKind;
 use evenkeel_wire::message::{self as wire, Done};
-use evenkeel_wire::refusal::phrase;
 use evenkeel_wire::{Cause, Frame, FrameHeader, decode};
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,11 +16,6 @@ type Plane = Result<Rc<Control>, Rejection>;
 pub(super) async fn serve(control: Plane, session: &Session, kind: ControlKind, frame: &Frame) -> Response {
     let header = &frame.header;
     Ok(match kind {
-        ControlKind::ShardReport => {
-            let report = wire::ShardReport::from(decode::<wire::ShardReport>(frame)?);
-            only_from(session, report.place.node)?;
-            reply(header, &control?.on_report(&report).await?)
-        }
         ControlKind::ShardWishes => {
             let requests = wire::ShardWishes::from(decode::<wire::ShardWishes>(frame)?);
             only_from(session, requests.place.node)?;
@@ -52,7 +46,7 @@ pub(super) async fn serve(control: Plane, session: &Session, kind: ControlKind, 
 }
 
 pub(super) fn unknown_kind(frame: &Frame) -> Rejection {
-    Rejection::new(Cause::UnknownRequest, phrase::unknown_kind(frame.header.kind))
+    Rejection::new(Cause::UnknownRequest, format!("unknown request kind {:#06x}", frame.header.kind))
 }
 
 /// How long this request may wait for a table, leaving time for the response to arrive.

@@ -157,8 +157,7 @@ async fn row_of<D: Disk, R: Runtime>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::response::quarantine_message;
-    use evenkeel_wire::{RefusalCode, encode, frame};
+    use evenkeel_wire::{encode, frame};
 
     fn shows_loss(refusal: &Refusal) -> bool {
         is_lost(MemberId(1), &frame::open(encode(refusal, 1, 0)).unwrap())
@@ -170,14 +169,5 @@ mod tests {
         assert!(!shows_loss(&Refusal::new(Cause::Overloaded, "any words")));
         assert!(shows_loss(&Refusal::new(Cause::ReplicaLostData, "it is not quarantined")));
         assert!(shows_loss(&Refusal::new(Cause::WrongPartition, "any words")));
-    }
-
-    #[test]
-    fn a_quarantined_replica_of_release_0_3_0_is_spared_by_its_text() {
-        let released = |message: &str| Refusal::without_cause(RefusalCode::WrongPartition, message);
-        let quarantined = "the replica of partition 7 is quarantined because it crashed its node repeatedly";
-        assert!(!shows_loss(&released(quarantined)));
-        assert!(!shows_loss(&released(&quarantine_message(PartitionId(7)))));
-        assert!(shows_loss(&released("partition 7 of generation 1 is not on this shard")));
     }
 }

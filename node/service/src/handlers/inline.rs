@@ -14,11 +14,10 @@ use evenkeel_admission::AccessKind;
 use evenkeel_control::DropGuard;
 use evenkeel_expression::SelectionView;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::compact::Format;
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::limits::ITEM_BYTES_MAX;
 use evenkeel_model::units::read_units;
-use evenkeel_partition::{AttemptKind, CompletedWrite, is_cheap_to_convert};
+use evenkeel_partition::{AttemptKind, CompletedWrite};
 use evenkeel_wire::message::{Get, GetResponse};
 use evenkeel_wire::{Frame, Kind, decode, encode_into};
 use std::rc::Rc;
@@ -43,10 +42,6 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             if !channel.has_room(selected.as_deref().map_or(0, <[u8]>::len)) {
                 return None;
             }
-            let to_convert = selected.as_deref().filter(|_| !channel.session().reads_compact_items());
-            if to_convert.is_some_and(|item| !is_cheap_to_convert(Format::Archive, item)) {
-                return None;
-            }
             let admitted = self.admission.try_admit(
                 channel.session(),
                 &owner,
@@ -63,8 +58,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                 Err(rejection) => return Some(Served::Rejected(rejection)),
             }
             owner.count_request();
-            let converted = to_convert.map(|item| Format::Archive.convert(item));
-            let response = GetResponse { item: converted.as_deref().or(selected.as_deref()) };
+            let response = GetResponse { item: selected.as_deref() };
             channel.reply(&frame.header, &response, !get.consistent && self.check_stale(&owner, began_ns));
             Some(Served::Done)
         })?
@@ -79,9 +73,8 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let (request, session) = (WriteRequest::decode(frame).ok()?, channel.session());
         // Retries are rare, and have their own admission rule.
         let options = request.options().ok().filter(|options| options.attempt != AttemptKind::Retry)?;
-        // Converting a returned item may have to wait for its turn.
         if [options.return_old, options.return_new].contains(&ReturnContent::Item)
-            && !(session.reads_compact_items() && channel.has_room(ITEM_BYTES_MAX))
+            && !channel.has_room(ITEM_BYTES_MAX)
         {
             return None;
         }
@@ -95,7 +88,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             match self.admission.try_admit(session, &owner, AccessKind::Write, request.units_min())? {
                 Ok(charge) => match ready.propose() {
                     Ok(write) => {
-                        let (channel, sizes) = (Rc::clone(channel), SizesWanted::new(session, &options));
+                        let (channel, sizes) = (Rc::clone(channel), SizesWanted::new(&options));
                         let record = WriteRecord { channel, header: frame.header, began_ns, charge, sizes };
                         self.pending_writes.push(&owner, write, record);
                         Served::Proposed

@@ -16,7 +16,6 @@ use crate::session::{Channel, Session};
 use evenkeel_admission::AccessKind;
 use evenkeel_expression::SelectionView;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::compact::Format;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::read_units;
 use evenkeel_partition::{Change, Partition, PendingWrites, WriteOptions};
@@ -60,7 +59,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         };
         let is_stale = !get.consistent && self.check_stale(&owner, self.context.runtime.now_ns());
         let is_guarded = is_user_in_ledger(&self.context, session, &owner);
-        let image = self.context.call_owner(session, &target, owner, read).await?;
+        let image = self.context.call_owner(&target, owner, read).await?;
         permit.record_items(image.as_deref().map_or(0, stored_item_bytes));
         if let Some(row) = image.as_deref().filter(|_| is_guarded) {
             check_ledger_read(&self.context, session, row)?;
@@ -70,10 +69,6 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             charge.settle(target.key, read_units(bytes, target.leader_only));
         }
         let item = image.as_deref().map(|item| selection.apply(item));
-        if let Some(item) = item.as_deref().filter(|_| !session.reads_compact_items()) {
-            let item = Box::pin(self.context.shard.convert_in_turn(Format::Archive, item)).await;
-            return Ok(reply_to_read(&frame.header, &GetResponse { item: Some(&item) }, is_stale));
-        }
         Ok(reply_to_read(&frame.header, &GetResponse { item: item.as_deref() }, is_stale))
     }
 
@@ -134,7 +129,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             && let Err(rejection) =
                 Box::pin(self.admission.pace(&owner, target.header, request.units_min(), wait_left())).await
         {
-            return Box::pin(unless_applied(&self.context, session, &request, rejection)).await;
+            return Box::pin(unless_applied(&self.context, &request, rejection)).await;
         }
         let stamped = if is_user_in_ledger(&self.context, session, &owner) {
             Box::pin(check_ledger_write(
@@ -156,7 +151,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                 return Err(rejection);
             }
             Err(rejection) => {
-                return Box::pin(unless_applied(&self.context, session, &request, rejection)).await;
+                return Box::pin(unless_applied(&self.context, &request, rejection)).await;
             }
             Ok(bill) => bill,
         };
@@ -177,17 +172,14 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                 result => return Ok::<_, Rejection>(result?),
             }
         };
-        let mut outcome = self.context.call_owner(session, target, owner, write).await?;
+        let outcome = self.context.call_owner(target, owner, write).await?;
         permit.record_items(outcome.sizes().old.unwrap_or(0));
         if let Some((bill, units)) = bill.zip(cost(outcome.sizes()))
             && !self.context.runtime.mutant_enabled(WRITE_NOT_CHARGED)
         {
             bill.settle(target.key, units);
         }
-        if let Some(downgrade) = self.context.downgrade(session) {
-            Box::pin(downgrade.write(&mut outcome)).await;
-        }
-        Ok(SizesWanted::new(session, &options).reply(target.header, &outcome))
+        Ok(SizesWanted::new(&options).reply(target.header, &outcome))
     }
 }
 

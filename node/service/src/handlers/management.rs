@@ -15,7 +15,6 @@ use evenkeel_wire::{Cause, Frame, decode};
 impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn run_table_command(&self, frame: &Frame) -> Response {
         let command = TableCommand::decode(frame)?.ok_or_else(|| unknown_kind(frame))?;
-        self.old_routers.check_policy(command.policy)?;
         let control = self.control.get()?;
         let request = control.run_table_command(&command, table_timeout(&frame.header));
         let row = control.once(StepToken::read(frame), request).await?.into_row();
@@ -80,7 +79,6 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             }
             AdminKind::ChangeSecurity => {
                 let request = decode::<wire::ChangeSecurity>(frame)?;
-                self.old_routers.check_policy(request.value.as_deref().unwrap_or_default())?;
                 let control = control()?;
                 let changed =
                     match control.once(StepToken::read(frame), control.change_security(request)).await? {
@@ -117,7 +115,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             AdminKind::AdoptFormats => versions::adopt_formats(context, frame).await?,
             AdminKind::ChangeKeys => encryption::change_keys(context, frame).await?,
             AdminKind::ReadAudit => self.auditor.read_audit(frame).await?,
-            AdminKind::ListCredentials => secrets::list_credentials(context, &self.old_routers, frame)?,
+            AdminKind::ListCredentials => secrets::list_credentials(context, frame)?,
         })
     }
 }

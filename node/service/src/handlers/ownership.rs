@@ -84,7 +84,7 @@ pub(super) async fn check_ledger_write<D: Disk, R: Runtime>(
 ) -> Result<Option<Vec<u8>>, Rejection> {
     let target = &request.target;
     let read = async |owner: &Partition<D, R>| owner.get(target.key).await;
-    let stored = context.call_owner(session, target, context.owner(target)?, read).await?;
+    let stored = context.call_owner(target, context.owner(target)?, read).await?;
     let denied = || not_owner(context, session, kind);
     let old = stored.as_deref().map(Item::read).transpose().map_err(|_| denied())?;
     if old.as_ref().is_some_and(|old| !is_own(session, old)) {

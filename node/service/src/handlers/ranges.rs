@@ -53,7 +53,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let (header, selection) =
             (&frame.header, SelectionView::check(range.hint(frame)).map_err(bad_program)?);
         self.context.counts.count_access(id);
-        let mut request = range_request(range)?;
+        let request = range_request(range)?;
         let mut next = owners(&self.context, id, generation, &request)?;
         let first = next.last().expect("there is one, or an error");
         // Otherwise the permission to query a table's indexes would reveal what needs `SearchVectors`.
@@ -67,7 +67,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let mut page = loop {
             let bytes_max = request.bytes_max.min(permit.page_bytes_max().unwrap_or(usize::MAX));
             let permitted = RangeRequest { bytes_max, ..request.clone() };
-            let mut page = self.read_page(session, header, range, permitted, next, &read).await?;
+            let page = self.read_page(session, header, range, permitted, next, &read).await?;
             // Where a page ends must not depend on the load.
             if bytes_max < request.bytes_max && page.more && page.scanned < request.items_max {
                 drop(page);
@@ -76,13 +76,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                 continue;
             }
             permit.record_items(page.scanned_bytes);
-            if selection.is_count() || self.select(session, selection, &mut page).await {
-                break page;
-            }
-            // Truncating the page would falsify its counts, which include the items that the filter has dropped.
-            assert!(request.bytes_max > 1, "a page of one item fits into a frame");
-            request.bytes_max /= 2;
-            next = owners(&self.context, id, generation, &request)?;
+            break page;
         };
         if let Some(charge) = charge {
             // What follows the last item is read next.
@@ -93,6 +87,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             let count = std::mem::take(&mut page.items).len() as u32;
             return Ok(reply_to_read(header, &message::CountedPage { page: answer(&page), count }, is_stale));
         }
+        self.select(selection, &mut page).await;
         Ok(reply_to_read(header, &answer(&page), is_stale))
     }
 
@@ -118,7 +113,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             };
             let ask = async |owner: &Partition<D, R>| read(owner, rest.clone()).await;
             let found = self.context.ask(&owner, max_wait, ask).await;
-            let added = match found.map_err(|rejection| self.context.add_route(session, &owner, rejection)) {
+            let added = match found.map_err(|rejection| self.context.add_route(&owner, rejection)) {
                 Ok(Some(page)) => {
                     span.add(page);
                     Ok(())
@@ -142,18 +137,14 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         Ok(page)
     }
 
-    /// Reduces items to the needed parts, in a format that the session reads. Returns whether they fit into a frame.
-    async fn select(&self, session: &Session, selection: SelectionView<'_>, page: &mut Page) -> bool {
+    /// Reduces items to the needed parts.
+    async fn select(&self, selection: SelectionView<'_>, page: &mut Page) {
         for (_, item) in &mut page.items {
             let selected = selection.apply(item);
             if selected.len() < item.len() {
                 *item = Rc::from(selected);
                 self.context.runtime.yield_if_due().await;
             }
-        }
-        match self.context.downgrade(session) {
-            Some(downgrade) => downgrade.page(&mut page.items).await,
-            None => true,
         }
     }
 }

@@ -4,7 +4,6 @@ use crate::admission::Admission;
 use crate::context::ShardContext;
 use crate::item_request::{KeyRequest, leader_timeout};
 use crate::response::{Rejection, Response, reply};
-use crate::session::Session;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::compact::Format;
 use evenkeel_model::item::stored_item_bytes;
@@ -60,7 +59,7 @@ impl<D: Disk, R: Runtime> RegionFeed<D, R> {
         Ok(reply(&frame.header, &report.ok_or_else(|| self.context.missing(id, generation))?))
     }
 
-    pub(super) async fn routed_request(&self, session: &Session, frame: &Frame) -> Response {
+    pub(super) async fn routed_request(&self, frame: &Frame) -> Response {
         let outer = decode::<ToPartition>(frame)?;
         let inner = open_exact(frame.body.slice_ref(&outer.request));
         let inner = inner.map_err(|error| Rejection::new(Cause::Invalid, error.to_string()))?;
@@ -68,7 +67,7 @@ impl<D: Disk, R: Runtime> RegionFeed<D, R> {
         let serve = async |owner: &Partition<D, R>| {
             Box::pin(self.serve_routed(owner, &outer.region, &inner, &frame.header)).await
         };
-        self.context.call_owner(session, &target, self.context.owner(&target)?, serve).await
+        self.context.call_owner(&target, self.context.owner(&target)?, serve).await
     }
 
     async fn serve_routed(

@@ -2,33 +2,18 @@
 
 use crate::admission::Admission;
 use crate::context::ShardContext;
-use crate::limits::WATCH_TIMEOUT_MAX;
-use crate::response::{Rejection, Response, redirect_of, reply};
+use crate::response::{Response, redirect_of, reply};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
 use evenkeel_wire::message::{
-    AskHeat, AskRuns, Changed, PartitionCounts, PartitionState, PartitionStatistics, ReplicaState, RunCount,
-    Watch,
+    AskHeat, AskRuns, PartitionCounts, PartitionState, PartitionStatistics, ReplicaState, RunCount,
 };
 use evenkeel_wire::{Frame, decode};
-use std::time::Duration;
 
 pub(crate) fn heat<D: Disk, R: Runtime>(admission: &Admission<D, R>, frame: &Frame) -> Response {
     let request = decode::<AskHeat>(frame)?;
     let partition = admission.context.leader((&request.partition).into(), (&request.generation).into())?;
     Ok(reply(&frame.header, &admission.meters.heat(&partition)))
-}
-
-pub(crate) async fn watch<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
-    let watch = decode::<Watch>(frame)?;
-    let partition = context.partition((&watch.partition).into(), (&watch.generation).into())?;
-    if partition.is_removed() {
-        // This replica no longer receives changes.
-        return Err(Rejection::Elsewhere(Box::new(partition.redirect())));
-    }
-    let timeout = Duration::from_micros(frame.header.timeout_us) / 2;
-    let applied = partition.changed(Slot::from(&watch.after), timeout.min(WATCH_TIMEOUT_MAX)).await;
-    Ok(reply(&frame.header, &Changed { applied }))
 }
 
 pub(crate) fn partition_statistics<D: Disk, R: Runtime>(

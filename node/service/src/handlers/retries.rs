@@ -15,7 +15,6 @@ use evenkeel_wire::{Cause, Frame, decode};
 
 pub(super) async fn cancel_write<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
-    session: &Session,
     frame: &Frame,
 ) -> Response {
     let request = WriteRequest::decode(frame)?;
@@ -25,20 +24,16 @@ pub(super) async fn cancel_write<D: Disk, R: Runtime>(
     };
     let target = &request.target;
     let cancel = async |owner: &Partition<D, R>| owner.cancel_write(target.key, token, options.attempt).await;
-    match context.call_owner(session, target, context.owner(target)?, cancel).await? {
-        Some(written) => respond(context, session, &request, Outcome::Written(written)).await,
+    match context.call_owner(target, context.owner(target)?, cancel).await? {
+        Some(written) => respond(&request, &Outcome::Written(written)),
         None => Ok(reply(&frame.header, &ConditionFailed { old: None })),
     }
 }
 
-pub(super) async fn find_write<D: Disk, R: Runtime>(
-    context: &ShardContext<D, R>,
-    session: &Session,
-    frame: &Frame,
-) -> Response {
+pub(super) async fn find_write<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
     let request = WriteRequest::decode(frame)?;
-    match earlier_outcome(context, session, &request).await? {
-        Some(outcome) => respond(context, session, &request, outcome).await,
+    match earlier_outcome(context, &request).await? {
+        Some(outcome) => respond(&request, &outcome),
         None => Ok(reply(&frame.header, &Done {})),
     }
 }
@@ -46,19 +41,17 @@ pub(super) async fn find_write<D: Disk, R: Runtime>(
 /// The response to a write that was not admitted: the outcome of an earlier attempt, or else `rejection`.
 pub(super) async fn unless_applied<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
-    session: &Session,
     request: &WriteRequest<'_>,
     rejection: Rejection,
 ) -> Response {
-    match earlier_outcome(context, session, request).await? {
-        Some(outcome) => respond(context, session, request, outcome).await,
+    match earlier_outcome(context, request).await? {
+        Some(outcome) => respond(request, &outcome),
         None => Err(rejection),
     }
 }
 
 async fn earlier_outcome<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
-    session: &Session,
     request: &WriteRequest<'_>,
 ) -> Result<Option<Outcome>, Rejection> {
     let (target, options) = (&request.target, request.options()?);
@@ -66,19 +59,11 @@ async fn earlier_outcome<D: Disk, R: Runtime>(
         return Ok(None);
     }
     let find = async |owner: &Partition<D, R>| owner.find_write(target.key, request.change, &options).await;
-    context.call_owner(session, target, context.owner(target)?, find).await
+    context.call_owner(target, context.owner(target)?, find).await
 }
 
-async fn respond<D: Disk, R: Runtime>(
-    context: &ShardContext<D, R>,
-    session: &Session,
-    request: &WriteRequest<'_>,
-    mut outcome: Outcome,
-) -> Response {
-    if let Some(downgrade) = context.downgrade(session) {
-        downgrade.write(&mut outcome).await;
-    }
-    Ok(SizesWanted::new(session, &request.options()?).reply(request.target.header, &outcome))
+fn respond(request: &WriteRequest<'_>, outcome: &Outcome) -> Response {
+    Ok(SizesWanted::new(&request.options()?).reply(request.target.header, outcome))
 }
 
 pub(super) async fn find_transaction<D: Disk, R: Runtime>(
@@ -93,6 +78,6 @@ pub(super) async fn find_transaction<D: Disk, R: Runtime>(
         let prepared = owner.transactions().find_request(target.key, (token, hash)).await?;
         Ok::<_, Rejection>(transactions::Outcome { prepared, latest: owner.report().timestamp })
     };
-    let outcome = context.call_owner(session, &target, context.owner(&target)?, find).await?;
+    let outcome = context.call_owner(&target, context.owner(&target)?, find).await?;
     Ok(reply(&frame.header, &outcome.answer()))
 }

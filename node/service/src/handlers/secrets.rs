@@ -1,7 +1,6 @@
 //! Requests for retiring secrets.
 
 use crate::context::ShardContext;
-use crate::old_routers::OldRouters;
 use crate::response::{Response, reply};
 use crate::session::Session;
 use evenkeel_host::{Disk, Runtime};
@@ -23,15 +22,10 @@ pub(super) fn read_revocations<D: Disk, R: Runtime>(
     Ok(reply(&frame.header, &Revocations { digest, keys: keys.iter().map(|key| key.0).collect(), age_s }))
 }
 
-pub(super) fn list_credentials<D: Disk, R: Runtime>(
-    context: &ShardContext<D, R>,
-    old_routers: &OldRouters,
-    frame: &Frame,
-) -> Response {
+pub(super) fn list_credentials<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
     decode::<ListCredentials>(frame)?;
     let mut reports = context.node.reports.list(context.runtime.wall_ns() / 1_000_000);
     let mut own = context.node.trust.credentials();
-    own.has_old_routers = old_routers.are_connected();
     own.unenforced = context.node.reports.unenforced();
     reports.push((context.node.trust.id(), 0, own.encode()));
     Ok(reply(&frame.header, &CredentialReports { reports }))

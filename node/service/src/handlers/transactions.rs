@@ -53,15 +53,12 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             let name = owned_name(session, (&prepare.request).into());
             Ok::<_, Rejection>(transactions::prepare_in(owner, prepare, name, hint).await?)
         };
-        let mut outcome = self.context.call_owner(session, &target, owner, call).await?;
+        let outcome = self.context.call_owner(&target, owner, call).await?;
         let sizes = outcome.sizes();
         permit.record_items(sizes.iter().sum());
         // No sizes means that it was already charged.
         if let Some(charge) = charge.filter(|_| !sizes.is_empty()) {
             charge.settle(key, twice(sizes.into_iter().map(write_units)));
-        }
-        if let Some(downgrade) = self.context.downgrade(session) {
-            downgrade.prepare(&mut outcome.prepared).await;
         }
         Ok(reply(&frame.header, &outcome.answer()))
     }
@@ -74,7 +71,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             check_prepared(&self.context, session, Kind::Finish, owner, finish.transaction).await?;
             Ok::<_, Rejection>(transactions::finish_in(owner, &finish).await?)
         };
-        self.context.call_owner(session, &target, owner, call).await?;
+        self.context.call_owner(&target, owner, call).await?;
         Ok(reply(&frame.header, &Done {}))
     }
 
@@ -91,10 +88,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let least = twice(wanted.keys.iter().map(|_| read_units(0, true)));
         let charge = self.admission.admit(session, &owner, AccessKind::Read, least).await?;
         let call = async |owner: &Partition<D, R>| transactions::transact_get_in(owner, wanted).await;
-        let mut together = self.context.call_owner(session, &target, owner, call).await?;
-        if let Some(downgrade) = self.context.downgrade(session) {
-            downgrade.transactional_read(&mut together).await?;
-        }
+        let together = self.context.call_owner(&target, owner, call).await?;
         if let Some(charge) = charge {
             let sizes = together.items.iter().map(|(_, item)| item.as_deref().map_or(0, stored_item_bytes));
             charge.settle(key, twice(sizes.map(|bytes| read_units(bytes, true))));

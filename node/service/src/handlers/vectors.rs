@@ -27,7 +27,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         target.leader_only = request.consistent;
         context.counts.count_access(target.id);
         let owner = context.owner(&target)?;
-        let index = self.searchable(session, &owner)?;
+        let index = self.searchable(&owner)?;
         let top_k = u32::from(request.top_k) as usize;
         let vector = query_vector(&request.vector, index.dimensions);
         let Some(vector) = vector.filter(|_| (1..=VECTOR_TOP_K_MAX).contains(&top_k)) else {
@@ -58,7 +58,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let charge = self.admission.admit_search(session, &owner, tenant).await?;
         let is_stale = !request.consistent && self.check_stale(&owner, context.runtime.now_ns());
         let search = async |owner: &Partition<D, R>| owner.vectors().search(query).await;
-        let nearest = context.call_owner(session, &target, owner.clone(), search).await?;
+        let nearest = context.call_owner(&target, owner.clone(), search).await?;
         if let Some(charge) = charge {
             // Load at the start of a range can be split from other HASH values, but not divided.
             let key = nearest.cost.divisible_at().unwrap_or(&request.lower[..]);
@@ -79,20 +79,12 @@ impl<D: Disk, R: Runtime> Items<D, R> {
     }
 
     /// The replica's index, if it should serve a search now.
-    fn searchable<'a>(
-        &self,
-        session: &Session,
-        owner: &'a Partition<D, R>,
-    ) -> Result<&'a VectorIndex, Rejection> {
+    fn searchable<'a>(&self, owner: &'a Partition<D, R>) -> Result<&'a VectorIndex, Rejection> {
         // A replica that has just restarted is rarely the leader, so that one probably has its codes.
         if owner.vectors().is_building() && owner.tenure().is_none() && owner.is_led()
             || !owner.serves_eventual() && !owner.is_split()
         {
-            return Err(self.context.add_route(
-                session,
-                owner,
-                Rejection::Elsewhere(Box::new(owner.redirect())),
-            ));
+            return Err(self.context.add_route(owner, Rejection::Elsewhere(Box::new(owner.redirect()))));
         }
         // Retryable, because a replica may not have applied its table's features yet.
         let unknown =

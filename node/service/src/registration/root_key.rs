@@ -12,7 +12,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::{NodeRow, removed_nodes};
 use evenkeel_model::{NodeId, ShardAddr, ShardId};
 use evenkeel_wire::message::{AskKeyProof, KeyProof, is_encrypted_store};
-use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
+use evenkeel_wire::{Kind, decode};
 
 /// Returns once the node may register. If that takes long, periodically calls `waits` with the unreachable nodes.
 pub(super) async fn check<D: Disk, R: Runtime>(
@@ -88,16 +88,13 @@ async fn registered<D: Disk, R: Runtime>(context: &ShardContext<D, R>) -> Option
     read_node_rows(&context.call_leader(&mut None, &node_rows(true), Kind::Page).await?)
 }
 
-/// Whether this node has another node's root key. A plaintext node or an earlier release raises no objection.
+/// Whether this node has another node's root key. A plaintext node raises no objection.
 async fn agrees<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     keys: &dyn KeyManager,
     place: ShardAddr,
 ) -> Option<bool> {
     let response = context.call_shard(place, &AskKeyProof {}).await?;
-    if let Ok(refusal) = decode::<Refusal>(&response) {
-        return (u16::from(refusal.code) == RefusalCode::Unsupported as u16).then_some(true);
-    }
     match decode::<KeyProof>(&response).ok()?.wrapped.as_ref() {
         Some(proof) => keys.accepts(proof.to_string()).await,
         None => Some(true),

@@ -3,14 +3,14 @@
 
 use super::Relay;
 use super::inbox::Call;
-use crate::transport::{refusal_code, refusal_text, seal};
+use crate::transport::{refusal_text, seal};
 use bytes::Bytes;
 use evenkeel_control::CallError;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
 use evenkeel_model::ShardAddr;
 use evenkeel_wire::message::{HealthReportAck, RequestBatch, ResponseBatch};
-use evenkeel_wire::{Frame, Kind, RefusalCode, decode, encode, frame};
+use evenkeel_wire::{Frame, Kind, decode, encode, frame};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -77,10 +77,6 @@ impl<R: Runtime> Relay<R> {
         }
         let batch = RequestBatch { frames: calls.iter().map(|call| seal(&call.request, 0)).collect() };
         let response = self.direct.ask(to, &batch).await?;
-        if refusal_code(&response) == Some(RefusalCode::Unsupported) {
-            // That node runs an earlier release.
-            return Ok(None);
-        }
         let responses = self.unpack(&response).await.filter(|responses| responses.len() == calls.len());
         responses.map(Some).ok_or_else(|| CallError::Refused { place: to, message: refusal_text(&response) })
     }

@@ -12,9 +12,6 @@ use evenkeel_wire::message::{
 };
 use evenkeel_wire::{Cause, Kind, Refusal, decode, encode};
 
-/// The node that runs an earlier release.
-const OLD: u32 = 3;
-
 /// The sending shard, destination and kind of each message.
 type Sent = Rc<RefCell<Vec<(u16, ShardAddr, Kind)>>>;
 
@@ -41,7 +38,7 @@ impl Transport for Network {
             self.1.borrow_mut().push((self.0, to, kind));
             let response = match kind {
                 Kind::HealthReport => acknowledge(&request, Some(map())),
-                Kind::RequestBatch if to.node.0 != OLD => {
+                Kind::RequestBatch => {
                     let (requests, mut map) =
                         (&decode::<RequestBatch>(&request).unwrap().frames, Some(map()));
                     let requests = requests.iter().map(|bytes| frame::open(bytes.to_vec().into()).unwrap());
@@ -138,13 +135,6 @@ fn the_heartbeats_of_a_node_are_one_message() {
         assert_eq!(node.heartbeats(0..shards, leader), [(5, leader, Kind::RequestBatch)]);
         assert_eq!(node.runtime.now_ns(), 0, "a complete batch does not linger");
     }
-}
-
-#[test]
-fn an_earlier_release_gets_separate_heartbeats_on_one_connection() {
-    let leader = place(OLD, 1);
-    let expected = [Kind::RequestBatch, Kind::HealthReport, Kind::HealthReport].map(|kind| (1, leader, kind));
-    assert_eq!(Node::new(2, None).heartbeats(0..2, leader), expected);
 }
 
 #[test]

@@ -133,8 +133,6 @@ fn children_take_over_the_range_of_their_parent() {
     let mut cache = cache([location(5, 8, ("b", Some("x")), 9, 1), location(5, 20, ("f", Some("m")), 1, 2)]);
     let owners = |cache: &mut RouteCache| ["a", "b", "f", "m", "x"].map(|key| Some(owner(cache, key)?.0));
     assert_eq!(owners(&mut cache), [None, Some(8), Some(20), Some(8), None]);
-    let is_trimmed = |key| cache.find(TableId(5), LookupTarget::Owner, key).unwrap().is_trimmed;
-    assert_eq!([&b"b"[..], b"f", b"m"].map(is_trimmed), [true, false, true]);
     let row = table(5, TableStatus::Active);
     apply(&mut cache, Some(&row), Some(location(5, 8, ("b", Some("x")), 9, 1)));
     assert_eq!(owners(&mut cache), [None, Some(8), Some(20), Some(8), None], "a server has not heard of it");

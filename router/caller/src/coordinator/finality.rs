@@ -52,7 +52,7 @@ impl<H: TransactionHost> Coordinator<'_, H> {
             },
             Ok(PreparedState::InProgress) if !self.was_resent => return Ok(TransactOutcome::InProgress),
             Ok(PreparedState::InProgress) => "an earlier attempt is in progress".to_owned(),
-            // A node of release 0.2.0 has no marker for this, and rejects the incomplete action.
+            // An invalid request or a missing table also rejects every other attempt.
             Ok(_) | Err(Error::Invalid { .. } | Error::TableNotFound { .. }) => return rejection,
             Err(error) => format!("an earlier attempt could not be cancelled: {error}"),
         };

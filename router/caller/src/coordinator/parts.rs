@@ -81,10 +81,6 @@ impl<H: TransactionHost> Request for PreparePart<'_, H> {
 
     fn encode(&self, route: &Route, out: RequestWriter<'_>) {
         let Route { partition, generation, .. } = *route;
-        let actions = || self.actions().map(Transact::to_message);
-        let items: Vec<_> = actions().map(|action| action.item.map(|item| out.readable(item))).collect();
-        let actions =
-            actions().zip(&items).map(|(action, item)| TransactAction { item: item.as_deref(), ..action });
         let prepare = Prepare {
             partition,
             generation,
@@ -93,7 +89,7 @@ impl<H: TransactionHost> Request for PreparePart<'_, H> {
             is_alone: self.attempt.groups.len() == 1,
             request: self.attempt.request,
             has_first: self.indexes[0] == 0,
-            actions: actions.collect(),
+            actions: self.actions().map(Transact::to_message).collect(),
         };
         if prepare.has_first {
             out.write_with_hint(&CallHint::new(self.attempt.call, false).to_bytes(), &prepare);

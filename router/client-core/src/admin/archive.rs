@@ -3,12 +3,12 @@
 use crate::admin::Admin;
 use crate::admin::control::{Control, control_requests};
 use crate::admin::tables::{CreateTable, response_row, table_row};
-use crate::api::indexes::{IndexCapacity, billings, has_vectors, index_settings};
+use crate::api::indexes::{IndexCapacity, billings, index_settings};
 use crate::client::Client;
 use crate::health;
 use bytes::Bytes;
 use evenkeel_caller::{Blame, Cause, Error, Target};
-use evenkeel_model::catalogue::{Restored, SettingsChange, TableFeatures, TableRow};
+use evenkeel_model::catalogue::{Restored, SettingsChange, TableRow};
 use evenkeel_model::{Part, PartitionId, ShardAddr, Timestamp};
 use evenkeel_wire::message::{self, AskArchive, CompareReference};
 use evenkeel_wire::{Kind, decode};
@@ -60,10 +60,6 @@ pub struct CoreArchive {
 }
 
 impl RestoreTable {
-    fn has_vectors(&self) -> bool {
-        TableFeatures::decode(&self.features).is_ok_and(|features| has_vectors(&features))
-    }
-
     async fn into_message(self, client: &Client) -> Result<message::RestoreTable, Error> {
         let RestoreTable { table, settings, features, restored, parts } = self;
         let table = table.into_message(client).await?;
@@ -125,8 +121,7 @@ impl Client {
     /// # Errors
     /// Those of [`Client::create_table`]; [`Error::Unsupported`] from a cluster without an archive.
     pub async fn restore_table(&self, order: RestoreTable) -> Result<TableRow, Error> {
-        let has_vectors = order.has_vectors();
-        table_row(&self.submit_indexes(order.into_message(self).await?, has_vectors).await?)
+        table_row(&self.submit(&order.into_message(self).await?).await?)
     }
 
     /// Like [`Client::restore_table`], for a table that leaves out local indexes or gives global ones their own capacity.
@@ -135,11 +130,10 @@ impl Client {
         order: RestoreTable,
         capacity: IndexCapacity,
     ) -> Result<TableRow, Error> {
-        let has_vectors = order.has_vectors();
         let request =
             message::TableRequest::Restore(order.into_message(self).await?, billings(capacity.throughputs));
         let request = message::WithIndexSettings { request, settings: index_settings(capacity.settings) };
-        table_row(&self.submit_indexes(request, has_vectors).await?)
+        table_row(&self.submit(&request).await?)
     }
 
     /// Returns the progress of a restore.

@@ -2,10 +2,9 @@
 
 use crate::client::Client;
 use crate::routing::catalogue::catalogue_table;
-use evenkeel_caller::{Destination, Effect, Error, Request, RequestWriter, Route};
+use evenkeel_caller::{Destination, Effect, Request, RequestWriter, Route};
 use evenkeel_wire::control_token::StepToken;
-use evenkeel_wire::frame::TAGS_SINCE_VERSION;
-use evenkeel_wire::tagged::{Tag, Tagged};
+use evenkeel_wire::tagged::Tagged;
 use evenkeel_wire::{DecodeError, Frame, Message};
 
 /// A message that the control plane handles.
@@ -26,30 +25,6 @@ impl<M: ControlMessage> ControlMessage for Tagged<M> {
 }
 
 impl Client {
-    /// Submits a request with index definitions. A tag stops earlier releases from skipping its vector indexes.
-    pub(crate) async fn submit_indexes<M: ControlMessage>(
-        &self,
-        message: M,
-        has_vectors: bool,
-    ) -> Result<M::Answer, Error> {
-        if !has_vectors {
-            return self.submit(&message).await;
-        }
-        match self.submit(&Tagged::new(message, [(Tag::VectorIndexes, Vec::new())])).await {
-            // An old leader can only say that it does not know the request.
-            Err(error)
-                if (error.is_node_too_old() || matches!(error, Error::Invalid { .. }))
-                    && self.catalogue_predates(TAGS_SINCE_VERSION) =>
-            {
-                Err(Error::invalid(
-                    "vector indexes require all nodes to be on this version; upgrade them, then run \
-                     `evenkeel rollout --finish`",
-                ))
-            }
-            result => result,
-        }
-    }
-
     /// Whether a connected replica of the catalogue speaks only earlier request versions.
     pub(crate) fn catalogue_predates(&self, version: u16) -> bool {
         let Some(route) = self.inner().holders.route() else { return false };

@@ -6,7 +6,6 @@ use evenkeel_caller::Error;
 use evenkeel_model::NodeId;
 use evenkeel_model::catalogue::enrollment::EnrollmentRow;
 use evenkeel_wire::decode;
-use evenkeel_wire::drain::check_drain;
 use evenkeel_wire::message::{self, ClusterState, Done, NodeChange};
 use std::collections::BTreeMap;
 
@@ -25,21 +24,11 @@ impl Admin<'_> {
 
     /// Drains all these nodes, or none if the others could not take their replicas. Idempotent.
     ///
-    /// While a node of 0.2.0 leads the catalogue, the check is not atomic and ignores free space.
-    ///
     /// # Errors
     /// [`Error::Invalid`] if a node is not a member or replicas would have no destination, and other write errors.
     pub async fn drain_nodes(self, nodes: &[NodeId]) -> Result<(), Error> {
         let request = message::DrainNodes { nodes: nodes.to_vec() };
-        match self.client.inner().call(&Control(&request), self.client.deadline()).await {
-            Err(error) if error.is_node_too_old() => {}
-            result => return result,
-        }
-        check_drain(&self.cluster_state().await?, &[], nodes).map_err(Error::invalid)?;
-        for &node in nodes {
-            self.change_node(node, NodeChange::Drain).await?;
-        }
-        Ok(())
+        self.client.inner().call(&Control(&request), self.client.deadline()).await
     }
 
     /// Drains a node, cancels its drain, or removes it permanently. Idempotent. Unlike [`Admin::drain_nodes`], it

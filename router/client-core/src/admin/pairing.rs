@@ -75,7 +75,7 @@ impl Client {
         self.change_security(&setting.name(), setting.value(), None).await.map(drop)
     }
 
-    /// Whether the pairing with a region trusts retired CAs. Fails if that region is away or runs an earlier release.
+    /// Whether the pairing with a region trusts retired CAs. Fails if that region is away.
     pub async fn peer_trust(&self, region: &str) -> Result<PeerTrust, Error> {
         self.submit(&AskPeerTrust { region: region.to_owned(), ..AskPeerTrust::default() }).await
     }

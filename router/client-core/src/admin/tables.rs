@@ -12,7 +12,8 @@ use bytes::Bytes;
 use evenkeel_caller::{Consistency, Destination, Effect, Error, Request, RequestWriter, Route};
 use evenkeel_model::catalogue::stretched::RegionChange;
 use evenkeel_model::catalogue::{
-    LEADER_ZONE_TAG, RowError, SettingsChange, TableRow, Throughput, is_hidden, table_key, tables_prefix,
+    LEADER_ZONE_TAG, RowError, SettingsChange, TableFeatures, TableRow, Throughput, is_hidden, table_key,
+    tables_prefix,
 };
 use evenkeel_model::key::{decode_key, successor};
 use evenkeel_model::{Attributes, ItemView, KeyAttribute, KeySchema, KeyType, KeyValue};
@@ -127,14 +128,7 @@ impl Client {
         table: CreateTable,
         settings: SettingsChange,
     ) -> Result<TableRow, Error> {
-        let table = table.into_message(self).await?;
-        // Nodes of earlier builds know the plain request only.
-        let row = if settings == SettingsChange::default() {
-            self.submit(&table).await?
-        } else {
-            self.submit(&message::CreateTableWith { table, settings: settings.into() }).await?
-        };
-        table_row(&row)
+        self.create_full_table(table, settings, &TableFeatures::default(), Vec::new()).await
     }
 
     /// Creates a table and waits until it is active. An existing table with the same key schema gains only deletion
@@ -342,9 +336,7 @@ pub(crate) fn not_found_as(name: &str) -> impl FnOnce(Error) -> Error {
 }
 
 control_requests!(
-    message::CreateTable => Bytes, response_row;
     message::UpdateTable => Bytes, response_row;
-    message::CreateTableWith => Bytes, response_row;
     message::UpdateTableWith => Bytes, response_row;
     message::DeleteTable => Bytes, response_row;
 );

@@ -170,7 +170,7 @@ impl Inner {
             return self.sync_once(true).await.map(drop);
         }
         let deadline = Instant::now() + CATALOGUE_READ_TIMEOUT;
-        let latest = self.find_leader(deadline).await?.applied;
+        let latest = self.find_leader(deadline).await?;
         // Metadata maps lag slightly behind the catalogue.
         while self.sync_once(false).await? < latest {
             if Instant::now() >= deadline {
@@ -186,11 +186,7 @@ impl Inner {
     async fn sync_once(&self, mut waits: bool) -> Result<Slot, Error> {
         let (mut comparison, mut as_of) = (of_users(), Slot(u64::MAX));
         while let Some((question, known)) = self.user_cache.question(&comparison, waits) {
-            let answer = if self.lookups.servers.are_missing() {
-                self.sync_users_legacy(waits, known).await?
-            } else {
-                self.sync_from_replicas(&question, known).await?
-            };
+            let answer = self.sync_from_replicas(&question, known).await?;
             as_of = as_of.min(answer.slot);
             self.user_cache.take(&mut comparison, &answer, known);
             waits = false;

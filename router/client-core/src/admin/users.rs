@@ -97,7 +97,7 @@ impl Admin<'_> {
     /// Sets a user's permissions and password, optionally creating the user. Routers see the change shortly afterwards.
     ///
     /// # Errors
-    /// Those of [`Admin::change_user`]; [`Error::Unsupported`] if the cluster's version predates permissions.
+    /// Those of [`Admin::change_user`].
     pub async fn set_user(self, name: &str, settings: UserSettings) -> Result<(), Error> {
         let UserSettings { create, rights, pass } = settings;
         // Nodes up to 0.4.0 would give a new user all permissions.

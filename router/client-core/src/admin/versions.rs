@@ -5,7 +5,6 @@ use crate::client::Client;
 use crate::transport::exchange::call_within;
 use evenkeel_caller::{Error, Target, join_all};
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId};
-use evenkeel_wire::frame::POLICIES_SINCE_VERSION;
 use evenkeel_wire::message::{AdoptFormats, AskVersions, NodeAddress, Versions};
 use evenkeel_wire::{Kind, decode};
 use std::time::Duration;
@@ -47,19 +46,10 @@ impl Admin<'_> {
     /// earlier versions cannot read that format.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if a node does not respond, or a node or connected router does not support the latest formats.
+    /// [`Error::Invalid`] if a node does not respond or does not support the latest formats.
     /// Read errors, if the nodes cannot be listed. In both cases no shard was switched.
     pub async fn adopt_formats(self) -> Result<Vec<Adoption>, Error> {
-        let protocol = common_protocol(&self.node_versions().await?).map_err(Error::invalid)?;
-        // Earlier nodes do not track routers, and their formats need nothing of them.
-        if protocol >= POLICIES_SINCE_VERSION
-            && self.client.loaded_credentials().await?.iter().any(|report| report.has_old_routers)
-        {
-            return Err(Error::invalid(
-                "a connected router or canary does not support the latest formats; upgrade it first, or wait 30 s \
-                 if it has just stopped",
-            ));
-        }
+        check_protocols(&self.node_versions().await?).map_err(Error::invalid)?;
         self.client.adopt_formats_unchecked().await
     }
 }
@@ -100,9 +90,9 @@ impl Client {
     }
 }
 
-/// The highest request version, if all nodes read it. Each WAL version comes with a new request version, so these nodes
+/// Checks that all nodes have the same request version. Each WAL version comes with a new request version, so these nodes
 /// also read the same WAL versions. Program versions prove nothing: releases with different formats have shared one.
-fn common_protocol(nodes: &[NodeVersions]) -> Result<u16, String> {
+fn check_protocols(nodes: &[NodeVersions]) -> Result<(), String> {
     let reported = nodes.iter().filter_map(|node| node.versions.as_ref().ok());
     let latest = reported.map(|versions| versions.requests.highest).max().unwrap_or_default();
     let obstacle = |NodeVersions { node, versions }: &NodeVersions| match versions {
@@ -116,7 +106,7 @@ fn common_protocol(nodes: &[NodeVersions]) -> Result<u16, String> {
         Ok(_) => None,
     };
     let obstacles: Vec<String> = nodes.iter().filter_map(obstacle).collect();
-    if obstacles.is_empty() { Ok(latest) } else { Err(obstacles.join("\n")) }
+    if obstacles.is_empty() { Ok(()) } else { Err(obstacles.join("\n")) }
 }
 
 #[cfg(test)]
@@ -125,8 +115,7 @@ mod tests {
     use crate::testing::Cluster;
     use crate::testing::inside::IncomingRequest;
     use evenkeel_caller::lock;
-    use evenkeel_trust::Credentials;
-    use evenkeel_wire::message::{ClusterState, CredentialReports, Done, NodeState, ShardLoad};
+    use evenkeel_wire::message::{ClusterState, Done, NodeState, ShardLoad};
     use std::sync::{Arc, Mutex};
 
     /// A cluster state with these nodes.
@@ -155,21 +144,17 @@ mod tests {
     }
 
     /// Adopts formats on nodes of these releases, and checks that either all shards or none were switched.
-    async fn adopt(releases: [(&str, u16); 3], has_old_routers: bool) -> Result<(), String> {
+    async fn adopt(releases: [(&str, u16); 3]) -> Result<(), String> {
         let cluster = Cluster::with_nodes(3);
         let state = state(&cluster.data().nodes);
         let shards: u16 = state.nodes.iter().map(|node| node.address.shards).sum();
         let versions = Mutex::new(releases.map(|(program, protocol)| release(program, protocol)).to_vec());
-        let mut credentials = Credentials::default();
-        credentials.has_old_routers = has_old_routers;
-        let reports = CredentialReports { reports: vec![(1, 0, credentials.encode())] };
         let switched = Arc::new(Mutex::new(0));
         let counter = switched.clone();
         cluster.intercept(move |request| {
             match request.kind() {
                 Some(Kind::DescribeCluster) => request.send(request.reply(&state)),
                 Some(Kind::AskVersions) => request.send(request.reply(&lock(&versions).pop().unwrap())),
-                Some(Kind::ListCredentials) => request.send(request.reply(&reports)),
                 Some(Kind::AdoptFormats) => {
                     *lock(&counter) += 1;
                     request.send(request.reply(&Done {}));
@@ -185,16 +170,9 @@ mod tests {
 
     #[tokio::test]
     async fn adoption_depends_on_readable_formats_and_not_on_version_strings() {
-        let error = adopt([("0.1.0", 5), ("0.1.0", 4), ("0.1.0", 4)], false).await.unwrap_err();
+        let error = adopt([("0.1.0", 5), ("0.1.0", 4), ("0.1.0", 4)]).await.unwrap_err();
         assert_eq!(error.matches("runs 0.1.0 with protocol 4, not 5").count(), 2, "{error}");
-        assert_eq!(adopt([("0.1.0", 5), ("0.2.0", 5), ("0.2.0+0123456789ab", 5)], false).await, Ok(()));
-    }
-
-    #[tokio::test]
-    async fn an_old_router_prevents_adoption_unless_the_nodes_are_as_old() {
-        let error = adopt([("0.2.0", 5); 3], true).await.unwrap_err();
-        assert!(error.contains("router"), "{error}");
-        assert_eq!(adopt([("0.1.0", 4); 3], true).await, Ok(()));
+        assert_eq!(adopt([("0.1.0", 5), ("0.2.0", 5), ("0.2.0+0123456789ab", 5)]).await, Ok(()));
     }
 
     #[test]
@@ -203,7 +181,7 @@ mod tests {
             NodeVersions { node: NodeId(1), versions: Ok(release("0.2.0", 5)) },
             NodeVersions { node: NodeId(2), versions: Err("timeout".to_owned()) },
         ];
-        let error = common_protocol(&nodes).unwrap_err();
+        let error = check_protocols(&nodes).unwrap_err();
         assert!(error.starts_with("node 2 did not report its version (timeout)"), "{error}");
     }
 

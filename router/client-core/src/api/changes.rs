@@ -240,12 +240,9 @@ impl Source {
         let first = FeedPosition::first_of(feed.begins.next());
         let (position, oldest) = if let StreamStart::At(time) = start {
             let at_ms = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-            let found = client.seek_stream(table, &feed, at_ms.try_into().unwrap_or(u64::MAX)).await?;
-            found.ok_or_else(|| {
-                Error::invalid("a stream cannot start at a time until all nodes are upgraded")
-            })?
+            client.seek_stream(table, &feed, at_ms.try_into().unwrap_or(u64::MAX)).await?
         } else {
-            // A read beyond the end returns only the trim point, from nodes of any release.
+            // A read beyond the end returns only the trim point.
             let page = client.read_changes(table, &feed, FeedPosition::first_of(Slot(u64::MAX)), 1).await?;
             let latest = FeedPosition::first_of(feed.last.next());
             (if start == StreamStart::Latest { latest } else { first }, page.oldest)

@@ -59,10 +59,6 @@ pub(crate) fn index_settings(
     changes.into_iter().map(|(index, change)| (index, change.into())).collect()
 }
 
-pub(crate) fn has_vectors(features: &TableFeatures) -> bool {
-    features.global.iter().any(GlobalIndex::is_vector)
-}
-
 #[doc(hidden)]
 impl Client {
     /// Creates a table with indexes, a stream or TTL. The cluster fills in versions, hidden tables and timestamps.
@@ -78,7 +74,7 @@ impl Client {
             (table.into_message(self).await?, features.encode(), billings(throughputs));
         let request =
             message::CreateFullTable { table, settings: settings.into(), features: &encoded, billings };
-        table_row(&self.submit_indexes(request, has_vectors(features)).await?)
+        table_row(&self.submit(&request).await?)
     }
 
     /// Like [`Client::create_full_table`], with an encoded resource policy, an SSE key or both. For routers.
@@ -98,10 +94,10 @@ impl Client {
         let (request, settings) =
             (message::CreateTableWithPolicy { table, policy, sse_key }, index_settings(capacity.settings));
         let row = if settings.is_empty() {
-            self.submit_indexes(request, has_vectors(features)).await?
+            self.submit(&request).await?
         } else {
             let request = WithIndexSettings { request: TableRequest::Create(request), settings };
-            self.submit_indexes(request, has_vectors(features)).await?
+            self.submit(&request).await?
         };
         table_row(&row)
     }
@@ -134,14 +130,12 @@ impl Client {
             stream: features.stream,
             expiry: features.expiry,
         };
-        let is_vector = matches!(&asked.index, Some(IndexChange::Create(index))
-            if GlobalIndex::decode(index).is_ok_and(|index| index.is_vector()));
         let result = if indexes.is_empty() {
-            self.submit_indexes(asked, is_vector).await
+            self.submit(&asked).await
         } else {
             let request =
                 WithIndexSettings { request: TableRequest::Update(asked), settings: index_settings(indexes) };
-            self.submit_indexes(request, is_vector).await
+            self.submit(&request).await
         };
         table_row(&result.map_err(not_found_as(name))?)
     }

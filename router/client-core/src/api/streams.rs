@@ -65,17 +65,14 @@ impl Client {
         refresh.await
     }
 
-    /// The position of a time in a shard's feed, and the trim point. `None` if the node's release cannot search.
+    /// The position of a time in a shard's feed, and the trim point.
     pub async fn seek_stream(
         &self,
         table: &TableRow,
         shard: &FeedShard,
         at_ms: u64,
-    ) -> Result<Option<(FeedPosition, FeedPosition)>, Error> {
-        match self.inner().call(&Seek { table, key: &shard.lower, at_ms }, self.deadline()).await {
-            Err(error) if error.is_node_too_old() => Ok(None),
-            found => found.map(Some),
-        }
+    ) -> Result<(FeedPosition, FeedPosition), Error> {
+        self.inner().call(&Seek { table, key: &shard.lower, at_ms }, self.deadline()).await
     }
 
     fn shards_at<'a>(

@@ -7,7 +7,6 @@ use crate::limits::CONFIRM_TIMEOUT;
 use crate::scope::is_arn;
 use evenkeel_caller::{Error, LookupMode, lock};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::compact::Format;
 use evenkeel_wire::message::{Lookup, LookupTarget};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -61,8 +60,7 @@ impl Client {
             let (sought, key) = match hint {
                 KeyHint::Nothing => (LookupTarget::Nothing, Vec::new()),
                 KeyHint::Encoded(key) => (LookupTarget::Owner, key),
-                // Metadata servers of every release read version 1.
-                KeyHint::Item(item) => (LookupTarget::Item, Format::Archive.convert_owned(item)),
+                KeyHint::Item(item) => (LookupTarget::Item, item),
             };
             let look_up = Lookup { table: name, sought, key: &key };
             let (table, route) = self.caller().find_table(look_up, self.is_strong, self.deadline()).await?;
@@ -125,16 +123,14 @@ impl Client {
         Box::pin(async move {
             let (inner, lookups) = (self.inner(), &self.inner().lookups);
             let latest = match inner.find_leader(deadline).await {
-                Ok(leader) if leader.applied.0 > version => leader.applied.0,
+                Ok(applied) if applied.0 > version => applied.0,
                 _ => return false,
             };
-            if !lookups.servers.are_missing() {
-                // No table has an empty name. The server responds once it has caught up with all tables.
-                let nothing = Lookup { table: "", sought: LookupTarget::Nothing, key: b"" };
-                lookups.servers.pin();
-                if lookups.ask(LookupMode::Consistent, nothing, deadline).answer(deadline).await.is_err() {
-                    return false;
-                }
+            // No table has an empty name. The server responds once it has caught up with all tables.
+            let nothing = Lookup { table: "", sought: LookupTarget::Nothing, key: b"" };
+            lookups.servers.pin();
+            if lookups.ask(LookupMode::Consistent, nothing, deadline).answer(deadline).await.is_err() {
+                return false;
             }
             lock(&lookups.cache).clear_tables();
             inner.tables_as_of.fetch_max(latest, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Contacts each node directly. This needs no quorum, and works with every release.
+//! Contacts each node directly. This needs no quorum.
 
 use crate::Error;
 use crate::client::dialer;

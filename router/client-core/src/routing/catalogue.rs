@@ -38,14 +38,6 @@ pub(crate) fn of_table(id: TableId) -> Vec<u8> {
     condition.encode()
 }
 
-/// What is known of the leader of the catalogue.
-pub(crate) struct Leader {
-    /// How far it has applied the catalogue.
-    pub(crate) applied: Slot,
-    /// The highest protocol version that it and this client speak, if the connection to it is still there.
-    pub(crate) version: Option<u16>,
-}
-
 /// The known catalogue replicas.
 #[derive(Default)]
 pub(crate) struct CatalogueReplicas {
@@ -78,7 +70,6 @@ impl CatalogueReplicas {
             ballot: Ballot::default(),
             lower: Vec::new(),
             upper: None,
-            is_trimmed: false,
             replicas,
         });
         self.route.store(Some(route.clone()));
@@ -240,16 +231,13 @@ impl Inner {
         Ok((rows, applied))
     }
 
-    /// Finds the catalogue's leader with a consistent read.
+    /// Finds the catalogue's leader with a consistent read, and returns the slot that it has applied.
     ///
     /// # Errors
     /// Those of [`call_catalogue`](Inner::call_catalogue).
-    pub(crate) async fn find_leader(&self, deadline: Instant) -> Result<Leader, Error> {
+    pub(crate) async fn find_leader(&self, deadline: Instant) -> Result<Slot, Error> {
         let row = Range::CATALOGUE;
         let frame = self.call_catalogue(LaneChoice::Bulk, &row, deadline).await?;
-        let applied = (&decode::<Page>(&frame).map_err(Error::internal)?.applied).into();
-        let route = self.catalogue(None).await?;
-        let connection = self.links.link(route.replicas.first()).up();
-        Ok(Leader { applied, version: connection.map(|connection| connection.handshake().version) })
+        Ok((&decode::<Page>(&frame).map_err(Error::internal)?.applied).into())
     }
 }

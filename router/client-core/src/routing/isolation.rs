@@ -32,7 +32,7 @@ impl Inner {
         if self.config.zone.is_none() || !self.detects_isolation() {
             return false;
         }
-        if timeout(CONNECT_TIMEOUT, self.find_servers(None)).await.is_ok() && Caller(self).is_stretched() {
+        if timeout(CONNECT_TIMEOUT, self.find_servers(false)).await.is_ok() && Caller(self).is_stretched() {
             self.state.isolation.presume();
             Caller(self).detect_isolation(&self.probe_targets()).await;
         }
@@ -45,7 +45,7 @@ impl Inner {
         let Some(route) = self.holders.route() else { return Vec::new() };
         let (mut targets, leader) = (route.replicas.targets().to_vec(), route.replicas.first().place);
         targets.sort_by_key(|target| target.place != leader);
-        // An earlier release lists removed nodes, and the newest are the least likely to be among them.
+        // The list may still have removed nodes, and the newest are the least likely to be among them.
         for node in self.links.dialer().nodes().iter().rev() {
             let in_region = targets.iter().filter(|target| *target.zone == *node.zone).count();
             if in_region < PROBED_NODES_PER_REGION

@@ -17,7 +17,6 @@ use evenkeel_caller::{
     Cause, Counters, Effect, Failure, LookupMode, LookupOutcome, Outcome, RequestWriter, RouteCache, lock,
     refusal,
 };
-use evenkeel_model::compact::Format;
 use evenkeel_wire::message::{LOOKUPS_BACKGROUND_US, LookUps, Lookup, LookupResponse, LookupTarget};
 use evenkeel_wire::node_times::is_stale;
 use evenkeel_wire::{Frame, decode};
@@ -257,12 +256,7 @@ impl Drop for Batch {
 impl InlineRequest for Batch {
     fn encode(&self, buffer: &mut BytesMut, request_id: u64, now: Instant) {
         let queries = self.queries();
-        let out = RequestWriter {
-            buffer,
-            request_id,
-            timeout_us: queries.left_us(now),
-            item_format: Format::Archive,
-        };
+        let out = RequestWriter { buffer, request_id, timeout_us: queries.left_us(now) };
         let digest =
             if queries.needs_results { None } else { lock(&self.lookups.cache).digest(queries.look_ups()) };
         let hint = digest.map(|digest| digest.to_bytes());

@@ -14,7 +14,6 @@ use crate::transport::links::{Link, Links};
 use arc_swap::ArcSwap;
 use evenkeel_caller::{LookupMode, Target};
 use evenkeel_model::{ShardAddr, ShardId};
-use evenkeel_wire::frame::OWNERS_SINCE_VERSION;
 use evenkeel_wire::message::{AskMetadata, MetadataServer, MetadataState};
 use evenkeel_wire::node_times::is_stale;
 use evenkeel_wire::{Kind, decode};
@@ -37,8 +36,6 @@ pub(crate) struct Servers {
     /// The seed of this client's ranking.
     random: u64,
     known: ArcSwap<KnownServers>,
-    /// Whether the leader of the catalogue is of a version without metadata servers.
-    are_missing: AtomicBool,
     refresh: Notify,
     /// Signals each new list, which also says whether the cluster is stretched.
     pub(crate) refreshed: Notify,
@@ -85,21 +82,15 @@ impl KnownServers {
 
 impl Servers {
     pub(crate) fn new(links: Arc<Links>, random: u64) -> Servers {
-        let (known, are_missing, refresh) = (ArcSwap::default(), AtomicBool::new(false), Notify::new());
+        let (known, refresh) = (ArcSwap::default(), Notify::new());
         Servers {
             links,
             random,
             known,
-            are_missing,
             refresh,
             refreshed: Notify::new(),
             pinned_until_us: AtomicU64::new(0),
         }
-    }
-
-    /// Whether the cluster's version predates metadata servers.
-    pub(crate) fn are_missing(&self) -> bool {
-        self.are_missing.load(Ordering::Relaxed)
     }
 
     /// The link to the server to use.
@@ -244,8 +235,7 @@ async fn state_of(link: &Arc<Link>) -> Option<(MetadataState, bool)> {
 impl Inner {
     /// Starts from the servers that the parent process knew.
     pub(crate) fn inherit_servers(&self, parent: &Inner) {
-        let (servers, inherited) = (&self.lookups.servers, &parent.lookups.servers);
-        servers.are_missing.store(inherited.are_missing(), Ordering::Relaxed);
+        let inherited = &parent.lookups.servers;
         self.set_servers(
             inherited.known.load().reported.clone(),
             parent.state.is_stretched.load(Ordering::Relaxed),
@@ -258,16 +248,8 @@ impl Inner {
         self.lookups.servers.refreshed.notify_one();
     }
 
-    /// Fetches the server list, preferably from the catalogue's leader or replicas. `version` is the leader's protocol
-    /// version, if known.
-    pub(crate) async fn find_servers(&self, version: Option<u16>) {
-        let servers = &self.lookups.servers;
-        if let Some(version) = version {
-            servers.are_missing.store(version < OWNERS_SINCE_VERSION, Ordering::Relaxed);
-        }
-        if servers.are_missing() {
-            return;
-        }
+    /// Fetches the server list, preferably from the catalogue's leader or replicas.
+    pub(crate) async fn find_servers(&self, has_leader: bool) {
         let mut nodes = Vec::new();
         if let Some(holders) = self.holders.route() {
             nodes.push(holders.replicas.first().clone());
@@ -276,7 +258,7 @@ impl Inner {
         nodes.extend(self.links.dialer().nodes().iter().filter_map(|node| Target::of(node, ShardId(0))));
         let zone = self.config.zone.as_deref();
         let was_stretched = self.state.is_stretched.load(Ordering::Relaxed);
-        if version.is_none() || was_stretched {
+        if !has_leader || was_stretched {
             // Each region's nodes may list their own standalone servers. Without a leader, the others may be unreachable.
             let local =
                 nodes.iter().position(|node| Some(&*node.zone) == zone && !self.links.is_suspected(node));
@@ -287,11 +269,11 @@ impl Inner {
             if let Some((state, is_stretched)) = state.filter(|(state, _)| !state.servers.is_empty()) {
                 // A node that restarts in an isolated region reports no settings at first. Believing it would end
                 // the detection of that isolation.
-                self.set_servers(state.servers, is_stretched || was_stretched && version.is_none());
+                self.set_servers(state.servers, is_stretched || was_stretched && !has_leader);
                 break;
             }
         }
-        servers.restore().await;
+        self.lookups.servers.restore().await;
     }
 }
 
@@ -305,13 +287,12 @@ pub(crate) async fn run_discovery(inner: Arc<Inner>) {
             // A timeout means that the regular refresh is due.
             let _ = timeout(SERVERS_ASKED_EVERY - SERVERS_PAUSE, servers.refresh.notified()).await;
         }
-        // The cluster may be upgraded or rolled back at any time.
         let leader = inner.find_leader(Instant::now() + CONNECT_TIMEOUT).await;
         if leader.is_ok() && nodes_refreshed.elapsed() >= inner.nodes_refresh_interval() {
             inner.refresh_nodes().await;
             nodes_refreshed = Instant::now();
         }
-        inner.find_servers(leader.ok().and_then(|leader| leader.version)).await;
+        inner.find_servers(leader.is_ok()).await;
     }
 }
 

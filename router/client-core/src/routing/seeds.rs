@@ -6,7 +6,7 @@ use crate::limits::{CONNECT_HEAD_START, SERVERS_ASKED_EVERY};
 use crate::routing::router_seed;
 use crate::transport::connection::ConnectFailure;
 use crate::transport::race::first;
-use evenkeel_caller::{Error, Replicas, SeedFailure, Target};
+use evenkeel_caller::{Error, Replicas, Target};
 use evenkeel_model::ShardId;
 use evenkeel_wire::message::NodeAddress;
 use std::time::Duration;
@@ -26,7 +26,13 @@ impl Inner {
             let seeds = self.config.seeds.iter().cloned().chain(known).chain(saved.cloned());
             let calls = seeds.map(|seed| self.query_seed(seed)).collect();
             let found = first(calls, CONNECT_HEAD_START).await;
-            found.map_err(|failures| Error::Seeds { seeds: failures.into_iter().flatten().collect() })
+            found.map_err(|failures| {
+                let failures = failures.concat();
+                let mismatch = failures.iter().find_map(|(address, failure)| failure.as_mismatch(address));
+                mismatch.unwrap_or_else(|| Error::Seeds {
+                    seeds: failures.into_iter().map(|(address, failure)| failure.of_seed(address)).collect(),
+                })
+            })
         })
     }
 
@@ -50,17 +56,16 @@ impl Inner {
     }
 
     /// Tries the nodes that a seed resolves to.
-    async fn query_seed(&self, seed: String) -> Result<Replicas, Vec<SeedFailure>> {
-        let nodes = router_seed::nodes(&seed, &self.config.tls).await.map_err(|failure| vec![failure])?;
+    async fn query_seed(&self, seed: String) -> Result<Replicas, Vec<(String, ConnectFailure)>> {
+        let nodes = router_seed::nodes(&seed, &self.config.tls)
+            .await
+            .map_err(|failure| vec![(failure.address, ConnectFailure::new(failure.reason))])?;
         let calls = nodes.into_iter().map(|address| self.query_node(address)).collect();
         first(calls, CONNECT_HEAD_START).await
     }
 
-    async fn query_node(&self, address: String) -> Result<Replicas, SeedFailure> {
-        match self.handshake_replicas(&address).await {
-            Ok(catalogue) => Ok(catalogue),
-            Err(failure) => Err(failure.of_seed(address)),
-        }
+    async fn query_node(&self, address: String) -> Result<Replicas, (String, ConnectFailure)> {
+        self.handshake_replicas(&address).await.map_err(|failure| (address, failure))
     }
 
     /// The catalogue's replicas, from this node's handshake.

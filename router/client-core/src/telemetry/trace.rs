@@ -151,8 +151,7 @@ impl Client {
         Ok(found)
     }
 
-    /// The `count` slowest requests that nodes still hold, because they were slow or traced. Skips unreachable nodes and
-    /// those of earlier versions.
+    /// The `count` slowest requests that nodes still hold, because they were slow or traced. Skips unreachable nodes.
     pub async fn slowest(&self, count: u32) -> Result<Vec<SlowRequest>, Error> {
         self.slowest_since(count, UNIX_EPOCH).await
     }
@@ -175,9 +174,7 @@ impl Client {
         if silent.len() == node_count {
             return Err(Error::unavailable(silent.join("; ")));
         }
-        // Nodes of release 0.2.0 ignore the time.
-        found.retain(|request: &SlowRequest| request.began_us >= since_us);
-        found.sort_by(|one, other| (other.took_ns, &one.id).cmp(&(one.took_ns, &other.id)));
+        found.sort_by(|one: &SlowRequest, other| (other.took_ns, &one.id).cmp(&(one.took_ns, &other.id)));
         // A client that got no response also stored its part on another node.
         found.dedup();
         found.truncate(count as usize);

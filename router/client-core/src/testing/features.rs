@@ -16,24 +16,21 @@ use evenkeel_model::system_rows::{SystemRange, SystemRow, collection_of};
 use evenkeel_model::{ItemView, KeySchema, PartitionId, StoredHeader, TableId, Timestamp, stamp_item};
 use evenkeel_wire::message::{
     ArchivedExpiryChange, ArchivedIndexChange, ArchivedStreamChange, AskFeed, Changes, CollectionWeight,
-    CreateFullTable, FeedState, RangeOfIndex, ReadChanges, Row, SeekStream, ShardState, UpdateFullTable,
-    WeighCollection,
+    CreateFullTable, FeedState, ListStreamShards, RangeOfIndex, ReadChanges, Row, SeekStream, ShardState,
+    UpdateFullTable, WeighCollection,
 };
-use evenkeel_wire::tagged::{Tag, decode_tagged};
 use evenkeel_wire::{Refusal, decode};
 use std::collections::BTreeMap;
 
 impl IncomingRequest {
     pub(super) fn create_full_table(&self) -> Answer {
-        let (request, _) =
-            decode_tagged::<CreateFullTable>(self.frame(), &[Tag::VectorIndexes]).map_err(invalid)?;
+        let request = decode::<CreateFullTable>(self.frame()).map_err(invalid)?;
         let features = TableFeatures::decode(&request.features).map_err(invalid)?;
         self.create_table(&request.table, (&request.settings).into(), features)
     }
 
     pub(super) fn update_full_table(&self) -> Answer {
-        let (request, _) =
-            decode_tagged::<UpdateFullTable>(self.frame(), &[Tag::VectorIndexes]).map_err(invalid)?;
+        let request = decode::<UpdateFullTable>(self.frame()).map_err(invalid)?;
         self.update_table(&request.change, (&request.settings).into())?;
         self.change_table(&request.change.name, |data, mut table| {
             match request.index.as_ref() {
@@ -101,7 +98,18 @@ impl IncomingRequest {
     }
 
     pub(super) fn feed_state(&self) -> Answer {
-        let request = AskFeed::from(decode::<AskFeed>(self.frame()).map_err(invalid)?);
+        self.describe_feed(decode::<AskFeed>(self.frame()).map_err(invalid)?.into())
+    }
+
+    pub(super) fn list_stream_shards(&self) -> Answer {
+        let request = decode::<ListStreamShards>(self.frame()).map_err(invalid)?;
+        self.describe_feed(AskFeed {
+            partition: (&request.partition).into(),
+            generation: (&request.generation).into(),
+        })
+    }
+
+    fn describe_feed(&self, request: AskFeed) -> Answer {
         self.on_partition((request.partition, request.generation), true, |partition| {
             Ok(self.reply(&FeedState {
                 feed: request.partition.0,

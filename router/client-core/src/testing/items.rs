@@ -8,25 +8,21 @@ use crate::limits::RANGE_BYTES_MAX;
 use bytes::Bytes;
 use evenkeel_caller::{Change, lock};
 use evenkeel_expression::{ConditionView, UpdateView};
-use evenkeel_model::catalogue::{SettingsChange, TableFeatures};
+use evenkeel_model::catalogue::SettingsChange;
 use evenkeel_model::compact::{Format, Item};
 use evenkeel_model::item::{ReturnContent, outline, stored_item_bytes};
 use evenkeel_model::{Generation, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot};
-use evenkeel_wire::frame::{COMPACT_ITEMS_SINCE_VERSION, OWNERS_SINCE_VERSION};
 use evenkeel_wire::message::{
-    ArchivedAttempt, ArchivedRange, ArchivedWriteOptions, Changed, ConditionFailed, CreateTable,
-    CreateTableWith, Delete, DeleteTable, Get, GetResponse, Hello, LookupResponse, LookupResult, Members,
-    NodeAddress, Page, PartitionCounts, PartitionLocation, PartitionStatistics, Put, Range, Redirect, Row,
-    Update, UpdateTable, UpdateTableWith, Watch, Welcome, Written,
+    ArchivedAttempt, ArchivedRange, ArchivedWriteOptions, CatchUp, ConditionFailed, Delete, DeleteTable,
+    EncryptionState, Get, GetResponse, Hello, LookupResponse, LookupResult, Members, NodeAddress, Page,
+    PartitionCounts, PartitionLocation, PartitionStatistics, Put, Range, Redirect, Row, Update, UpdateTable,
+    UpdateTableWith, Welcome, Written,
 };
-use evenkeel_wire::refusal::phrase;
 use evenkeel_wire::table_command::TableCommand;
 use evenkeel_wire::{Cause, Kind, Refusal, decode};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::time::Duration;
-use tokio::time::timeout;
 
 /// A response frame or a rejection.
 pub(super) type Answer = Result<Bytes, Refusal>;
@@ -52,20 +48,11 @@ impl IncomingRequest {
             Some(Kind::Delete) => self.delete(),
             Some(Kind::Update) => self.update(),
             Some(Kind::Range) => self.range(),
-            Some(Kind::Watch) => self.watch().await,
             Some(Kind::PartitionStatistics) => self.statistics(),
             Some(Kind::LookUps) => self.look_up(),
             Some(Kind::AskLed) => self.led(),
             Some(Kind::CompareMaps) => self.compare_maps().await,
             Some(Kind::AskMetadata) => self.metadata_state(),
-            Some(Kind::CreateTable) => decode::<CreateTable>(frame)
-                .map_err(invalid)
-                .and_then(|table| self.create_table(table, unchanged, TableFeatures::default())),
-            Some(Kind::CreateTableWith) => {
-                decode::<CreateTableWith>(frame).map_err(invalid).and_then(|request| {
-                    self.create_table(&request.table, (&request.settings).into(), TableFeatures::default())
-                })
-            }
             Some(Kind::UpdateTable) => decode::<UpdateTable>(frame)
                 .map_err(invalid)
                 .and_then(|change| self.update_table(change, unchanged)),
@@ -87,20 +74,20 @@ impl IncomingRequest {
             Some(Kind::RangeOfIndex) => self.range_of_index(),
             Some(Kind::SearchVectors) => self.search_vectors(),
             Some(Kind::WeighCollection) => self.weigh_collection(),
+            Some(Kind::ListStreamShards) => self.list_stream_shards(),
             Some(Kind::AskFeed) => self.feed_state(),
+            Some(Kind::AskCatchUp) => Ok(self.reply(&CatchUp::default())),
+            Some(Kind::AskEncryption) => Ok(self.reply(&EncryptionState::default())),
             Some(Kind::ReadChanges) => self.read_changes(),
             Some(Kind::SeekStream) => self.seek_stream(),
             Some(Kind::Prepare) => self.prepare(),
             Some(Kind::Finish) => self.finish(),
             Some(Kind::GetTogether) => self.get_together(),
             Some(kind) => {
-                let message = format!(
-                    "the in-memory cluster does not support {kind:?} ({})",
-                    phrase::kind_number(kind as u16)
-                );
+                let message = format!("the in-memory cluster does not support {kind:?}");
                 Err(Refusal::new(Cause::UnknownRequest, message))
             }
-            None => Err(Refusal::new(Cause::UnknownRequest, phrase::UNKNOWN_KIND)),
+            None => Err(Refusal::new(Cause::UnknownRequest, "unknown request kind")),
         };
         Some(answer.unwrap_or_else(|refusal| self.reply(&refusal)))
     }
@@ -138,7 +125,7 @@ impl IncomingRequest {
     ) -> Answer {
         let mut data = lock(&self.state().data);
         data.follow(id);
-        let Data { partitions, nodes: known, version, .. } = &mut *data;
+        let Data { partitions, nodes: known, .. } = &mut *data;
         let found = partitions.get_mut(&id).filter(|partition| partition.row.generation == generation);
         let moved = || Refusal::new(Cause::WrongPartition, format!("partition {id} is not here"));
         let partition = found.ok_or_else(moved)?;
@@ -147,7 +134,7 @@ impl IncomingRequest {
             if must_lead { nodes.next() == Some(self.node()) } else { nodes.any(|node| node == self.node()) };
         if is_here {
             use_it(partition)
-        } else if *version < OWNERS_SINCE_VERSION || id == PartitionId::CATALOGUE {
+        } else if id == PartitionId::CATALOGUE {
             Ok(self.redirect(partition.row.replicas[0]))
         } else {
             Ok(self.name_owner(partition.location(), known))
@@ -168,15 +155,14 @@ impl IncomingRequest {
     }
 
     /// The format in which a partition's items are read.
-    fn read_format(&self, (partition, _): PartitionRef) -> Format {
-        let is_current = lock(&self.state().data).version >= COMPACT_ITEMS_SINCE_VERSION;
-        if is_current && partition != PartitionId::CATALOGUE { Format::Compact } else { Format::Archive }
+    fn read_format((partition, _): PartitionRef) -> Format {
+        if partition == PartitionId::CATALOGUE { Format::Archive } else { Format::Compact }
     }
 
     fn get(&self) -> Answer {
         let get = decode::<Get>(self.frame()).map_err(invalid)?;
         let named = ((&get.partition).into(), (&get.generation).into());
-        let format = self.read_format(named);
+        let format = Self::read_format(named);
         self.on_partition(named, get.consistent, |partition| {
             let item = partition.items.get(&*get.key).map(|item| format.convert(item));
             Ok(self.reply(&GetResponse { item: item.as_deref() }))
@@ -251,7 +237,7 @@ impl IncomingRequest {
     fn range(&self) -> Answer {
         let range = decode::<Range>(self.frame()).map_err(invalid)?;
         let named = ((&range.partition).into(), (&range.generation).into());
-        let format = self.read_format(named);
+        let format = Self::read_format(named);
         self.on_partition(named, range.consistent, |partition| self.page(range, &partition.items, format))
     }
 
@@ -293,16 +279,6 @@ impl IncomingRequest {
             last: all[..scanned].last().map(|(key, _)| key.as_slice()),
             rows: rows.iter().map(|(key, item)| Row { key, item }).collect(),
         }))
-    }
-
-    async fn watch(&self) -> Answer {
-        let after = Slot::from(&decode::<Watch>(self.frame()).map_err(invalid)?.after);
-        let mut applied = self.state().applied.subscribe();
-        let max_wait = Duration::from_micros(self.frame().header.timeout_us) / 2;
-        // On timeout, respond without a change.
-        let _ = timeout(max_wait, applied.wait_for(|applied| *applied > after.0)).await;
-        let applied = Slot(*self.state().applied.borrow());
-        Ok(self.reply(&Changed { applied }))
     }
 
     fn statistics(&self) -> Answer {

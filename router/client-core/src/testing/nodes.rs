@@ -5,8 +5,8 @@ use super::failures::{Failure, Request};
 use bytes::Bytes;
 use evenkeel_caller::lock;
 use evenkeel_model::NodeId;
-use evenkeel_wire::message::NodeAddress;
-use evenkeel_wire::{Frame, FrameDecoder, FrameError, Kind, Message, encode, frame};
+use evenkeel_wire::message::{NodeAddress, OnBehalf, Traced};
+use evenkeel_wire::{Frame, FrameDecoder, FrameError, Kind, Message, decode, encode, frame};
 use quinn::{Connection, Endpoint, RecvStream, SendStream, ServerConfig};
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
@@ -123,6 +123,7 @@ impl Lane {
             None => Some(arrived),
         };
         if let Some(arrived) = left {
+            let arrived = arrived.unwrapped();
             let failure = self.state.failure_of(&arrived);
             tokio::spawn(arrived.answer_or_fail(failure));
         }
@@ -143,6 +144,16 @@ impl IncomingRequest {
     /// The same sender with another request.
     pub fn with_frame(self, frame: Frame) -> IncomingRequest {
         IncomingRequest { frame, ..self }
+    }
+
+    /// The request without its trace id or audit event, which the in-memory cluster does not record.
+    fn unwrapped(self) -> IncomingRequest {
+        let traced = decode::<Traced>(&self.frame).map(|traced| &traced.frame[..]);
+        let inner = traced.or_else(|_| decode::<OnBehalf>(&self.frame).map(|request| &request.frame[..]));
+        match inner.ok().and_then(|inner| frame::open_exact(self.frame.body.slice_ref(inner)).ok()) {
+            Some(frame) => self.with_frame(frame),
+            None => self,
+        }
     }
 
     /// The receiving node.

@@ -121,18 +121,6 @@ impl Transport for Inner {
         lookup.server()
     }
 
-    fn has_metadata_servers(&self) -> bool {
-        !self.lookups.servers.are_missing()
-    }
-
-    async fn lookup_in_catalogue(
-        &self,
-        query: Lookup<'_>,
-        deadline: Instant,
-    ) -> Result<LookupOutcome, Error> {
-        self.look_up_in_catalogue(query.table, query.sought, query.key, deadline).await
-    }
-
     async fn catalogue_route(&self, unreachable: Option<&Arc<Route>>) -> Result<Arc<Route>, Error> {
         match self.holders.route().filter(|_| unreachable.is_none()) {
             Some(route) => Ok(route),

@@ -15,17 +15,15 @@ use crate::transport::links::Link;
 use crate::transport::pending::{ConnectionLost, InlineRequest, Waiter};
 use crate::transport::race::first;
 use bytes::Bytes;
-use evenkeel_caller::{Cause, Counters, LaneChoice, RequestWriter, SeedFailure, Target, lock};
+use evenkeel_caller::{Cause, Counters, Error, LaneChoice, RequestWriter, SeedFailure, Target, lock};
 use evenkeel_congestion::DnsCache;
-use evenkeel_model::compact::Format;
 use evenkeel_model::{ClusterId, NodeId, ShardAddr};
 use evenkeel_trust::Trust;
-use evenkeel_wire::frame::COMPACT_ITEMS_SINCE_VERSION;
+use evenkeel_wire::frame::OldPeer;
 use evenkeel_wire::message::{
     ArchivedWelcome, AskMembership, Hello, Membership, NamedNode, NodeAddress, Ping, Welcome,
 };
-use evenkeel_wire::refusal::phrase::OTHER_CLUSTER;
-use evenkeel_wire::{Frame, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, decode, encode};
+use evenkeel_wire::{Frame, Kind, Message, Refusal, decode, encode};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, IdleTimeout, MtuDiscoveryConfig, VarInt};
 use std::collections::HashSet;
@@ -33,14 +31,9 @@ use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::task::coop;
 use tokio::time::{sleep, sleep_until, timeout};
-
-/// A larger frame may have taken milliseconds to encode, if its items were converted to version 1.
-const COSTLY_FRAME_BYTES: usize = 256 * 1024;
 
 /// A node's handshake information about itself and its cluster.
 #[derive(Clone, Debug)]
@@ -101,7 +94,6 @@ pub(crate) struct Connection {
 pub(crate) struct OpenRequest<'a> {
     line: &'a Arc<SharedConnection>,
     lane: Lane,
-    item_format: Format,
     waiter: Waiter<'a>,
     /// A large frame that has to wait for the bulk lane.
     unsent: Option<Bytes>,
@@ -113,14 +105,22 @@ pub(crate) struct OpenRequest<'a> {
 #[error("{reason}")]
 pub(crate) struct ConnectFailure {
     reason: Arc<str>,
-    /// The address of a server that runs, but has rejected the handshake.
+    /// The address of a server that runs, but whose handshake has failed.
     pub(crate) rejected_by: Option<SocketAddr>,
     cause: Option<Cause>,
+    old_node: Option<OldPeer>,
 }
 
 impl ConnectFailure {
     pub(crate) fn new(reason: impl Display) -> ConnectFailure {
-        ConnectFailure { reason: reason.to_string().into(), rejected_by: None, cause: None }
+        ConnectFailure { reason: reason.to_string().into(), rejected_by: None, cause: None, old_node: None }
+    }
+
+    /// The error of a seed whose release cannot work with this client. Retrying does not help.
+    pub(crate) fn as_mismatch(&self, address: &str) -> Option<Error> {
+        let cause = self.cause.filter(|cause| *cause == Cause::VersionMismatch)?;
+        let node_version = self.old_node.map(|old| old.version);
+        Some(Error::Mismatch { cause, node_version, message: format!("{address}: {self}") })
     }
 
     pub(crate) fn of_seed(&self, address: String) -> SeedFailure {
@@ -206,12 +206,7 @@ impl Dialer {
     }
 
     fn hello(&self) -> Hello {
-        Hello {
-            cluster: self.cluster,
-            version_min: PROTOCOL_VERSION_MIN,
-            version_max: PROTOCOL_VERSION,
-            incarnation: self.incarnation,
-        }
+        Hello::new(self.cluster, self.incarnation)
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {
@@ -297,8 +292,10 @@ impl Dialer {
     ) -> Result<Connection, ConnectFailure> {
         let dialed = addresses.into_iter().map(|address| self.dial_with_timeout(address, link)).collect();
         let connected = first(dialed, CONNECT_HEAD_START).await;
-        connected.map_err(|mut failures| {
-            failures.pop().unwrap_or_else(|| ConnectFailure::new("the name has no address"))
+        connected.map_err(|failures| {
+            let telling =
+                failures.into_iter().max_by_key(|failure| failure.cause == Some(Cause::VersionMismatch));
+            telling.unwrap_or_else(|| ConnectFailure::new("the name has no address"))
         })
     }
 
@@ -365,10 +362,26 @@ impl Dialer {
         if answer.header.kind == Kind::Refusal as u16 {
             let refusal = Refusal::read(&answer).map_err(ConnectFailure::new)?;
             let reason = format!("the node refused: {}", refusal.message).into();
-            return Err(ConnectFailure { reason, rejected_by: Some(address), cause: refusal.cause() });
+            return Err(ConnectFailure {
+                reason,
+                rejected_by: Some(address),
+                cause: refusal.cause(),
+                old_node: None,
+            });
         }
         let welcome = decode::<Welcome>(&answer).map_err(ConnectFailure::new)?;
         let version = u16::from(welcome.version);
+        if let Err(old) = OldPeer::check(version) {
+            let node = ShardAddr::from(&welcome.place).node;
+            let server =
+                if node == NodeId(0) { "the metadata server".to_owned() } else { format!("node {node}") };
+            return Err(ConnectFailure {
+                reason: format!("{server} {old}; {}", OldPeer::NODE_ADVICE).into(),
+                rejected_by: Some(address),
+                cause: Some(Cause::VersionMismatch),
+                old_node: Some(old),
+            });
+        }
         if !evenkeel_wire::frame::versions().contains(&version) {
             let text = format_args!("the node chose protocol version {version}, which was not offered");
             return Err(ConnectFailure::new(text));
@@ -378,7 +391,7 @@ impl Dialer {
             Some(wanted) if wanted != handshake.cluster => {
                 let found = handshake.cluster;
                 let failure =
-                    ConnectFailure::new(format_args!("the node {OTHER_CLUSTER} {found}, not {wanted}"));
+                    ConnectFailure::new(format_args!("the node belongs to cluster {found}, not {wanted}"));
                 Err(ConnectFailure { cause: Some(Cause::OtherCluster), ..failure })
             }
             _ => Ok(handshake),
@@ -483,11 +496,9 @@ impl Connection {
         permit: SemaphorePermit<'a>,
     ) -> Result<OpenRequest<'a>, ConnectionLost> {
         let lane = if choice == LaneChoice::Bulk { Lane::Bulk } else { Lane::Small };
-        let reads_compact = self.handshake.version >= COMPACT_ITEMS_SINCE_VERSION;
         Ok(OpenRequest {
             line: &self.line,
             lane,
-            item_format: if reads_compact { Format::Compact } else { Format::Archive },
             waiter: self.line.pending.wait()?,
             unsent: None,
             _permit: permit,
@@ -498,13 +509,9 @@ impl Connection {
 impl OpenRequest<'_> {
     /// Encodes the frame, and sends it unless it is large.
     pub(crate) fn write(&mut self, encode: impl FnOnce(RequestWriter<'_>), timeout_us: u64) {
-        let (request_id, item_format) = (self.waiter.id(), self.item_format);
-        self.unsent = self.line.append(self.lane, |buffer| {
-            encode(RequestWriter { buffer, request_id, timeout_us, item_format })
-        });
-        if self.unsent.as_ref().is_some_and(|frame| frame.len() > COSTLY_FRAME_BYTES) {
-            exhaust_task_budget();
-        }
+        let request_id = self.waiter.id();
+        self.unsent =
+            self.line.append(self.lane, |buffer| encode(RequestWriter { buffer, request_id, timeout_us }));
     }
 
     /// Whether the written frame may reach the node.
@@ -528,17 +535,6 @@ impl OpenRequest<'_> {
             self.line.send(Lane::Bulk, frame);
         }
         (&mut self.waiter).await
-    }
-}
-
-/// Makes the current task yield before it encodes another request. A yield in this request would not do that, because a
-/// batch or a transaction polls all of its requests in turn.
-#[cold]
-fn exhaust_task_budget() {
-    // The limit is for tasks without a budget.
-    for _ in 0..u8::MAX {
-        let Poll::Ready(unit) = coop::poll_proceed(&mut Context::from_waker(Waker::noop())) else { return };
-        unit.made_progress();
     }
 }
 
@@ -575,6 +571,24 @@ mod tests {
         let started = Instant::now();
         let next = |periods: f64| next_keep_alive(started, started + KEEP_ALIVE.mul_f64(periods)) - started;
         assert_eq!([0.0, 7.1, 7.9, 8.0].map(next), [1, 8, 8, 9].map(|periods| periods * KEEP_ALIVE));
+    }
+
+    #[tokio::test]
+    async fn an_old_node_is_reported_with_its_version_although_another_seed_is_invalid() {
+        let cluster = Cluster::start().await;
+        cluster.data().version = 8;
+        let mut config = cluster.config();
+        config.seeds.insert(0, "no port".to_owned());
+        let error = crate::Client::connect(config).await.unwrap_err();
+        assert!(
+            matches!(error, Error::Mismatch { node_version: Some(8), .. }) && !error.is_retry_safe(),
+            "{error:?}"
+        );
+        for part in [&cluster.config().seeds[0], "node 1 runs release 0.3.0", "stop all its nodes"] {
+            assert!(error.to_string().contains(part), "{error}");
+        }
+        cluster.data().version = 9;
+        cluster.client().await;
     }
 
     #[tokio::test]

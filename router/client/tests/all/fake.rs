@@ -13,9 +13,9 @@ use evenkeel_model::{
 };
 use evenkeel_wire::message::{
     ArchivedAttempt, Done, FindTrace, KeepTrace, NodeAddress, Put, Shares, TableShare, TableUse, TakeShares,
-    TracePart, TraceParts, Traced,
+    TracePart, TraceParts,
 };
-use evenkeel_wire::{Kind, Refusal, RefusalCode, decode, frame};
+use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
 use quinn::Endpoint;
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -244,11 +244,6 @@ impl Script {
     /// Handles tracing messages, and returns any request still to be served.
     fn handle_trace(&mut self, kind: Kind, request: IncomingRequest) -> Option<IncomingRequest> {
         match kind {
-            Kind::Traced => {
-                let traced = decode::<Traced>(request.frame()).unwrap();
-                let inner = frame::open_exact(request.frame().body.slice_ref(&traced.frame)).unwrap();
-                return Some(request.with_frame(inner));
-            }
             Kind::KeepTrace => {
                 let keep = decode::<KeepTrace>(request.frame()).unwrap();
                 let part = TracePart::from(&keep.part);

@@ -41,10 +41,10 @@ async fn check_concurrent<T>(cluster: &Cluster, kind: Kind, question: impl Futur
 #[tokio::test]
 async fn stream_shards_are_listed_concurrently_in_order() {
     let (cluster, client, row) = spread().await;
-    let shards = check_concurrent(&cluster, Kind::AskFeed, client.feed_shards(&row)).await.unwrap();
+    let shards = check_concurrent(&cluster, Kind::ListStreamShards, client.feed_shards(&row)).await.unwrap();
     let partitions: Vec<u64> = shards.iter().map(|shard| shard.partition.0).collect();
     assert_eq!(partitions, (500..507).collect::<Vec<_>>());
-    assert_eq!(cluster.seen(Kind::AskFeed), 7);
+    assert_eq!(cluster.seen(Kind::ListStreamShards), 7);
 }
 
 #[tokio::test]
@@ -53,10 +53,10 @@ async fn shard_requests_use_the_known_location_even_after_a_split() {
     // Without a cache, no request uses a stale route.
     client.cache_routes(0);
     let find = async |partition: u64| {
-        let before = cluster.seen(Kind::AskFeed);
+        let before = cluster.seen(Kind::ListStreamShards);
         let found = client.feed_shard(&row, PartitionId(partition)).await.unwrap();
         let found = found.map(|shard| (shard.partition.0, shard.ends.is_some()));
-        (found, cluster.seen(Kind::AskFeed) - before)
+        (found, cluster.seen(Kind::ListStreamShards) - before)
     };
     assert_eq!(find(503).await, (Some((503, false)), 7 + 1));
     for partition in 500..507 {

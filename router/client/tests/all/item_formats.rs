@@ -6,7 +6,6 @@ use evenkeel_client_core::{Consistency, CreateTable, KeyType, Transact, Transact
 use evenkeel_model::compact::{self, Format};
 use evenkeel_model::encode_item;
 use evenkeel_wire::decode;
-use evenkeel_wire::frame::COMPACT_ITEMS_SINCE_VERSION;
 use evenkeel_wire::message::{Prepare, Put, Update};
 use std::sync::mpsc;
 
@@ -28,33 +27,26 @@ async fn the_encoded_api_takes_either_format_and_returns_version_1() {
 }
 
 #[tokio::test]
-async fn only_nodes_that_read_compact_items_get_them() {
-    let current = COMPACT_ITEMS_SINCE_VERSION;
-    for (version, expected) in [(current - 1, Format::Archive), (current, Format::Compact)] {
-        let (cluster, (seen, formats)) = (Cluster::start().await, mpsc::channel());
-        cluster.data().version = version;
-        cluster.intercept(move |request| {
-            let record = |item: &[u8]| seen.send(Format::of(item)).unwrap();
-            if let Ok(put) = decode::<Put>(request.frame()) {
-                record(&put.item);
-            } else if let Ok(update) = decode::<Update>(request.frame()) {
-                record(&update.key_item);
-            } else if let Ok(prepare) = decode::<Prepare>(request.frame()) {
-                prepare.actions.iter().filter_map(|action| action.item.as_deref()).for_each(record);
-            }
-            Some(request)
-        });
-        let client = cluster.client().await;
-        client
-            .create_table_if_missing(CreateTable::with_keys("plain", ("pk", KeyType::S), None))
-            .await
-            .unwrap();
-        client.put("plain", item("a", 1)).await.unwrap();
-        client.items("plain").update("a").set("v", 2).await.unwrap();
-        client.transaction().put("plain", item("b", 3)).await.unwrap();
-        assert_eq!(formats.try_iter().collect::<Vec<_>>(), [expected; 3]);
-        assert_eq!(client.get("plain", key("a")).await, Ok(Some(item("a", 2))));
-    }
+async fn nodes_get_compact_items() {
+    let (cluster, (seen, formats)) = (Cluster::start().await, mpsc::channel());
+    cluster.intercept(move |request| {
+        let record = |item: &[u8]| seen.send(Format::of(item)).unwrap();
+        if let Ok(put) = decode::<Put>(request.frame()) {
+            record(&put.item);
+        } else if let Ok(update) = decode::<Update>(request.frame()) {
+            record(&update.key_item);
+        } else if let Ok(prepare) = decode::<Prepare>(request.frame()) {
+            prepare.actions.iter().filter_map(|action| action.item.as_deref()).for_each(record);
+        }
+        Some(request)
+    });
+    let client = cluster.client().await;
+    client.create_table_if_missing(CreateTable::with_keys("plain", ("pk", KeyType::S), None)).await.unwrap();
+    client.put("plain", item("a", 1)).await.unwrap();
+    client.items("plain").update("a").set("v", 2).await.unwrap();
+    client.transaction().put("plain", item("b", 3)).await.unwrap();
+    assert_eq!(formats.try_iter().collect::<Vec<_>>(), [Format::Compact; 3]);
+    assert_eq!(client.get("plain", key("a")).await, Ok(Some(item("a", 2))));
 }
 
 #[tokio::test]

@@ -69,7 +69,7 @@ async fn throughput_quotas_come_from_the_current_catalogue_leader() {
         assert_eq!(shares.tables[0].share.writes, Units::whole(70), "node {leader}");
     }
     cluster.next(Kind::TakeShares, Action::Refuse(RefusalCode::Unsupported));
-    assert!(client.take_shares(&request).await.is_err(), "a node of an earlier version");
+    assert!(client.take_shares(&request).await.is_err());
 }
 
 #[tokio::test]

@@ -1,11 +1,10 @@
 //! Tests of look-up counts and metadata server failures.
 
 use crate::fake::{Action, Cluster, table_row};
-use crate::{client_with, fill, full_range, item, key, plain, until};
+use crate::{client_with, full_range, item, key, plain, until};
 use evenkeel_client_core::{Client, Consistency, Error, KeyHint};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{KeyValue, NodeId, PartitionId, encode_item};
-use evenkeel_wire::frame::OWNERS_SINCE_VERSION;
 use evenkeel_wire::message::{LOOKUPS_BACKGROUND_US, RoutesUnchanged};
 use evenkeel_wire::node_times::stale_bits;
 use evenkeel_wire::{Kind, RefusalCode, encode};
@@ -28,7 +27,7 @@ async fn lookups_are((cluster, client): (&Cluster, &Client), before: u64, expect
 async fn tables_that_come_and_go_cost_a_client_nothing() {
     let (cluster, client) = plain().await;
     client.put("plain", item("a", 1)).await.unwrap();
-    let heard = || cluster.seen(Kind::Range) + cluster.seen(Kind::Watch) + cluster.seen(Kind::CompareMaps);
+    let heard = || cluster.seen(Kind::Range) + cluster.seen(Kind::CompareMaps);
     let (look_ups, before) = (cluster.look_ups(), heard());
     for id in 100..1100 {
         let name = format!("table {id}");
@@ -266,28 +265,4 @@ async fn an_unresponsive_server_does_not_delay_cached_routes() {
     let soon = client.within(Duration::from_millis(50));
     assert!(matches!(soon.get("unused", key("a")).await, Err(Error::Expired { .. })));
     until(|| cluster.seen(Kind::LookUps) - before == 2).await;
-}
-
-#[tokio::test]
-async fn legacy_clusters_use_catalogue_lookups_on_misses_only() {
-    let cluster = Cluster::start(2).with_table("spread", 4);
-    {
-        let mut data = cluster.data();
-        data.version = OWNERS_SINCE_VERSION - 1;
-        data.servers.clear();
-    }
-    let client = cluster.client().await;
-    fill(&client, "spread", 40).await;
-    let ranges = cluster.seen(Kind::Range);
-    cluster.lead(PartitionId(501), NodeId(1));
-    for at in 0..40 {
-        let name = format!("key {at}");
-        assert_eq!(client.get("spread", key(&name)).await, Ok(Some(item(&name, at))));
-    }
-    assert_eq!((cluster.seen(Kind::LookUps), cluster.seen(Kind::Range)), (0, ranges));
-    cluster.move_partition(PartitionId(500), NodeId(2));
-    assert_eq!(client.scan("spread", None, None).await.unwrap().items.len(), 40);
-    cluster.remove_table("spread");
-    let gone = Err(Error::TableNotFound { table: "spread".to_owned() });
-    assert_eq!(client.get("spread", key("key 1")).await, gone);
 }

@@ -26,7 +26,6 @@ mod request_tokens;
 mod retries;
 mod rkyv_format;
 mod table_rows;
-mod tagged_fields;
 mod traces;
 mod transactions;
 mod typed_items;

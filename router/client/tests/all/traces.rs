@@ -41,13 +41,3 @@ async fn another_node_stores_a_trace_if_the_last_one_does_not() {
     assert_eq!(cluster.seen(Kind::KeepTrace), 2);
     assert_eq!(client.find_trace("REQUEST").await.unwrap().parts.len(), 1);
 }
-
-#[tokio::test]
-async fn a_node_without_tracing_gets_untraced_requests() {
-    let (cluster, client) = plain().await;
-    cluster.next(Kind::Traced, Action::Refuse(RefusalCode::Unsupported));
-    let trace = Arc::new(Trace::new("REQUEST", Instant::now()));
-    client.traced(trace).put("plain", item("a", 1)).await.unwrap();
-    assert_eq!((cluster.seen(Kind::Traced), cluster.seen(Kind::Put)), (1, 1));
-    assert_eq!(client.statistics().retries, 0);
-}

@@ -6,7 +6,6 @@ use evenkeel_client::Client;
 use evenkeel_client::testing::Cluster;
 use evenkeel_model::catalogue::{AccessKeyRow, Permissions, UserRow, user_key};
 use evenkeel_model::{NodeId, ShardAddr, ShardId, Slot};
-use evenkeel_wire::frame::OWNERS_SINCE_VERSION;
 use evenkeel_wire::message::{CompareMaps, MapsCompared, Welcome};
 use evenkeel_wire::node_times::stale_bits;
 use evenkeel_wire::{Kind, PROTOCOL_VERSION, Refusal, RefusalCode, decode, encode};
@@ -27,27 +26,24 @@ async fn follower(cluster: &Cluster) -> Client {
 }
 
 #[tokio::test]
-async fn users_are_followed_in_clusters_of_this_version_and_of_the_one_before() {
-    for version in [OWNERS_SINCE_VERSION, OWNERS_SINCE_VERSION - 1] {
-        let cluster = Cluster::with_nodes(1);
-        cluster.data().version = version;
-        put(&cluster, "ann", "read");
-        let client = follower(&cluster).await;
-        let rights = |name: &str| client.known_user(name).map(|user| Permissions::clone(&user.rights));
-        assert_eq!(rights("ann"), Permissions::parse(["read"]).ok());
+async fn users_are_followed() {
+    let cluster = Cluster::with_nodes(1);
+    put(&cluster, "ann", "read");
+    let client = follower(&cluster).await;
+    let rights = |name: &str| client.known_user(name).map(|user| Permissions::clone(&user.rights));
+    assert_eq!(rights("ann"), Permissions::parse(["read"]).ok());
 
-        put(&cluster, "bob", "write");
-        until(|| rights("bob").is_some()).await;
-        put(&cluster, "ann", "all");
-        until(|| rights("ann") == Some(Permissions::All)).await;
-        cluster.change(|data| data.remove_row(&user_key("ann")));
-        until(|| rights("ann").is_none()).await;
-        assert_eq!(client.access_key("key of ann").await, Ok(None));
-        assert_eq!(client.some_access_key().map(|(id, _)| id).as_deref(), Some("key of bob"));
-        // A new user is visible immediately.
-        put(&cluster, "cid", "read");
-        assert!(client.access_key("key of cid").await.unwrap().is_some(), "{version}");
-    }
+    put(&cluster, "bob", "write");
+    until(|| rights("bob").is_some()).await;
+    put(&cluster, "ann", "all");
+    until(|| rights("ann") == Some(Permissions::All)).await;
+    cluster.change(|data| data.remove_row(&user_key("ann")));
+    until(|| rights("ann").is_none()).await;
+    assert_eq!(client.access_key("key of ann").await, Ok(None));
+    assert_eq!(client.some_access_key().map(|(id, _)| id).as_deref(), Some("key of bob"));
+    // A new user is visible immediately.
+    put(&cluster, "cid", "read");
+    assert!(client.access_key("key of cid").await.unwrap().is_some());
 }
 
 #[tokio::test]

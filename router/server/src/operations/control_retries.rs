@@ -55,14 +55,12 @@ pub(super) async fn once(
     let token = invocation.control_token(user, call.region, call.operation, call.body);
     if invocation.attempt == AttemptHint::First {
         let attempts = control_tokens::read(call.client, attempts_token(token)).await.map_err(api_error)?;
-        if attempts.is_some_and(|attempts| is_collision(&attempts, &[])) {
+        if is_collision(&attempts, &[]) {
             return handler(call).await;
         }
     }
     // A first attempt must look too, because its retry may have overtaken it.
-    let Some(steps) = control_tokens::read(call.client, token).await.map_err(api_error)? else {
-        return handler(call).await;
-    };
+    let steps = control_tokens::read(call.client, token).await.map_err(api_error)?;
     let result = match deduplicate(call, invocation, token, steps, &handler).await {
         Response::Recorded(result) => result,
         Response::Unrecorded(result) => return result,

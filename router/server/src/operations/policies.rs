@@ -5,7 +5,6 @@ use super::control_retries::changed_revision;
 use super::tables::{change_error, named_row};
 use crate::permissions::missing;
 use crate::response::{ApiResponse, api_error};
-use evenkeel_client_core::{Cause, Error};
 use evenkeel_dynamodb::request::PolicyRequest;
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation, Rule, resource_not_found};
 use evenkeel_model::catalogue::Permission;
@@ -76,7 +75,6 @@ pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let revision = match call.client.change_security(&current.row_name, Some(stored.encode()), expected).await
     {
         Ok(revision) => revision.ok_or_else(|| not_found(&request))?,
-        Err(error) if current.document.is_none() && is_discarded(call, &error) => 0,
         Err(error) => return Err(change_error(&request.table, error)),
     };
     Ok(respond_revision(revision))
@@ -133,17 +131,6 @@ pub(super) async fn validate(
         tracing::warn!(warning, "{} may not do what is intended", stored.holder);
     }
     Ok(stored)
-}
-
-/// Whether a policy is dropped because the cluster's upgrade is unfinished, as release 564a2dec did if so configured.
-pub(super) fn is_discarded(call: &Call<'_>, error: &Error) -> bool {
-    let awaits_upgrade = error.is_node_too_old()
-        || matches!(error.cause(), Some(Cause::UpgradeUnfinished | Cause::OldRouterConnected));
-    let is_discarded = call.accept_without_effect && awaits_upgrade;
-    if is_discarded {
-        tracing::warn!(%error, "a resource policy is accepted without effect");
-    }
-    is_discarded
 }
 
 /// Rejects a policy that locks the caller out by accident, or turns its manage permission into access to items.

@@ -115,9 +115,6 @@ pub(super) async fn apply(call: &Call<'_>, request: &UpdateTable) -> Result<(), 
             Error::Invalid { cause: Cause::ReplicaDenied, message } => {
                 ApiError::new(ErrorKind::AccessDenied, message)
             }
-            error if error.is_node_too_old() => ApiError::validation(
-                "ReplicaUpdates requires a newer release on the nodes; upgrade them, then run `evenkeel rollout --finish`",
-            ),
             error => change_error(&request.table, error),
         });
         changed.map_err(

@@ -191,13 +191,11 @@ async fn start_in(
     let (from, is_exact) = position_in(shard, position)?;
     let seek = async |at_ms| opened.client.seek_stream(&opened.source, shard, at_ms).await.map_err(api_error);
     if let ShardPosition::Time(at_ms) = position {
-        let unsupported =
-            || ApiError::validation("AT_TIMESTAMP is not available until all nodes are upgraded");
-        return Ok((seek(at_ms).await?.ok_or_else(unsupported)?.0.max(from), false));
+        return Ok((seek(at_ms).await?.0.max(from), false));
     }
     // Consumers take this error for the end of the shard. An open one has trimmed records only after a discard or
     // during an upgrade, and GetRecords reports those.
-    if is_exact && shard.ends.is_some() && seek(0).await?.is_some_and(|(_, oldest)| from < oldest) {
+    if is_exact && shard.ends.is_some() && from < seek(0).await?.1 {
         return Err(trimmed());
     }
     Ok((from, is_exact))
@@ -340,7 +338,7 @@ mod tests {
         let (cluster, calls) = (Cluster::start().await, Arc::<AtomicUsize>::default());
         let count = calls.clone();
         cluster.intercept(move |request| {
-            count.fetch_add(usize::from(request.kind() == Some(Kind::AskFeed)), Ordering::Relaxed);
+            count.fetch_add(usize::from(request.kind() == Some(Kind::ListStreamShards)), Ordering::Relaxed);
             Some(request)
         });
         (cluster, calls)

@@ -13,7 +13,7 @@ use evenkeel_dynamodb::reply::{self, IndexStatistics, RestoreSource, TableDescri
 use evenkeel_dynamodb::request::{self, IndexChanges, IndexSettings};
 use evenkeel_dynamodb::{ApiError, ErrorKind, resource_not_found};
 use evenkeel_model::catalogue::features::index_table;
-use evenkeel_model::catalogue::{LEADER_ZONE_TAG, TableFeatures, TableRow, TableStatus};
+use evenkeel_model::catalogue::{LEADER_ZONE_TAG, TableRow, TableStatus};
 use evenkeel_model::limits::{LOCAL_INDEXES_MAX, TAGS_MAX};
 use evenkeel_policy::Holder;
 use std::time::Duration;
@@ -83,15 +83,10 @@ pub(super) async fn create_row(
         return row.await.map_err(failure);
     }
     if !policy.is_empty() || sse.is_some() {
-        let (table, capacity) = (table.clone(), capacity.clone());
-        match call.client.create_table_with_policy(table, settings, &features, capacity, policy, key).await {
-            Err(error) if policies::is_discarded(call, &error) => {}
-            result => return result.map_err(failure),
-        }
+        let row = call.client.create_table_with_policy(table, settings, &features, capacity, policy, key);
+        return row.await.map_err(failure);
     }
-    let result = if features == TableFeatures::default() {
-        call.client.create_table_with(table, settings).await
-    } else if capacity.settings.is_empty() {
+    let result = if capacity.settings.is_empty() {
         call.client.create_full_table(table, settings, &features, capacity.throughputs).await
     } else {
         call.client.create_table_with_policy(table, settings, &features, capacity, Vec::new(), None).await

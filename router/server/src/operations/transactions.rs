@@ -13,7 +13,7 @@ use bytes::Bytes;
 use evenkeel_admission::AccessKind;
 use evenkeel_client_core::{
     Attempt, AttemptHint, Client, Error, ReasonCode, StoredItem, Transact, TransactCall, TransactGetOutcome,
-    TransactKind, TransactName, TransactOutcome, TransactReason, legacy,
+    TransactKind, TransactName, TransactOutcome, TransactReason, phrase,
 };
 use evenkeel_dynamodb::key::{exact_key, item_key};
 use evenkeel_dynamodb::reply::{
@@ -288,7 +288,7 @@ fn cancellation<'r>(
         ReasonCode::ConditionFailed => Cancellation::ConditionFailed(old),
         ReasonCode::Conflict => Cancellation::Conflict,
         // Only for an index that is newer than this router's row of the table; `encode` finds the others.
-        ReasonCode::Invalid if legacy::is_key_type_mismatch(&reason.message) => Cancellation::KeyType(text()),
+        ReasonCode::Invalid if phrase::is_key_type_mismatch(&reason.message) => Cancellation::KeyType(text()),
         ReasonCode::Invalid => Cancellation::Invalid(text()),
         ReasonCode::CollectionFull => Cancellation::CollectionFull,
         ReasonCode::EmptyIndexKey => Cancellation::EmptyIndexKey(text()),

@@ -214,7 +214,6 @@ impl Issuer {
             match timeout_at(next_fetch, self.store(&client, &key)).await {
                 Ok(Ok(is_stored)) => retries |= !is_stored,
                 Ok(Err(error)) => {
-                    // Nodes of 0.2.0 deny it.
                     warn(format!("cannot store signing keys in the catalogue: {error}"));
                     retries |= !matches!(error, Error::Forbidden { .. } | Error::Invalid { .. });
                 }

@@ -34,10 +34,7 @@ const BY_ROLE: [(&str, &str); 11] = [
         "AskPeerTrust PartitionState DescribeCluster DescribeHealth AskArchive AskHeat AskVersions FindTrace AskSlowest \
          ReadSamples AskEncryption AskMembership DescribeWaits DescribeRestorable",
     ),
-    (
-        "admin router node metadata",
-        "PingRegion Watch CompareMaps AskLed AskSettings AskClock AppendAudit AskRuns",
-    ),
+    ("admin router node metadata", "PingRegion CompareMaps AskLed AskSettings AskClock AppendAudit AskRuns"),
     ("admin router", "RestoreTable CreateTableWithPolicy WithIndexSettings"),
     ("router", "RecordSample OnBehalf ForwardCall TakeCall FinishCall ReadSteps RecordStep"),
     ("node", "DeliverCall Detoured ComparePerformance Enroll AskRebuild"),
@@ -51,7 +48,7 @@ const BY_ROLE: [(&str, &str); 11] = [
     (
         "node",
         "AskKeyProof CallRegion PollRegionCall CreatePartition DropPartition RegisterNode ReplaceMember Rejoin GrowGroup TakeBack PassLead SplitPartition \
-         ShardReport HealthReport ShardWishes RequestBatch ArchiveUpTo BeginWithContent RenewSettings RenewDuties \
+         HealthReport ShardWishes RequestBatch ArchiveUpTo BeginWithContent RenewSettings RenewDuties \
          ConfigureReplication SurveyArchive \
          TakeChanges ToPartition AskPartitionReport ReplicaCall Join",
     ),

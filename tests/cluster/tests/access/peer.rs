@@ -34,15 +34,16 @@ impl Peer {
 
     /// Connects to the node with this id, if it is up.
     pub async fn connect_to(path: &Path, node: usize) -> Option<Peer> {
-        Peer::with_version(path, node, PROTOCOL_VERSION).await
+        let (peer, response) = Peer::greet(path, node, PROTOCOL_VERSION).await?;
+        assert_eq!(response.header.kind, Kind::Welcome as u16);
+        Some(peer)
     }
 
-    /// The same as a peer that speaks only this request version.
-    pub async fn with_version(path: &Path, node: usize, version: u16) -> Option<Peer> {
+    /// Sends the handshake of the release with this highest request version, and returns the response.
+    pub async fn greet(path: &Path, node: usize, version_max: u16) -> Option<(Peer, Frame)> {
         let peer = Peer::open(path, node, ConnectionClass::Client).await?;
-        let hello = Hello { cluster: None, version_min: version, version_max: version, incarnation: 1 };
-        assert_eq!(peer.call(&request(&hello)).await.header.kind, Kind::Welcome as u16);
-        Some(peer)
+        let response = peer.call(&request(&Hello { version_max, ..Hello::new(None, 1) })).await;
+        Some((peer, response))
     }
 
     /// Whether the first seed responds to a node's request at all, instead of closing the connection.

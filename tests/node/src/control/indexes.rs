@@ -48,7 +48,7 @@ impl World {
         for shard in 0..2 {
             let load = ShardLoad { used_bytes: 1000, ..ShardLoad::default() };
             let report = ShardReport { place: place(shard), incarnation: 1, load, ..ShardReport::default() };
-            self.run(self.control.on_report(&report)).unwrap();
+            self.run(self.control.on_report(&report, &Default::default())).unwrap();
         }
     }
 

@@ -151,7 +151,9 @@ fn a_table_is_split_for_its_traffic_only_as_far_as_shards_can_share_that() {
 fn a_node_is_up_while_all_its_shards_report_and_down_when_they_have_long_been_silent() {
     let world = World::new();
     let World { control, .. } = &world;
-    let on_report = |shard, version| world.run(control.on_report(&shard_report(shard, version))).unwrap();
+    let on_report = |shard, version| {
+        world.run(control.on_report(&shard_report(shard, version), &Default::default())).unwrap()
+    };
     let joining = on_report(0, 0).map.unwrap();
     assert_eq!((world.node_status(), joining.nodes[0].life), (NodeStatus::Joining, NodeStatus::Joining));
     let up = on_report(1, joining.version).map.unwrap();
@@ -181,11 +183,11 @@ fn a_node_whose_heartbeat_arrives_during_its_registration_is_up_at_once() {
         if registers {
             control.register_node(decode::<RegisterNode>(&request).unwrap()).await.unwrap();
         } else {
-            drop(control.on_report(&heartbeat).await.unwrap());
+            drop(control.on_report(&heartbeat, &Default::default()).await.unwrap());
         }
     };
     world.run(evenkeel_host::join::all([step(true), step(false)]));
-    let map = world.run(control.on_report(&shard_report(0, 0))).unwrap().map.unwrap();
+    let map = world.run(control.on_report(&shard_report(0, 0), &Default::default())).unwrap().map.unwrap();
     assert_eq!(map.nodes[1].life, NodeStatus::Up);
 }
 
@@ -193,7 +195,9 @@ fn a_node_whose_heartbeat_arrives_during_its_registration_is_up_at_once() {
 fn a_node_is_drained_and_kept_on_and_not_removed_while_it_is_needed() {
     let world = World::new();
     let World { control, .. } = &world;
-    (0..2).for_each(|shard| drop(world.run(control.on_report(&shard_report(shard, 0))).unwrap()));
+    (0..2).for_each(|shard| {
+        drop(world.run(control.on_report(&shard_report(shard, 0), &Default::default())).unwrap())
+    });
     let describe = || world.run(control.describe_cluster()).unwrap();
     let whole = describe();
     assert_eq!((whole.copies_wanted, whole.partitions, whole.nodes[0].copies), (1, [0, 1, 0, 0], 1));
@@ -216,7 +220,9 @@ fn a_node_is_drained_and_kept_on_and_not_removed_while_it_is_needed() {
     assert!(refused.contains("the last replica of 1 partition"), "{refused}");
     assert!(matches!(world.change(9, NodeChange::Drain), Err(ControlError::NodeNotFound(NodeId(9)))));
 
-    (0..2).for_each(|shard| drop(world.run(control.on_report(&shard_report(shard, 0))).unwrap()));
+    (0..2).for_each(|shard| {
+        drop(world.run(control.on_report(&shard_report(shard, 0), &Default::default())).unwrap())
+    });
     world.change(1, NodeChange::Drain).unwrap();
     assert_eq!(describe().partitions, [0, 1, 0, 0]);
     world.pass(Duration::from_secs(12));
@@ -231,7 +237,7 @@ fn a_shard_sends_a_heartbeat_per_second_and_learns_the_map() {
     let ask = |at: ShardAddr, report: Rc<ShardReport>| {
         sent.borrow_mut().push((at, report.clone()));
         let control = control.clone();
-        async move { HeartbeatOutcome::from(control.on_report(&report).await) }
+        async move { HeartbeatOutcome::from(control.on_report(&report, &Default::default()).await) }
     };
     let reporter = Reporter::new(place(0), 5);
     let reporting = report(&world.runtime, &node.shards[0], nodes, reporter, || 99, ask, &is_acked);

@@ -7,7 +7,6 @@ use crate::coverage::Coverage;
 use crate::names::{core_of, place, table_name};
 use crate::watch::PromiseChecker;
 use bytes::BytesMut;
-use evenkeel_caller::mutants::FEED_ROUTE_UNCHECKED;
 use evenkeel_caller::{
     BudgetPolicy, Caller, CallerState, Cause, Deadline, Error, Failure, HedgePolicy, Hedging, LaneChoice,
     LookupMode, LookupOutcome, Outcome, PrefetchedRoute, RequestWriter, RetryBudget, RetryPolicy, Route,
@@ -16,7 +15,6 @@ use evenkeel_caller::{
 use evenkeel_host::memory::TestRuntime;
 use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::compact::Format;
 use evenkeel_wire::message::{LookUps, Lookup, LookupResponse, LookupTarget, Prepare, RouteVersion};
 use evenkeel_wire::{Frame, Kind, RefusalCode, decode, encode, frame};
 use std::cell::{Cell, RefCell};
@@ -63,8 +61,6 @@ pub struct Faults {
     pub detour_once_in: u64,
     /// Whether a core stays suspected after a lost connection. Otherwise connections are restored at once.
     pub remembers_losses: bool,
-    /// Whether it reads streams like release 0.2.0, and so depends on the nodes' check alone.
-    pub is_old_release: bool,
 }
 
 /// One client.
@@ -225,9 +221,7 @@ impl SimTransport {
         }
         let (to, id) = (core_of(link.place), self.random());
         let mut buffer = BytesMut::new();
-        // A retry may thus differ in format from its first attempt, as during an upgrade.
-        let item_format = if id.is_multiple_of(4) { Format::Archive } else { Format::Compact };
-        encode(RequestWriter { buffer: &mut buffer, request_id: id, timeout_us, item_format });
+        encode(RequestWriter { buffer: &mut buffer, request_id: id, timeout_us });
         let request = frame::open(buffer.freeze()).expect("the client encodes valid frames");
         if self.once_in(self.faults.replay_once_in) {
             self.replay_later(to, &request);
@@ -423,14 +417,6 @@ impl Transport for SimTransport {
         Some(&lookup.server)
     }
 
-    fn has_metadata_servers(&self) -> bool {
-        true
-    }
-
-    async fn lookup_in_catalogue(&self, _: Lookup<'_>, _: Duration) -> Result<LookupOutcome, Error> {
-        unreachable!("simulated clusters have metadata servers")
-    }
-
     async fn catalogue_route(&self, _: Option<&Arc<Route>>) -> Result<Arc<Route>, Error> {
         unreachable!("only the operator calls the control plane")
     }
@@ -440,7 +426,6 @@ impl Transport for SimTransport {
     }
 
     fn mutant_enabled(&self, mutant: Mutant) -> bool {
-        (self.faults.is_old_release && mutant == FEED_ROUTE_UNCHECKED)
-            || self.env.runtime.mutant_enabled(mutant)
+        self.env.runtime.mutant_enabled(mutant)
     }
 }

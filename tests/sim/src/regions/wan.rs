@@ -3,6 +3,7 @@
 //! To a region's world these frames are client traffic, whose client id encodes a [`Hop`].
 
 use super::simulation::Simulation;
+use super::upgrade::as_old_release;
 use crate::cluster::CoreAddr;
 use evenkeel_host::Runtime;
 use evenkeel_wire::message::{MergeRows, RegionRequest};
@@ -65,6 +66,8 @@ pub struct Wan {
     pub delay_ms: u64,
     pub loss_once_in: u64,
     pub replay_once_in: u64,
+    /// The region whose gateways behave like those of release 0.3.0.
+    pub old_region: Option<usize>,
     /// All batches of rows so far, delivered or not.
     batches: Vec<(Hop, Frame)>,
 }
@@ -73,6 +76,8 @@ impl Simulation {
     /// Decides the fate of a frame that has left a region.
     pub fn carry(self: &Rc<Self>, hop: Hop, frame: Frame) {
         let mut wan = self.wan.borrow_mut();
+        let (hop, frame) =
+            if wan.old_region == Some(hop.from.0) { as_old_release(hop, frame) } else { (hop, frame) };
         let is_batch = self.inspect_batch(&frame).is_some();
         if is_batch {
             wan.batches.push((hop, frame.clone()));

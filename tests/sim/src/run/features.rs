@@ -97,7 +97,7 @@ impl<C: Core> Simulation<C> {
     /// Starts a stream consumer in runs that concentrate on splits.
     pub(super) fn begin_stream(&mut self, focus: Focus) {
         if focus == Focus::Splits && !self.plan.disaster {
-            self.consumer = Some(self.clients.begin_stream(self.plan.has_old_routers()));
+            self.consumer = Some(self.clients.begin_stream());
         }
     }
 

@@ -1,7 +1,7 @@
 //! Global tables in the simulator. `EVENKEEL_LONG=1` runs 2,000 seeds; `EVENKEEL_SEEDS=a..b` chooses others.
 
 use evenkeel_host::memory::seeds;
-use evenkeel_sim::regions::{RULES, lose_two_drives, pause_and_resume, run, sweep};
+use evenkeel_sim::regions::{RULES, lose_two_drives, pause_and_resume, run, sweep, upgrade_in_turn};
 use std::time::Instant;
 
 const SEEDS: u64 = 50;
@@ -29,6 +29,11 @@ fn every_rule_has_a_mutant_that_is_caught() {
 #[test]
 fn an_idle_table_logs_nothing_and_resumes_for_expiry_purging_and_verification() {
     seeds(1).try_for_each(pause_and_resume).unwrap();
+}
+
+#[test]
+fn an_old_region_is_refused_in_both_directions_and_catches_up_after_its_upgrade() {
+    seeds(1).try_for_each(upgrade_in_turn).unwrap();
 }
 
 #[test]

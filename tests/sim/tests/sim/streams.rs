@@ -1,6 +1,5 @@
-//! Stream readers across splits, while routers and nodes are upgraded in either order.
+//! Stream readers across splits.
 
-use evenkeel_node_service::mutants::STREAM_READ_FORWARDED;
 use evenkeel_sim::Plan;
 use evenkeel_sim::focus::Focus;
 use evenkeel_sim::replicas::Replicas;
@@ -11,24 +10,13 @@ const SEEDS: u64 = 20;
 /// How many runs with stale routes suffice.
 const RUNS: usize = 2;
 
-/// Checks that readers with stale routes get every record once.
-fn check(has_old_routers: bool, template: &Plan) {
+#[test]
+fn readers_with_stale_routes_get_every_record_once() {
     let (scenario, focus) = (Some(Scenario::Splits), Some(Focus::Splits));
     let plan =
-        |seed| Plan { seed, scenario, focus, has_features: true, omits_extras: true, ..template.clone() };
-    let plans = (0..SEEDS).map(plan).filter(|plan| plan.has_old_routers() == has_old_routers);
-    let reports = plans.map(|plan| Replicas::run(&plan).unwrap());
+        |seed| Plan { seed, scenario, focus, has_features: true, omits_extras: true, ..Plan::default() };
+    let reports = (0..SEEDS).map(plan).map(|plan| Replicas::run(&plan).unwrap());
     let stale =
         reports.filter(|report| report.seen.of("stream shard read by a route from before its split") > 0);
     assert_eq!(stale.take(RUNS).count(), RUNS);
-}
-
-#[test]
-fn nodes_protect_routers_of_the_previous_release() {
-    check(true, &Plan::default());
-}
-
-#[test]
-fn routers_protect_themselves_from_nodes_of_the_previous_release() {
-    check(false, &Plan { mutants: &[STREAM_READ_FORWARDED], ..Plan::default() });
 }

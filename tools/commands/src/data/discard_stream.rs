@@ -57,8 +57,7 @@ impl DiscardArguments {
 }
 
 fn explain(error: &Error) -> CommandError {
-    let advice = if error.is_node_too_old() { "upgrade all nodes, and repeat" } else { "repeat" };
-    failure!("{error}; some records may be discarded already; {advice} the command")
+    failure!("{error}; some records may be discarded already; repeat the command")
 }
 
 /// Says why discarded records still take space.

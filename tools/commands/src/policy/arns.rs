@@ -48,11 +48,6 @@ pub(super) fn enforce(
                 "this cluster has no region name or account yet; add --region, --account or both".to_owned(),
             );
         }
-        if let Some(process) = outdated_process(client).await? {
-            return invalid(format!(
-                "{process} runs an earlier release, which ignores regions and accounts; upgrade it first"
-            ));
-        }
         if !dry_run {
             client.change_security(HOME_SETTING, Some(home.encode()), None).await?;
         }
@@ -87,8 +82,7 @@ pub async fn name_region(client: &Client, own: &LocalRegion) -> Result<(), Error
     let rows = client.security_rows().await?;
     let home = Home::from_rows(&rows);
     let named = Home { region: Some(own.name.clone()), ..home.clone() };
-    if home.region.is_none() && enforced(&rows).next().is_none() && outdated_process(client).await?.is_none()
-    {
+    if home.region.is_none() && enforced(&rows).next().is_none() {
         client
             .change_security(HOME_SETTING, Some(Home { checks_region: true, ..named.clone() }.encode()), None)
             .await?;
@@ -141,9 +135,4 @@ fn findings(rows: &SecurityRows, home: &Home, find: fn(&Policy) -> Vec<String>) 
         Some(format!("the trust policy of {name}: {error}"))
     });
     enforced(rows).flat_map(of_policy).chain(of_trust).collect()
-}
-
-async fn outdated_process(client: &Client) -> Result<Option<String>, Error> {
-    let mut reports = client.loaded_credentials().await?.into_iter();
-    Ok(reports.find(|report| report.is_server && !report.compares_arns).map(|report| report.process))
 }

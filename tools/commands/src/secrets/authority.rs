@@ -50,7 +50,7 @@ pub(super) fn run(
             .object(format!("this command's certificate, {file}, is from the old CA: replace it first"))?;
     }
     with_client(cluster, async |client| {
-        let fleet = delivery.prepare(client, true).await?;
+        let fleet = delivery.prepare(client).await?;
         let replacement = Replacement { client, directory, cluster, bundles, delivery, fleet };
         if finish { replacement.finish().await } else { replacement.begin().await }
     })

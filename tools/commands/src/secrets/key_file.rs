@@ -19,7 +19,7 @@ pub async fn rotate_key_file(
     old: &SealingKey,
     delivery: &Delivery,
 ) -> Result<Value, CommandError> {
-    let fleet = delivery.prepare(client, true).await?;
+    let fleet = delivery.prepare(client).await?;
     // The routers' file is about to be overwritten, and may hold the only copy of another key.
     for user in client.admin().users().await? {
         if user.keys.iter().any(|row| open_secret(old, &user.name, &row.id, &row.sealed_secret).is_err()) {

@@ -53,7 +53,7 @@ pub(super) fn run(arguments: &RevokeArguments, directory: &Path) -> Result<(), C
         eprint(format_args!("resuming the revocation of the previous key of {}", file.display()));
     }
     with_client(&cluster, async |client| {
-        let fleet = delivery.prepare(client, *replace).await?;
+        let fleet = delivery.prepare(client).await?;
         if let Some(certificate) = certificate.as_ref().filter(|_| *replace) {
             if Fingerprint::of(&certificate.public_key) == key {
                 let bundles = Bundles::open(directory)?;

@@ -3,7 +3,7 @@
 use super::partitions;
 use crate::output::{size, span};
 use evenkeel_client_core::health::Restorable;
-use evenkeel_client_core::{ArchiveState, ClusterState, CoreArchive, legacy};
+use evenkeel_client_core::{ArchiveState, ClusterState, CoreArchive, phrase};
 use evenkeel_console::restorable::{gap_lines, oldest_line, overdue};
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr};
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ pub fn text(cores: &[CoreArchive], restorable: &Restorable, cluster: &ClusterSta
         let explain = |core: &CoreArchive| match &core.state {
             Ok(_) => Some(NOT_STARTED),
             // An unreachable node may have one.
-            Err(reason) => legacy::lacks_archive(reason).then_some(NOT_CONFIGURED),
+            Err(reason) => phrase::lacks_archive(reason).then_some(NOT_CONFIGURED),
         };
         return cores.iter().find_map(explain).unwrap_or_default().to_owned();
     }

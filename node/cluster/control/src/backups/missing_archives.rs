@@ -11,7 +11,7 @@ use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId};
-use evenkeel_wire::legacy::lacks_archive;
+use evenkeel_wire::phrase::lacks_archive;
 use std::time::Duration;
 
 pub(super) const NOT_ALL_NODES: &str = "not all nodes have an [archive] section";

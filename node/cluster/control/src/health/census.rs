@@ -246,9 +246,7 @@ impl HealthController<'_> {
         // The census counts the replicas of suspect and joining nodes as present.
         let is_up_or_empty =
             |node: &KnownNode| node.status == NodeStatus::Up || census.totals.on_node(node.row.id).all == 0;
-        Ok(census.totals.missing == 0
-            && self.health.is_complete()
-            && self.reports.nodes(self.runtime.now_ns()).iter().all(is_up_or_empty))
+        Ok(census.totals.missing == 0 && self.reports.nodes(self.runtime.now_ns()).iter().all(is_up_or_empty))
     }
 
     /// Whether every group's leader has confirmed, in this tenure, that it needs only the members in its row.

@@ -246,7 +246,7 @@ mod tests {
         truncate(&mut health);
         assert_eq!((health.replicas.len(), &health.overflow[..]), (REPORTED_REPLICAS_MAX, &[NodeId(3)][..]));
         let reported = HealthReports::default();
-        reported.insert(place(1), Some(&health), 0);
+        reported.insert(place(1), &health, 0);
         let found = |nodes: [u32; 3]| -> Vec<ShardAddr> {
             let condition = |at| reported.condition(PartitionId(5000), at, &nodes.map(descriptor));
             nodes.map(place).into_iter().filter(|&at| condition(at).is_some()).collect()

@@ -16,15 +16,10 @@ use std::rc::Rc;
 
 impl NodeController<'_> {
     /// See [`crate::Control::on_report`].
-    pub(crate) async fn on_report(self, report: &ShardReport) -> Result<ShardReportAck, ControlError> {
-        self.take_report(report, None).await
-    }
-
-    /// Handles a report, which lacks the shard's health if it comes from an earlier version.
-    pub(crate) async fn take_report(
+    pub(crate) async fn on_report(
         self,
         report: &ShardReport,
-        health: Option<&ShardHealth>,
+        health: &ShardHealth,
     ) -> Result<ShardReportAck, ControlError> {
         let tenure = self.catalogue.tenure()?;
         self.check_ready(tenure)?;

@@ -3,7 +3,7 @@
 use super::membership::{Exit, adopt, expel, is_invited};
 use super::progress::record_peer;
 use evenkeel_model::catalogue::global::{Fault, FaultKind, GlobalTableRow, Link};
-use evenkeel_wire::legacy;
+use evenkeel_wire::phrase;
 
 /// A peer's row, if it has one.
 pub(super) type Response = Result<Option<GlobalTableRow>, Fault>;
@@ -51,7 +51,7 @@ impl Exchange<'_> {
         if self
             .response
             .as_ref()
-            .is_err_and(|fault| fault.kind == FaultKind::Denied && legacy::is_region_removed(&fault.message))
+            .is_err_and(|fault| fault.kind == FaultKind::Denied && phrase::is_region_removed(&fault.message))
         {
             return removed();
         }

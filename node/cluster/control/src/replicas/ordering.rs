@@ -11,7 +11,7 @@ use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::global::{Descriptor, Fault, FaultKind, GlobalTableRow, HISTORY_MAX, Member};
 use evenkeel_wire::message::{RegionError, ReplicaReply, ReplicaRequest};
-use evenkeel_wire::{Cause, RefusalCode, legacy};
+use evenkeel_wire::{Cause, phrase};
 use std::time::Duration;
 
 /// How many revisions a member may fall behind. The rest of the history is left for removals.
@@ -311,7 +311,7 @@ pub(super) fn unavailable(table: &str, region: &str, fault: &Fault) -> ControlEr
     if fault.kind != FaultKind::Unreachable {
         // A region's `ReplicaReply` has only text.
         let message = fault.message.clone();
-        return match legacy::cause(RefusalCode::Invalid, &message) {
+        return match phrase::cause_in_region(&message) {
             Cause::ReplicaDenied => ControlError::ReplicaDenied(message),
             Cause::UpgradeUnfinished => ControlError::UpgradeUnfinished(message),
             _ => ControlError::Invalid(message),

@@ -19,8 +19,6 @@ pub(crate) struct HealthReports {
 struct Entry {
     at_ns: u64,
     health: ShardHealth,
-    /// The shard runs a version that does not report its health.
-    is_legacy: bool,
 }
 
 /// A partition, the condition of its replica, and the shard that reports it. The most serious condition sorts first.
@@ -42,12 +40,11 @@ struct ReplicaIndex {
 
 impl HealthReports {
     /// Replaces the report of a shard.
-    pub fn insert(&self, place: ShardAddr, health: Option<&ShardHealth>, at_ns: u64) {
-        let (is_legacy, health) = (health.is_none(), health.cloned().unwrap_or_default());
+    pub fn insert(&self, place: ShardAddr, health: &ShardHealth, at_ns: u64) {
         let mut shards = self.shards.borrow_mut();
         let old = shards.remove(&place).map(|entry| entry.health).unwrap_or_default();
-        self.index.borrow_mut().update(place, &old, &health);
-        shards.insert(place, Entry { at_ns, health, is_legacy });
+        self.index.borrow_mut().update(place, &old, health);
+        shards.insert(place, Entry { at_ns, health: health.clone() });
     }
 
     /// Drops the reports of shards that are down.
@@ -77,11 +74,6 @@ impl HealthReports {
 
     pub fn has_changed_nodes(&self) -> bool {
         !self.index.borrow().changed_nodes.is_empty()
-    }
-
-    /// Whether all shards report their health.
-    pub fn is_complete(&self) -> bool {
-        !self.shards.borrow().values().any(|entry| entry.is_legacy)
     }
 
     /// Whether a replica on this shard has to catch up. Quarantined and damaged replicas do not.
@@ -214,7 +206,7 @@ mod tests {
                 attempts: 10,
                 error: String::new(),
             };
-            reports.insert(place, Some(&ShardHealth { jobs: vec![job], ..Default::default() }), 0);
+            reports.insert(place, &ShardHealth { jobs: vec![job], ..Default::default() }, 0);
             reports.is_healing_stalled()
         };
         assert_eq!([Job::DiskSpace, Job::Ttl, Job::Snapshot].map(is_stalled), [true, false, true]);
@@ -226,11 +218,7 @@ mod tests {
         let [place, leader] = [1, 2].map(|id| ShardAddr { node: NodeId(id), ..ShardAddr::default() });
         let report = |reporter, condition: ReplicaCondition, at_ns| {
             let problem = ReplicaProblem { partition, place, condition, reason: condition.name().to_owned() };
-            reports.insert(
-                reporter,
-                Some(&ShardHealth { replicas: vec![problem], ..Default::default() }),
-                at_ns,
-            );
+            reports.insert(reporter, &ShardHealth { replicas: vec![problem], ..Default::default() }, at_ns);
         };
         let state =
             || (reports.condition(partition, place, &[]), reports.is_behind(place), reports.pop_changed());
@@ -245,12 +233,12 @@ mod tests {
         assert_eq!(reports.pop_changed(), None);
         Slices::unsliced(|slices| reports.expire(NODE_DOWN_AFTER.as_nanos() as u64, slices));
         assert_eq!((state(), reports.quarantined().len()), ((Some(Behind), true, Some(partition)), 0));
-        reports.insert(leader, Some(&ShardHealth { overflow: vec![place.node], ..Default::default() }), 2);
+        reports.insert(leader, &ShardHealth { overflow: vec![place.node], ..Default::default() }, 2);
         assert_eq!(
             (state(), reports.take_changed_nodes()),
             ((None, true, Some(partition)), [place.node].into())
         );
-        reports.insert(leader, None, 3);
+        reports.insert(leader, &ShardHealth::default(), 3);
         assert_eq!((state(), reports.has_changed_nodes()), ((None, false, None), true));
     }
 }

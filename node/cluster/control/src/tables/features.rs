@@ -18,7 +18,7 @@ use evenkeel_policy::{Holder, StoredPolicy};
 use evenkeel_wire::message::{
     ArchivedCreateTable, ArchivedIndexChange, ArchivedUpdateFullTable, ArchivedUpdateTable,
 };
-use evenkeel_wire::refusal::phrase::DURING_UPGRADE;
+use evenkeel_wire::phrase::DURING_UPGRADE;
 use evenkeel_wire::table_command::TableCommand;
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use crate::table_spec::validation::table_name;
 use crate::tables::TableController;
 use evenkeel_model::catalogue::{ImportStage, TableRow, TableStatus};
 use evenkeel_model::encode_item;
-use evenkeel_wire::refusal::phrase::DURING_UPGRADE;
+use evenkeel_wire::phrase::DURING_UPGRADE;
 use evenkeel_wire::table_command::TableCommand;
 use evenkeel_wire::tagged::Tag;
 

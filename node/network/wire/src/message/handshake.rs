@@ -1,6 +1,7 @@
 //! The connection handshake.
 
 use super::NodeAddress;
+use crate::frame::REQUESTS;
 use evenkeel_model::{ClusterId, ShardAddr};
 use rkyv::{Archive, Serialize};
 
@@ -13,6 +14,14 @@ pub struct Hello {
     pub version_max: u16,
     /// Chosen at random when the sender started.
     pub incarnation: u64,
+}
+
+impl Hello {
+    /// This program's handshake. It also offers versions that the program rejects, because an older node reports its own
+    /// only in a [`Welcome`], which [`OldPeer::check`](crate::frame::OldPeer::check) must then pass.
+    pub fn new(cluster: Option<ClusterId>, incarnation: u64) -> Hello {
+        Hello { cluster, version_min: REQUESTS.lowest, version_max: REQUESTS.highest, incarnation }
+    }
 }
 
 /// The response to [`Hello`]: the server's identity and the catalogue's location.

@@ -1,7 +1,4 @@
 //! Health reports: out-of-sync replicas, background jobs that keep failing, and old transactions.
-//!
-//! These messages wrap ones that earlier versions know. A sender that gets `Unsupported` sends the wrapped message
-//! alone.
 
 use super::{ClusterState, ShardReport, ShardReportAck};
 use evenkeel_model::{NodeId, PartitionId, ShardAddr};
@@ -126,7 +123,7 @@ pub struct ClusterHealth {
     /// Nodes and replicas.
     pub state: ClusterState,
     pub problems: Problems,
-    /// False while some node runs a version that does not report its health.
+    /// Always true. If it were false, commands of release 0.4.0 would probe every replica.
     pub is_complete: bool,
 }
 

@@ -239,22 +239,6 @@ pub struct CountedPage<'a> {
     pub count: u32,
 }
 
-/// Waits until the partition has applied past a slot, or half the timeout has elapsed.
-#[derive(Archive, Serialize, Clone, Debug)]
-pub struct Watch {
-    pub partition: PartitionId,
-    pub generation: Generation,
-    /// The last slot that the sender knows to be applied.
-    pub after: Slot,
-}
-
-/// The response to [`Watch`].
-#[derive(Archive, Serialize, Clone, Debug)]
-pub struct Changed {
-    /// The slot applied last; not above `after` if nothing has changed.
-    pub applied: Slot,
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

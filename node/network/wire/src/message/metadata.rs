@@ -48,7 +48,7 @@ pub struct PartitionLocation {
 }
 
 /// The timeout value that marks [`LookUps`] as background requests. The server may briefly delay their responses to
-/// batch them. Older servers respond at once.
+/// batch them.
 pub const LOOKUPS_BACKGROUND_US: u64 = u64::MAX;
 
 /// A batch of route look-ups. Every item request causes one look-up, even on a cache hit.
@@ -87,8 +87,7 @@ pub enum LookupTarget {
     Item,
 }
 
-/// The response to [`LookUps`]. Nodes also send it, without tables, as a redirect to clients that support this
-/// ([`OWNERS_SINCE_VERSION`](crate::frame::OWNERS_SINCE_VERSION)).
+/// The response to [`LookUps`]. Nodes also send it, without tables, as a redirect to clients that support this.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct LookupResponse<'a> {
     /// The rows of the tables, each once, as stored items. They have no tags.

@@ -237,6 +237,7 @@ evenkeel_model::from_archived!(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::message::{HealthReport, HealthReportAck};
     use crate::{decode, encode, frame};
     use evenkeel_model::{MemberKind, ShardId};
 
@@ -263,15 +264,18 @@ mod tests {
             upto: 13,
             led: vec![GroupReport { version: 0, ..group }],
         };
-        let frame = frame::open(encode(&report, 1, 0)).unwrap();
-        assert_eq!(ShardReport::from(decode::<ShardReport>(&frame).unwrap()), report);
+        let frame =
+            frame::open(encode(&HealthReport { report: report.clone(), health: Default::default() }, 1, 0))
+                .unwrap();
+        assert_eq!(HealthReport::from(decode::<HealthReport>(&frame).unwrap()).report, report);
         let (zone, host) = ("a".to_owned(), "::1".to_owned());
         let address = NodeAddress { id: NodeId(3), zone, host, port_base: 7101, shards: 2 };
         let nodes = vec![MapNode { address, store: 5 << 100, life: NodeStatus::Draining }];
         let map = ClusterMap { version: 14, nodes, catalogue: vec![place] };
         let heard = ShardReportAck { upto: 13, map: Some(map) };
-        let frame = frame::open(encode(&heard, 1, 0)).unwrap();
-        assert_eq!(ShardReportAck::from(decode::<ShardReportAck>(&frame).unwrap()), heard);
+        let frame =
+            frame::open(encode(&HealthReportAck { heard: heard.clone(), is_behind: false }, 1, 0)).unwrap();
+        assert_eq!(HealthReportAck::from(decode::<HealthReportAck>(&frame).unwrap()).heard, heard);
     }
 
     #[test]

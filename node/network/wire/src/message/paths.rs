@@ -1,4 +1,4 @@
-//! Messages that work around a broken path or a slow shard. Earlier releases reject them as unsupported.
+//! Messages that work around a broken path or a slow shard.
 
 use evenkeel_model::{NodeId, ShardAddr};
 use rkyv::with::InlineAsBox;

@@ -3,7 +3,7 @@
 use crate::frame::{LINKS, REQUESTS, VersionSupport};
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// Requests a node's versions. Releases that predate this request reject it.
+/// Requests a node's versions.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct AskVersions {}
 

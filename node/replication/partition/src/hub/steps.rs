@@ -94,12 +94,6 @@ impl Cost {
     }
 }
 
-/// Whether an item may be converted without waiting for a turn.
-#[inline]
-pub fn is_cheap_to_convert(format: Format, item: &[u8]) -> bool {
-    !Cost::of_conversion(format, item).needs_turn()
-}
-
 impl<R: Runtime> Hub<R> {
     /// Waits until work of this cost may run. The turn lasts until the caller's next await.
     #[inline]
@@ -189,8 +183,11 @@ mod tests {
 
         let [text, digits] = [item(AttributeValue::S("x".repeat(400_000))), list(40_000)]
             .map(|item| Format::Compact.convert_owned(item));
-        assert!(!Cost::of(&text).needs_turn() && is_cheap_to_convert(Format::Archive, &text));
-        assert!(Cost::of(&digits).needs_turn() && !is_cheap_to_convert(Format::Archive, &digits));
-        assert!(!Cost::of_read(Some(&digits)).needs_turn() && is_cheap_to_convert(Format::Compact, &digits));
+        assert!(!Cost::of(&text).needs_turn() && !Cost::of_conversion(Format::Archive, &text).needs_turn());
+        assert!(Cost::of(&digits).needs_turn() && Cost::of_conversion(Format::Archive, &digits).needs_turn());
+        assert!(
+            !Cost::of_read(Some(&digits)).needs_turn()
+                && !Cost::of_conversion(Format::Compact, &digits).needs_turn()
+        );
     }
 }

@@ -6,7 +6,6 @@ use evenkeel_client_core::Client;
 use evenkeel_client_core::testing::Cluster;
 use evenkeel_dynamodb::Operation::{self, *};
 use evenkeel_host::memory::{CountingAllocator, allocations, peak_bytes};
-use evenkeel_wire::frame::COMPACT_ITEMS_SINCE_VERSION;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -90,19 +89,4 @@ async fn no_operation_expands_a_worst_case_item_on_the_worker() {
         }
     }
     assert!(costly.is_empty(), "{costly:#?}");
-}
-
-#[tokio::test]
-async fn a_batch_for_earlier_nodes_converts_one_item_per_step() {
-    let cluster = Cluster::start().await;
-    cluster.data().version = COMPACT_ITEMS_SINCE_VERSION - 1;
-    let (client, list) = (cluster.client().await, list(r#"{"N":"1"}"#, VALUES / 3));
-    create_table(&client, "ships", "id").await;
-    let step_bytes = async |items: usize| {
-        let put = |id| format!(r#"{{"PutRequest":{{"Item":{{"id":{{"S":"{id}"}},"v":{list}}}}}}}"#);
-        let puts = Vec::from_iter((0..items).map(put)).join(",");
-        largest_step(&client, BatchWriteItem, &format!(r#"{{"RequestItems":{{"ships":[{puts}]}}}}"#)).await.1
-    };
-    let (one, many) = (step_bytes(1).await, step_bytes(12).await);
-    assert!(many < 2 * one, "{many} bytes, and {one} for one item");
 }

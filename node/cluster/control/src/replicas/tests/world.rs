@@ -218,7 +218,7 @@ async fn send_heartbeats(control: Rc<Control>) {
             let report =
                 wire::ShardReport { place, incarnation: 1, load, map_version: 0, changed, upto: 1, led };
             // The first may come before the control plane has started.
-            let _ = control.on_report(&report).await;
+            let _ = control.on_report(&report, &Default::default()).await;
         }
         control.runtime.sleep(Duration::from_millis(500)).await;
     }

@@ -148,7 +148,7 @@ impl Core for Model {
         if request.header.kind == evenkeel_wire::Kind::Detour as u16 {
             return self.outbox.answer(
                 client,
-                reply(id, &Refusal::without_cause(RefusalCode::Unsupported, "as in an earlier release")),
+                reply(id, &Refusal::without_cause(RefusalCode::Unsupported, "the model takes no detours")),
             );
         }
         let call = Call::decode(&self.shape, client, &request);
