@@ -31,7 +31,7 @@ pub enum Owner {
     Router,
     /// A dedicated metadata server.
     Metadata,
-    /// A web console. Nodes of 0.3.0 take it for a router.
+    /// A web console.
     Console,
     /// An application with the permissions of this user, and the user's generation if it has one.
     User(String, Option<String>),
@@ -64,7 +64,7 @@ impl Owner {
             Owner::Node(id) => vec![SERVER_NAME.to_owned(), node_name(*id)],
             Owner::Router => vec![Role::Router.name().to_owned()],
             Owner::Metadata => vec![Role::Metadata.name().to_owned()],
-            Owner::Console => vec![Role::Console.name().to_owned(), Role::Router.name().to_owned()],
+            Owner::Console => vec![Role::Console.name().to_owned()],
             Owner::Client => vec![Role::Client.name().to_owned()],
             Owner::User(user, generation) => {
                 let generation = generation.as_deref().map(generation_name);

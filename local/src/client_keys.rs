@@ -43,7 +43,7 @@ const TOP: &[Key] = &[
          `evenkeel rollout` and `evenkeel gameday`.",
     ),
     Key::optional(
-        "tells_as",
+        "report_as",
         ValueKind::Text,
         "\"orders\"",
         "Application name under which the client reports the availability it observes, for `evenkeel \

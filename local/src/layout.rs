@@ -376,7 +376,7 @@ fn node_config(
         regions: None,
         archive: config.archives.then(|| ArchiveSection {
             when: ArchiveMode::Asked,
-            every_seconds: ARCHIVE_DELAY_SECONDS,
+            interval_seconds: ARCHIVE_DELAY_SECONDS,
             ..ArchiveSection::new(directory_url(&config.data.join(ARCHIVE)))
         }),
         encryption: saved.encryption.as_ref().map(|section| encryption::located(section, Path::new(".."))),
@@ -400,7 +400,7 @@ pub fn storage_section(config: &LocalConfig) -> Result<StorageSection, LocalErro
     Ok(StorageSection {
         wal_segment_bytes: WAL_SEGMENT_BYTES,
         wal_bytes_max: WAL_BYTES_MAX,
-        table_bytes_max: memory.memtable_bytes,
+        memtable_bytes_max: memory.memtable_bytes,
         page_cache_bytes: memory.cache_bytes,
         ..StorageSection::default()
     })
@@ -434,7 +434,7 @@ pub fn write_clients(
         seeds: seeds(entries),
         cluster: Some(saved.cluster.clone()),
         key_file: Some(KEY_FILE.into()),
-        tells_as: None,
+        report_as: None,
         tls: TlsFiles { ca, certificate, key },
     };
     write_documented(&config.data.join(CLIENT_FILE), CLIENT_KEYS, &client)?;
@@ -468,7 +468,7 @@ fn router_config(config: &LocalConfig, saved: &StoredSettings, entries: &[NodeEn
             idle_timeout_seconds: None,
             shutdown_delay_seconds: None,
             memory_bytes: None,
-            answer_bytes_max: config.memory().router_bytes as usize,
+            response_bytes_max: config.memory().router_bytes as usize,
             accept_without_effect: config.accept_without_effect,
             trace_every: 0,
             slow_request_milliseconds: None,
@@ -478,13 +478,7 @@ fn router_config(config: &LocalConfig, saved: &StoredSettings, entries: &[NodeEn
         },
         // Tutorials create tables with 1 to 5 units.
         admission: router::AdmissionSection { throttle: false },
-        admin: AdminSection {
-            token_file: None,
-            allow_plain_http: None,
-            listen: config.admin,
-            tls: None,
-            legacy_metrics: (!config.legacy_metrics).then_some(false),
-        },
+        admin: AdminSection { token_file: None, allow_plain_http: None, listen: config.admin, tls: None },
         cluster: router::ClusterSection {
             id: saved.cluster.clone(),
             seeds: seeds(entries),
@@ -511,7 +505,7 @@ fn router_config(config: &LocalConfig, saved: &StoredSettings, entries: &[NodeEn
 
 pub fn read_toml<T: for<'a> Deserialize<'a>>(path: &Path) -> Result<T, LocalError> {
     let text = fs::read_to_string(path).map_err(file_error(path))?;
-    toml::from_str(&text)
+    evenkeel_model::former_keys::from_toml(&text)
         .map_err(|error| LocalError::Malformed { path: path.to_owned(), reason: error.to_string() })
 }
 
@@ -560,11 +554,25 @@ mod tests {
     }
 
     #[test]
+    fn nodes_keep_the_addresses_in_the_file_of_an_earlier_release() {
+        let directory = tempfile::tempdir().unwrap();
+        let config = LocalConfig::measured(directory.path().to_owned());
+        let saved = StoredSettings { nodes: 1, cores_per_node: 1, ..StoredSettings::default() };
+        write_nodes(&config, &saved, &entries_from(&saved, 0), &StorageSection::default()).unwrap();
+        let file = node_file(&config.data, 1);
+        let text = fs::read_to_string(&file).unwrap();
+        assert!(text.contains("\nmemtable_bytes_max ="), "{text}");
+        fs::write(&file, text.replace("\nmemtable_bytes_max", "\ntable_bytes_max")).unwrap();
+        // Port 0 is always free.
+        assert_eq!(old_entries(&config, &saved).unwrap()[0].port, 0);
+    }
+
+    #[test]
     fn memtables_and_caches_leave_memory_for_overhead() {
         let storage_mib = |memory_mib| {
             let storage =
                 storage_section(&LocalConfig { memory_mib, ..LocalConfig::measured(PathBuf::new()) }).ok()?;
-            Some((3 * (storage.table_bytes_max + storage.page_cache_bytes)) >> 20)
+            Some((3 * (storage.memtable_bytes_max + storage.page_cache_bytes)) >> 20)
         };
         assert_eq!(
             [95, 96, 384, 768, 1536].map(storage_mib),

@@ -131,7 +131,6 @@ pub struct LocalConfig {
     pub routers: u16,
     /// What the admin endpoint shows, if the router is part of this process.
     pub metrics: MetricsRenderer,
-    pub legacy_metrics: bool,
     /// The commit of the running binary, if known.
     pub commit: Option<&'static str>,
     /// Called once native clients are served. The routers open their ports when it returns.
@@ -184,7 +183,6 @@ impl LocalConfig {
             sparse_files: false,
             consistent_index_reads: false,
             routers: 1,
-            legacy_metrics: true,
             metrics: Arc::new(String::new),
             commit: None,
             before_routers: Arc::new(|| Ok(())),

@@ -184,7 +184,7 @@ impl StallsArguments {
         let cpus = evenkeel_driver::processors();
         let (&load_cpu, &node_cpu) = cpus.first().zip(cpus.last()).ok_or("no CPU is known").phase(PHASE)?;
         let bytes = self.memtable_bytes();
-        let storage = format!("table_bytes_max = {bytes}\npage_cache_bytes = {bytes}");
+        let storage = format!("memtable_bytes_max = {bytes}\npage_cache_bytes = {bytes}");
         let settings = NodeSettings { count: 1, node: String::new(), storage, is_encrypted: false };
         pin(node_cpu).phase(PHASE)?;
         let nodes = block_on(Nodes::start(&binary, directory, &settings, |_, _| Ok(())))?;

@@ -27,8 +27,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The storage limits of `evenkeel dev`. The scrub does not disturb the measurement.
 pub const STORAGE_LIMITS: &str =
     "wal_segment_bytes = 8388608\nwal_bytes_max = 536870912\nscrub_bytes_per_second = 0\n";
-const WARM_MEMORY: &str = "table_bytes_max = 234881024\npage_cache_bytes = 234881024\n";
-const COLD_MEMORY: &str = "table_bytes_max = 16777216\npage_cache_bytes = 1048576\n";
+const WARM_MEMORY: &str = "memtable_bytes_max = 234881024\npage_cache_bytes = 234881024\n";
+const COLD_MEMORY: &str = "memtable_bytes_max = 16777216\npage_cache_bytes = 1048576\n";
 
 /// The columns that come from the nodes' own counters.
 pub const EXPORTED: [(Metric, &str); 4] = [

@@ -199,7 +199,7 @@ impl System {
         item_bytes: usize,
     ) -> Result<System, BenchError> {
         let half = memory_bytes / 2;
-        let storage = format!("{STORAGE_LIMITS}table_bytes_max = {half}\npage_cache_bytes = {half}");
+        let storage = format!("{STORAGE_LIMITS}memtable_bytes_max = {half}\npage_cache_bytes = {half}");
         let is_encrypted = side.storage.is_encrypted;
         let settings = NodeSettings { count: 1, node: String::new(), storage, is_encrypted };
         let directory = temporary_directory(Some(parent))?;

@@ -25,8 +25,11 @@ const PHASE: &str = "cluster";
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Nodes publish their metrics once per second.
 const PUBLISHED_WITHIN: Duration = Duration::from_millis(1100);
-const BACKGROUND: [(&str, &str); 3] =
-    [("flushes", "merges_total"), ("compactions", "run_compactions_total"), ("folds", "run_folds_total")];
+const BACKGROUND: [(&str, &str); 3] = [
+    ("flushes", "memtable_flushes_total"),
+    ("compactions", "run_compactions_total"),
+    ("folds", "run_folds_total"),
+];
 
 /// What the nodes' configurations differ in.
 pub struct Settings {

@@ -401,12 +401,12 @@ mod tests {
             seeds: vec!["127.0.0.1:7101".to_owned()],
             cluster: None,
             key_file: None,
-            tells_as: Some("orders".to_owned()),
+            report_as: Some("orders".to_owned()),
             tls: TlsFiles { ca, certificate, key },
         };
         let path = directory.path().join("client.toml");
         std::fs::write(&path, toml::to_string(&file).unwrap()).unwrap();
-        assert_eq!(ClientConfig::from_file(&path).unwrap().tells_as, file.tells_as);
+        assert_eq!(ClientConfig::from_file(&path).unwrap().tells_as, file.report_as);
         let native = Native::new(&"quic://".parse().unwrap(), &access(path), Duration::from_secs(1)).unwrap();
         assert_eq!((native.config.seeds, native.config.tells_as), (file.seeds, None));
     }

@@ -13,6 +13,7 @@ pub mod catalogue;
 pub mod changes;
 #[allow(missing_docs, reason = "the client does not re-export it")]
 pub mod compact;
+pub mod former_keys;
 mod from_archived;
 #[doc(hidden)]
 pub mod global;

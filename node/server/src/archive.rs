@@ -73,7 +73,7 @@ impl ArchiveThread {
         let keys = (keys, keyring.clone());
         let (store_proxy, runner) = store_proxy(cluster, StoreLimits::for_shards(config.own().shards));
         let attachment = Arc::new(load_attachment(data, cluster, section));
-        let every = Duration::from_secs(section.every_seconds.into());
+        let every = Duration::from_secs(section.interval_seconds.into());
         let archive = Archive {
             cluster,
             store_proxy: store_proxy.clone(),

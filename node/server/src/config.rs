@@ -164,8 +164,7 @@ pub struct StorageSection {
     /// WAL space limit; writes are rejected beyond it.
     pub wal_bytes_max: u64,
     /// Memtable budget; writes are rejected beyond it.
-    #[serde(alias = "memtable_bytes_max")]
-    pub table_bytes_max: u64,
+    pub memtable_bytes_max: u64,
     /// Page file size limit; near it, puts are rejected.
     pub page_bytes_max: u64,
     pub page_cache_bytes: u64,
@@ -177,8 +176,8 @@ pub struct StorageSection {
     /// Maximum TTL deletions per second.
     pub ttl_deletes_per_second: u32,
     /// Read rate of index backfills. Without it, shards share a part of their drive.
-    #[serde(alias = "index_backfill_bytes_per_second", skip_serializing_if = "Option::is_none")]
-    pub index_fill_bytes_per_second: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub index_backfill_bytes_per_second: Option<u64>,
     /// Size at which a partition is split. Written only if set, so that earlier releases can read the file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition_bytes_max: Option<u64>,
@@ -207,13 +206,13 @@ impl Default for StorageSection {
         StorageSection {
             wal_segment_bytes: 64 << 20,
             wal_bytes_max: 4 << 30,
-            table_bytes_max: 1 << 30,
+            memtable_bytes_max: 1 << 30,
             page_bytes_max: 4 << 40,
             page_cache_bytes: 1 << 30,
             scrub_bytes_per_second: None,
             ttl_delay_seconds: 60,
             ttl_deletes_per_second: 1000,
-            index_fill_bytes_per_second: None,
+            index_backfill_bytes_per_second: None,
             partition_bytes_max: None,
             snapshot_bytes_per_second: None,
             background_bytes_per_second: None,
@@ -357,9 +356,9 @@ impl NodeConfig {
         if storage.wal_bytes_max < 4 * storage.wal_segment_bytes {
             return Err(fault("storage.wal_bytes_max", "must be at least four times wal_segment_bytes"));
         }
-        if storage.table_bytes_max < MEMTABLE_BYTES_MIN {
+        if storage.memtable_bytes_max < MEMTABLE_BYTES_MIN {
             let reason = format!("must be at least {MEMTABLE_BYTES_MIN}");
-            return Err(fault("storage.table_bytes_max", reason));
+            return Err(fault("storage.memtable_bytes_max", reason));
         }
         if storage.page_bytes_max < 64 << 20 || !storage.page_bytes_max.is_multiple_of(4096) {
             return Err(fault("storage.page_bytes_max", "must be a multiple of 4096 and at least 67108864"));
@@ -389,8 +388,8 @@ impl NodeConfig {
         if storage.ttl_deletes_per_second == 0 {
             return Err(fault("storage.ttl_deletes_per_second", "must be at least 1"));
         }
-        if storage.index_fill_bytes_per_second.is_some_and(|rate| rate < 4096) {
-            return Err(fault("storage.index_fill_bytes_per_second", "must be at least 4096"));
+        if storage.index_backfill_bytes_per_second.is_some_and(|rate| rate < 4096) {
+            return Err(fault("storage.index_backfill_bytes_per_second", "must be at least 4096"));
         }
         if storage.partition_bytes_max.is_some_and(|bytes| bytes < 1 << 20) {
             return Err(fault("storage.partition_bytes_max", "must be at least 1048576"));
@@ -473,12 +472,12 @@ impl NodeConfig {
         now.storage.scrub_bytes_per_second = new.storage.scrub_bytes_per_second;
         now.storage.ttl_delay_seconds = new.storage.ttl_delay_seconds;
         now.storage.ttl_deletes_per_second = new.storage.ttl_deletes_per_second;
-        now.storage.index_fill_bytes_per_second = new.storage.index_fill_bytes_per_second;
+        now.storage.index_backfill_bytes_per_second = new.storage.index_backfill_bytes_per_second;
         now.storage.partition_bytes_max = new.storage.partition_bytes_max;
         now.admission = new.admission.clone();
         now.regions = new.regions;
         if let (Some(archive), Some(new)) = (&mut now.archive, &new.archive) {
-            archive.reference_bytes_per_second = new.reference_bytes_per_second;
+            archive.verify_bytes_per_second = new.verify_bytes_per_second;
         }
         let changes = Changes::between(KEYS, self, &now, new)?;
         *self = now;
@@ -579,11 +578,11 @@ mod tests {
         new.cluster.metadata = vec!["m1:7100".to_owned()];
         new.storage.scrub_bytes_per_second = Some(0);
         (new.storage.ttl_delay_seconds, new.storage.ttl_deletes_per_second) = (0, 1);
-        new.storage.index_fill_bytes_per_second = Some(4096);
+        new.storage.index_backfill_bytes_per_second = Some(4096);
         new.storage.partition_bytes_max = Some(1 << 20);
         new.storage.snapshot_bytes_per_second = Some(0);
         new.admission = AdmissionSection { throttle: false, partition_units: 1000 };
-        new.archive = Some(ArchiveSection { reference_bytes_per_second: 4096, every_seconds: 5, ..archive });
+        new.archive = Some(ArchiveSection { verify_bytes_per_second: 4096, interval_seconds: 5, ..archive });
         let regions = new.regions.as_mut().unwrap();
         regions.backlog_bytes_max *= 2;
         regions.backlog_seconds_max *= 2;
@@ -597,7 +596,7 @@ mod tests {
         });
         let changes = config.apply_reload(&new).unwrap();
         assert_eq!(changes.taken, live.collect::<Vec<_>>());
-        assert_eq!(changes.waiting, ["cluster.nodes", "storage.wal_bytes_max", "archive.every_seconds"]);
+        assert_eq!(changes.waiting, ["cluster.nodes", "storage.wal_bytes_max", "archive.interval_seconds"]);
         new.cluster.replace_after_seconds = 1000;
         new.node.data = OsStr::from_bytes(b"/\xFF").into();
         config.apply_reload(&new).unwrap_err();
@@ -651,7 +650,7 @@ mod tests {
             ("127.0.0.1", "127.0.0.1:7101", "cluster.nodes[0].host"),
             ("[tls]", "[storage]\nwal_segment_bytes = 1\n[tls]", "storage.wal_segment_bytes"),
             ("[tls]", "[storage]\nwal_bytes_max = 1\n[tls]", "storage.wal_bytes_max"),
-            ("[tls]", "[storage]\ntable_bytes_max = 1\n[tls]", "storage.table_bytes_max"),
+            ("[tls]", "[storage]\nmemtable_bytes_max = 1\n[tls]", "storage.memtable_bytes_max"),
             ("[tls]", "[storage]\npage_bytes_max = 67108865\n[tls]", "storage.page_bytes_max"),
             ("[tls]", "[storage]\npage_cache_bytes = 0\n[tls]", "storage.page_cache_bytes"),
             ("[tls]", "[storage]\nsnapshot_bytes_per_second = 1\n[tls]", "storage.snapshot_bytes_per_second"),
@@ -661,7 +660,11 @@ mod tests {
             ("[node]", "[node]\nclient_connections_max = 0", "node.client_connections_max"),
             ("[node]", "[node]\nbusy_poll_microseconds = 1000001", "node.busy_poll_microseconds"),
             ("[tls]", "[storage]\nttl_deletes_per_second = 0\n[tls]", "storage.ttl_deletes_per_second"),
-            ("[tls]", "[storage]\nindex_fill_bytes_per_second = 1\n[tls]", "index_fill_bytes_per_second"),
+            (
+                "[tls]",
+                "[storage]\nindex_backfill_bytes_per_second = 1\n[tls]",
+                "index_backfill_bytes_per_second",
+            ),
             ("[tls]", "[regions]\nbacklog_bytes_max = 1\n[tls]", "regions.backlog_bytes_max"),
             ("[tls]", "[storage]\npartition_bytes_max = 1\n[tls]", "storage.partition_bytes_max"),
             (
@@ -674,7 +677,7 @@ mod tests {
                 "[archive]\nurl = \"s3://b\"\nwhen = \"asked\"\n[tls]",
                 "archive.when: must be \"always\"",
             ),
-            ("[tls]", "[archive]\nurl = \"s3://b\"\nevery_seconds = 0\n[tls]", "archive.every_seconds"),
+            ("[tls]", "[archive]\nurl = \"s3://b\"\ninterval_seconds = 0\n[tls]", "archive.interval_seconds"),
             (
                 "[tls]",
                 "[archive]\nurl = \"s3://b\"\nbacklog_bytes = 1073741825\n[tls]",
@@ -682,7 +685,7 @@ mod tests {
             ),
             (
                 "[tls]",
-                "[archive]\nurl = \"s3://b\"\nreference_bytes_per_second = 0\n[tls]",
+                "[archive]\nurl = \"s3://b\"\nverify_bytes_per_second = 0\n[tls]",
                 "must be at least 4096",
             ),
             ("[tls]", "[tls]\ncolour = 1", "unknown field `colour`"),

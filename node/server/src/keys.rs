@@ -215,7 +215,7 @@ const STORAGE: &[Key] = &[
         "WAL size limit. Near it, writes are paced, and rejected if they wait too long.",
     ),
     Key::optional(
-        "table_bytes_max",
+        "memtable_bytes_max",
         ValueKind::Number,
         "1073741824",
         "Memtable memory limit, at least 16 MiB. Near it, writes are paced, and rejected if they wait too long. The \
@@ -251,7 +251,7 @@ const STORAGE: &[Key] = &[
     Key::default("ttl_deletes_per_second", ValueKind::Number, "1000", "Maximum TTL deletions per second.")
         .live(),
     Key::optional(
-        "index_fill_bytes_per_second",
+        "index_backfill_bytes_per_second",
         ValueKind::Number,
         "16777216",
         "Read rate of each shard's index backfills. By default the shards of a drive share a quarter of \
@@ -378,7 +378,7 @@ const ARCHIVE: &[Key] = &[
          or a backup is first requested.",
     ),
     Key::default(
-        "every_seconds",
+        "interval_seconds",
         ValueKind::Number,
         "300",
         "Upload interval. Losing the whole cluster loses this much, plus the upload time, and more after a split or a \
@@ -392,7 +392,7 @@ const ARCHIVE: &[Key] = &[
          quarter of `storage.wal_bytes_max`.",
     ),
     Key::default(
-        "reference_bytes_per_second",
+        "verify_bytes_per_second",
         ValueKind::Number,
         "4194304",
         "Read rate per shard for verifying replicas against the archive.",

@@ -633,9 +633,6 @@ pub const GAUGES: &[(Metric, Read)] = &[
         "Age of the oldest prepared transaction in partitions led here. It restarts at 0 when the leader changes.",
         |s| s.health.health.oldest_prepared.map_or(0, |oldest| oldest.age_ms / 1000),
     ),
-    gauge("evenkeel_clock_offset_milliseconds", CLOCK_OFFSET.help, |s| {
-        s.shard.clock().offset_ns() / 1_000_000
-    }),
     gauge(
         "evenkeel_clock_future_seconds",
         "How far the timestamps of a partition led here are in the future.",

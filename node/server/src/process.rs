@@ -320,15 +320,12 @@ fn settings(config: &NodeConfig) -> Settings {
             .unwrap_or(evenkeel_storage::DEFAULT_RATE),
         ttl_delay_seconds: config.storage.ttl_delay_seconds,
         ttl_deletes_per_second: config.storage.ttl_deletes_per_second,
-        index_fill_bytes_per_second: config
+        index_backfill_bytes_per_second: config
             .storage
-            .index_fill_bytes_per_second
+            .index_backfill_bytes_per_second
             .unwrap_or(evenkeel_storage::DEFAULT_RATE),
         partition_bytes_max: config.storage.partition_bytes_max.unwrap_or(PARTITION_BYTES_MAX),
-        reference_bytes_per_second: config
-            .archive
-            .as_ref()
-            .map_or(0, |archive| archive.reference_bytes_per_second),
+        verify_bytes_per_second: config.archive.as_ref().map_or(0, |archive| archive.verify_bytes_per_second),
         regions: config.regions.unwrap_or_default().settings(),
         throttle: config.admission.throttle,
         partition_units: config.admission.partition_units,

@@ -11,14 +11,14 @@ impl NodeConfig {
     /// If [`NodeConfig::check`] was not passed.
     pub fn needs(&self) -> Requirements {
         let (storage, shards) = (&self.storage, self.own().shards);
-        let each = storage.table_bytes_max.saturating_add(storage.page_cache_bytes);
+        let each = storage.memtable_bytes_max.saturating_add(storage.page_cache_bytes);
         Requirements {
             backend: self.node.io_backend,
             processors: shards.into(),
             memory_bytes: each.saturating_mul(shards.into()),
             memory_settings: match self.node.memory_bytes {
                 Some(_) => "the storage budgets (node.memory_bytes)",
-                None => "storage.table_bytes_max (memtable_bytes_max) and storage.page_cache_bytes",
+                None => "storage.memtable_bytes_max and storage.page_cache_bytes",
             },
             ..Requirements::for_cores(shards.into(), storage.wal_bytes_max / storage.wal_segment_bytes)
         }

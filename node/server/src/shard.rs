@@ -313,7 +313,7 @@ async fn open_engine(
             keys: plan.keys.as_ref().map(|keys| keys.data.clone()),
             ..WalConfig::new(storage.wal_segment_bytes, storage.wal_bytes_max)
         },
-        memtable_bytes_max: storage.table_bytes_max,
+        memtable_bytes_max: storage.memtable_bytes_max,
         pages: PageSettings {
             step_bytes: PAGE_FILE_STEP_BYTES,
             bytes_max: storage.page_bytes_max,
@@ -357,7 +357,7 @@ async fn open_engine(
             shard = plan.shard.0,
             flushed_bytes = recovery.flushed_bytes,
             peak_bytes = recovery.memtable_bytes_peak,
-            budget_bytes = storage.table_bytes_max,
+            budget_bytes = storage.memtable_bytes_max,
             "memtables flushed during WAL replay, because they exceeded their budget"
         );
     }

@@ -117,7 +117,7 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
         let settings = evenkeel_archive::Settings {
             every: archive.every,
             kept_bytes: archive.kept_bytes,
-            reference_bytes_per_second: Box::new(move || live.reference_bytes_per_second()),
+            verify_bytes_per_second: Box::new(move || live.verify_bytes_per_second()),
         };
         let (shard, engine) = (Rc::clone(shard), parts.engine.clone());
         engine.wal().cache_tail(archive.fresh_bytes);

@@ -148,7 +148,7 @@ async fn run_workers<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
     let shard = Rc::downgrade(&service.context.shard);
     let pace = RateLimits {
         refill_bytes_per_second: Box::new(move || {
-            let configured = fill.index_fill_bytes_per_second();
+            let configured = fill.index_backfill_bytes_per_second();
             shard
                 .upgrade()
                 .map_or(configured, |shard| shard.background().rate(PacedWork::Backfill, configured))

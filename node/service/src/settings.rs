@@ -21,12 +21,12 @@ pub struct Settings {
     pub ttl_delay_seconds: u32,
     /// `storage.ttl_deletes_per_second`.
     pub ttl_deletes_per_second: u32,
-    /// `storage.index_fill_bytes_per_second`.
-    pub index_fill_bytes_per_second: u64,
+    /// `storage.index_backfill_bytes_per_second`.
+    pub index_backfill_bytes_per_second: u64,
     /// `storage.partition_bytes_max`.
     pub partition_bytes_max: u64,
-    /// `archive.reference_bytes_per_second`.
-    pub reference_bytes_per_second: u64,
+    /// `archive.verify_bytes_per_second`.
+    pub verify_bytes_per_second: u64,
     /// The section `regions`.
     pub regions: RegionSettings,
     /// `admission.throttle`.
@@ -46,9 +46,9 @@ pub struct LiveSettings {
     snapshot_bytes_per_second: AtomicU64,
     ttl_delay_seconds: AtomicU32,
     ttl_deletes_per_second: AtomicU32,
-    index_fill_bytes_per_second: AtomicU64,
+    index_backfill_bytes_per_second: AtomicU64,
     partition_bytes_max: AtomicU64,
-    reference_bytes_per_second: AtomicU64,
+    verify_bytes_per_second: AtomicU64,
     regions: RwLock<RegionSettings>,
     region_buffers: OnceLock<RegionBuffers>,
     throttles: AtomicBool,
@@ -70,9 +70,10 @@ impl LiveSettings {
         self.snapshot_bytes_per_second.store(settings.snapshot_bytes_per_second, Ordering::Relaxed);
         self.ttl_delay_seconds.store(settings.ttl_delay_seconds, Ordering::Relaxed);
         self.ttl_deletes_per_second.store(settings.ttl_deletes_per_second, Ordering::Relaxed);
-        self.index_fill_bytes_per_second.store(settings.index_fill_bytes_per_second, Ordering::Relaxed);
+        self.index_backfill_bytes_per_second
+            .store(settings.index_backfill_bytes_per_second, Ordering::Relaxed);
         self.partition_bytes_max.store(settings.partition_bytes_max, Ordering::Relaxed);
-        self.reference_bytes_per_second.store(settings.reference_bytes_per_second, Ordering::Relaxed);
+        self.verify_bytes_per_second.store(settings.verify_bytes_per_second, Ordering::Relaxed);
         *self.regions.write().unwrap_or_else(PoisonError::into_inner) = settings.regions;
         self.throttles.store(settings.throttle, Ordering::Relaxed);
         self.partition_units.store(settings.partition_units, Ordering::Relaxed);
@@ -111,8 +112,8 @@ impl LiveSettings {
     }
 
     /// Index backfill read rate per shard; `DEFAULT_RATE` if not configured.
-    pub fn index_fill_bytes_per_second(&self) -> u64 {
-        self.index_fill_bytes_per_second.load(Ordering::Relaxed)
+    pub fn index_backfill_bytes_per_second(&self) -> u64 {
+        self.index_backfill_bytes_per_second.load(Ordering::Relaxed)
     }
 
     /// Size at which a partition is split.
@@ -121,8 +122,8 @@ impl LiveSettings {
     }
 
     /// How fast each shard reads content to compare it with the archive; 0 if there is none.
-    pub fn reference_bytes_per_second(&self) -> u64 {
-        self.reference_bytes_per_second.load(Ordering::Relaxed)
+    pub fn verify_bytes_per_second(&self) -> u64 {
+        self.verify_bytes_per_second.load(Ordering::Relaxed)
     }
 
     /// The limits of replication between regions.

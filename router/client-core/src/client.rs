@@ -150,7 +150,7 @@ impl Client {
     fn start(config: ClientConfig) -> BoxFuture<'static, Result<Client, Error>> {
         Box::pin(async move {
             if config.tells_as.as_deref() == Some("") {
-                return Err(Error::invalid("report_as (tells_as): the application name must not be empty"));
+                return Err(Error::invalid("report_as: the application name must not be empty"));
             }
             let inner = Arc::new(Inner::new(config)?);
             if let Err(error) = inner.begin().await {

@@ -16,6 +16,7 @@
 
 use crate::{ClientConfig, ClientTls, tls};
 use evenkeel_model::ClusterId;
+use evenkeel_model::former_keys::from_toml;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
@@ -36,7 +37,7 @@ pub struct ClientFile {
     pub key_file: Option<PathBuf>,
     /// The name for availability reports, as in [`ClientConfig::tells_as`].
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub tells_as: Option<String>,
+    pub report_as: Option<String>,
     /// The TLS credentials.
     pub tls: TlsFiles,
 }
@@ -49,14 +50,13 @@ struct FileKeys {
     cluster: Option<String>,
     zone: Option<String>,
     key_file: Option<PathBuf>,
-    #[serde(alias = "report_as")]
-    tells_as: Option<String>,
+    report_as: Option<String>,
     tls: TlsFiles,
 }
 
 impl From<FileKeys> for ClientFile {
-    fn from(FileKeys { seeds, cluster, key_file, tells_as, tls, .. }: FileKeys) -> ClientFile {
-        ClientFile { seeds, cluster, key_file, tells_as, tls }
+    fn from(FileKeys { seeds, cluster, key_file, report_as, tls, .. }: FileKeys) -> ClientFile {
+        ClientFile { seeds, cluster, key_file, report_as, tls }
     }
 }
 
@@ -150,16 +150,16 @@ impl ClientConfig {
     pub fn from_file(path: &Path) -> Result<ClientConfig, ClientFileError> {
         let file = path.join(FILE);
         let path: &Path = if path.is_dir() { &file } else { path };
-        let FileKeys { seeds, cluster, zone, tells_as, tls, .. } = FileKeys::read(path)?;
+        let FileKeys { seeds, cluster, zone, report_as, tls, .. } = FileKeys::read(path)?;
         let mut config = ClientConfig::new(seeds, ClientTls::from_files(tls, path)?);
         config.cluster = cluster.map(|text| cluster_id(path, text)).transpose()?;
-        (config.zone, config.tells_as) = (zone, tells_as);
+        (config.zone, config.tells_as) = (zone, report_as);
         Ok(config)
     }
 }
 
 fn parse(path: &Path, text: &str) -> Result<FileKeys, ClientFileError> {
-    let file: FileKeys = toml::from_str(text).map_err(|error| ClientFileError::Syntax {
+    let file: FileKeys = from_toml(text).map_err(|error| ClientFileError::Syntax {
         path: path.to_owned(),
         reason: evenkeel_model::redact::toml_error(&error),
     })?;

@@ -87,8 +87,8 @@ pub struct HttpSection {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
     /// Memory for large responses that clients have not read yet.
-    #[serde(default = "answers_default", alias = "response_bytes_max")]
-    pub answer_bytes_max: usize,
+    #[serde(default = "responses_default")]
+    pub response_bytes_max: usize,
     /// Whether to accept data protection settings that have no effect.
     #[serde(default)]
     pub accept_without_effect: bool,
@@ -204,7 +204,7 @@ pub fn connections_default() -> usize {
 }
 
 /// A hundred of the largest pages.
-pub fn answers_default() -> usize {
+pub fn responses_default() -> usize {
     128 << 20
 }
 

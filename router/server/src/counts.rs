@@ -3,7 +3,6 @@
 use crate::access::{Access, Verdict};
 use crate::latency::{Latencies, Latency, LatencyReporter};
 use crate::metric_table as table;
-use evenkeel_availability::{BUCKETS, BUCKETS_US};
 use evenkeel_client_core::ClientStatistics;
 use evenkeel_dynamodb::Operation;
 use metrics::{Counter, Gauge, Label};
@@ -26,9 +25,6 @@ pub struct Counts {
     answered: ResponseCounts,
     unknown: Cell<u64>,
     durations: Latencies,
-    /// The buckets of the legacy series.
-    latency: [Cell<u64>; BUCKETS],
-    latency_sum_us: Cell<u64>,
     bytes_in: Cell<u64>,
     bytes_out: Cell<u64>,
     open: Cell<u64>,
@@ -55,8 +51,6 @@ impl Counts {
             None => add(&self.unknown, 1),
         }
         self.durations.record(operation, took);
-        add(&self.latency[usize::from(took.availability_bucket)], 1);
-        add(&self.latency_sum_us, took.ns / 1000);
         add(&self.bytes_in, bytes.0 as u64);
         add(&self.bytes_out, bytes.1 as u64);
     }
@@ -89,9 +83,6 @@ pub struct MetricsReporter {
     answered: Vec<[Counter; CLASSES.len()]>,
     unknown: Counter,
     durations: LatencyReporter,
-    latency: Vec<Counter>,
-    latency_sum_us: Counter,
-    latency_count: Counter,
     bytes_in: Counter,
     bytes_out: Counter,
     signatures: [Counter; Verdict::ALL.len()],
@@ -116,14 +107,10 @@ impl MetricsReporter {
                 table::REQUESTS.register_counter(labels)
             })
         };
-        let bounds = BUCKETS_US.iter().map(u64::to_string).chain(["+Inf".to_owned()]);
         MetricsReporter {
             answered: Operation::ALL.iter().map(of_operation).collect(),
             unknown: table::REQUESTS_UNKNOWN.register_counter(own.clone()),
             durations: LatencyReporter::new(own.clone()),
-            latency: bounds.map(|bound| table::LATENCY_BUCKET.register_counter(with("le", bound))).collect(),
-            latency_sum_us: table::LATENCY_SUM.register_counter(own.clone()),
-            latency_count: table::LATENCY_COUNT.register_counter(own.clone()),
             bytes_in: table::RECEIVED.register_counter(own.clone()),
             bytes_out: table::SENT.register_counter(own.clone()),
             signatures: Verdict::ALL.map(|verdict| {
@@ -145,13 +132,6 @@ impl MetricsReporter {
         }
         self.unknown.absolute(counts.unknown.get());
         self.durations.report(&counts.durations);
-        let mut below = 0;
-        for (handle, cell) in self.latency.iter().zip(&counts.latency) {
-            below += cell.get();
-            handle.absolute(below);
-        }
-        self.latency_count.absolute(below);
-        self.latency_sum_us.absolute(counts.latency_sum_us.get());
         self.bytes_in.absolute(counts.bytes_in.get());
         self.bytes_out.absolute(counts.bytes_out.get());
         self.connections.set(counts.open.get() as f64);

@@ -106,7 +106,7 @@ const HTTP: &[Key] = &[
          64 MiB. If omitted, that of the machine or cgroup.",
     ),
     Key::default(
-        "answer_bytes_max",
+        "response_bytes_max",
         ValueKind::Number,
         "134217728",
         "The part of that budget for large responses that clients have not read yet; at most a quarter. \

@@ -40,7 +40,6 @@ static BOUNDS: LazyLock<Vec<Latency>> = LazyLock::new(|| {
 pub struct Latency {
     pub ns: u64,
     prometheus_bucket: u8,
-    /// Also that of the legacy series.
     pub availability_bucket: u8,
     pub console_bucket: u8,
 }

@@ -22,14 +22,6 @@ pub const STALL: Metric = Metric::histogram(
     "evenkeel_router_event_loop_stall_seconds",
     "Delay of a timer that each worker sets ten times per second. Up to 2 ms is the timer's resolution.",
 );
-pub const LATENCY_BUCKET: Metric = Metric::counter(
-    "evenkeel_router_request_microseconds_bucket",
-    "Histogram of latency in microseconds, from the end of the request headers to the response.",
-);
-pub const LATENCY_SUM: Metric =
-    Metric::counter("evenkeel_router_request_microseconds_sum", "Sum of request latencies in microseconds.");
-pub const LATENCY_COUNT: Metric =
-    Metric::counter("evenkeel_router_request_microseconds_count", "Requests in the latency histogram.");
 pub const RECEIVED: Metric =
     Metric::counter("evenkeel_router_received_bytes_total", "Request body bytes received.");
 pub const SENT: Metric = Metric::counter("evenkeel_router_sent_bytes_total", "Response body bytes sent.");
@@ -171,9 +163,6 @@ pub fn metrics() -> Vec<Metric> {
         REQUEST_DURATION,
         WORKER_DURATION,
         STALL,
-        LATENCY_BUCKET,
-        LATENCY_SUM,
-        LATENCY_COUNT,
         RECEIVED,
         SENT,
         SIGNATURES,
@@ -196,13 +185,12 @@ pub fn metrics() -> Vec<Metric> {
 mod tests {
     use super::*;
     use evenkeel_client_core::ClientStatistics;
-    use evenkeel_process::aliases::{METRICS, standard};
 
     #[test]
     fn each_counter_of_the_client_has_its_metric() {
         let statistics = ClientStatistics::default();
         let names = statistics.by_name().map(|(name, _)| format!("evenkeel_router_client_{name}_total"));
-        let names = names.map(|name| standard(METRICS, &name).map_or(name, str::to_owned));
+        let names = names.map(|name| name.replace("routes_mended", "redirects"));
         assert_eq!(names.collect::<Vec<_>>(), CLIENT.map(|metric| metric.name));
     }
 }

@@ -124,10 +124,8 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
     renewals.iter().for_each(|renewal| health.readiness.show(renewal.warning()));
     let (status, users) = (Arc::new(status_of(&config, http_address)), UserSource::default());
     let guard = config.admin.with_token(admin_access::guard(config.admin.listen, users.clone()))?;
-    let legacy_metrics = config.admin.exports_legacy_metrics();
     let admin = Admin {
         metrics,
-        legacy_metrics,
         readiness: health.readiness.clone(),
         status: status.clone(),
         guard,
@@ -137,7 +135,7 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
         .map_err(listen_error("admin.listen", config.admin.listen))?;
     let (reporter, archive) = (reporter(&config, http_address), archive(&config, stopped.clone())?);
     let slots = ConnectionSlots::new(config.http.connections_max, config.http.idle_timeout());
-    let memory = MemoryBudget::new(config.budget_bytes(), config.http.answer_bytes_max);
+    let memory = MemoryBudget::new(config.budget_bytes(), config.http.response_bytes_max);
     let (live, windows) = (Arc::new(LiveSettings::new(&config)), Arc::<Mutex<Windows>>::default());
     let (labelled, activity) = (LabelledTables::default(), Arc::default());
     let pulse = Arc::new(Liveness::new("worker", config.http.workers, Instant::now()));

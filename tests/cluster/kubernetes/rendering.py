@@ -119,7 +119,7 @@ def plain_http_needs_a_choice() -> None:
 def certificates_have_a_normalized_duration() -> None:
     release = render(tls={"mode": "certManager", "issuerRef": {"name": "ca"}})
     equal({one["spec"]["duration"] for one in release.values() if one["kind"] == "Certificate"}, {"17520h0m0s"})
-    equal(release["Certificate/db-console"]["spec"]["dnsNames"], ["console.evenkeel", "router.evenkeel"])
+    equal(release["Certificate/db-console"]["spec"]["dnsNames"], ["console.evenkeel"])
 
 
 def only_users_of_the_archive_have_its_account() -> None:
@@ -142,7 +142,7 @@ def credentials_are_only_in_secrets() -> None:
         "archive": {"url": "gs://b/p", "options": options},
         "admin": {"enabled": True},
         "logFormat": "json",
-        "node": {"settings": {"archive": {"options": ["token=sesame"], "every_seconds": 5}}},
+        "node": {"settings": {"archive": {"options": ["token=sesame"], "interval_seconds": 5}}},
         "canary": {"settings": {"alarms": {"webhook": webhook}, "canary": {"watch": ["http://ann:sesame@db:9100"]}}},
     }
     release = render(**values)
@@ -155,7 +155,7 @@ def credentials_are_only_in_secrets() -> None:
     for component, name, text in [("node", "ARCHIVE__OPTIONS", "token=sesame"), ("canary", "ALARMS__WEBHOOK", webhook)]:
         reference = variables(pods(release)[component])[f"EVENKEEL__{name}"]["valueFrom"]["secretKeyRef"]
         equal(secret_text(release, reference["name"]), text)
-    equal(variables(pods(release)["node"])["EVENKEEL__ARCHIVE__EVERY_SECONDS"]["value"], "5")
+    equal(variables(pods(release)["node"])["EVENKEEL__ARCHIVE__INTERVAL_SECONDS"]["value"], "5")
 
     before, after = pods(release), pods(render(**values | {"archive": {"url": "gs://b/p", "options": ["token=new"]}}))
     equal(sorted(name for name in before if before[name]["spec"] != after[name]["spec"]), ["node", "router"])

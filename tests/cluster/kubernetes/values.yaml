@@ -9,7 +9,7 @@ node:
   seccompProfile: no-io-uring.json
   settings:
     storage: {wal_segment_bytes: 8388608, wal_bytes_max: 268435456}
-    archive: {every_seconds: 5}
+    archive: {interval_seconds: 5}
   extraVolumes: &volumes [{name: archive, persistentVolumeClaim: {claimName: archive}}]
   extraVolumeMounts: &mounts [{name: archive, mountPath: /archive}]
 router:

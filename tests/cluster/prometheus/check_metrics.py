@@ -1,4 +1,4 @@
-"""Runs every kind of process without legacy metrics, and lets Prometheus check them. See run.sh."""
+"""Runs every kind of process, and lets Prometheus check them. See run.sh."""
 
 import json
 import os
@@ -92,7 +92,6 @@ def start_cluster(
             stack,
             [binary, kind, "--config", f"{data}/{file}.toml"],
             EVENKEEL__ADMIN__LISTEN=f"127.0.0.1:{ports[kind]}",
-            EVENKEEL__ADMIN__LEGACY_METRICS="false",
         )
         eventually(partial(get, ports[kind], "/readyz"))
     return ports
@@ -147,7 +146,7 @@ def check_queries(
 def checks(binary: str, work: Path) -> Results:
     data, api, admin = work / "data", free_port(), free_port()
     with ExitStack() as stack:
-        flags = f"--nodes 1 --metadata-servers 1 --port {api} --admin-port {admin} --no-legacy-metrics"
+        flags = f"--nodes 1 --metadata-servers 1 --port {api} --admin-port {admin}"
         start(stack, [binary, "dev", "--data", str(data), *flags.split()])
         yield "dev starts", eventually((data / "client.toml").exists)
         yield from lint("dev", admin)

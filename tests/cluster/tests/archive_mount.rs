@@ -45,7 +45,7 @@ async fn retention_moves_on_when_its_node_loses_the_store_or_fails() {
         let id = node["node"]["id"].as_integer().unwrap() as u32;
         fs::create_dir_all(data.join("archive")).unwrap();
         mount(data, id, "archive");
-        let section = format!("url = \"file://{}/mount-{id}\"\nevery_seconds = 1", data.display());
+        let section = format!("url = \"file://{}/mount-{id}\"\ninterval_seconds = 1", data.display());
         node.insert("archive".to_owned(), section.parse::<toml::Table>().unwrap().into());
     };
     let mut cluster = Cluster::start(binary::evenkeel(), data, change).await;
@@ -104,7 +104,7 @@ async fn nodes_serve_without_their_archive_and_write_to_no_other_directory() {
         let id = node["node"]["id"].as_integer().unwrap() as u32;
         // Not even a directory.
         mount(data, id, "router.toml");
-        let section = format!("url = \"file://{}/mount-{id}\"\nevery_seconds = 1", data.display());
+        let section = format!("url = \"file://{}/mount-{id}\"\ninterval_seconds = 1", data.display());
         node.insert("archive".to_owned(), section.parse::<toml::Table>().unwrap().into());
     };
     let mut cluster = Cluster::start(program, data, change).await;

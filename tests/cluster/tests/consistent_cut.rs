@@ -14,7 +14,7 @@ fn item(key: u32) -> Value {
 
 /// A cluster that archives only on request, apart from its first watermarks.
 async fn start(data: &Path, tables: &[&str]) -> (Cluster, Http) {
-    let section = format!("url = \"file://{}/archive\"\nevery_seconds = 400\n", data.display());
+    let section = format!("url = \"file://{}/archive\"\ninterval_seconds = 400\n", data.display());
     let change = |node: &mut toml::Table| {
         node.insert("archive".to_owned(), section.parse::<toml::Table>().expect("it is TOML").into());
     };

@@ -97,7 +97,6 @@ async fn discarding_a_stream_and_deleting_items_frees_a_full_disk() {
     let directory = data_directory();
     let cluster = Cluster::start(binary::evenkeel(), directory.path(), |node| {
         let storage = node["storage"].as_table_mut().unwrap();
-        storage.remove("table_bytes_max");
         storage.insert("memtable_bytes_max".to_owned(), (16_i64 << 20).into());
         storage.insert("page_bytes_max".to_owned(), (64_i64 << 20).into());
     })

@@ -64,7 +64,7 @@ fn node_file(data: &Path) -> String {
 #[tokio::test]
 async fn an_interrupted_cluster_restore_resumes() {
     let archive = data_directory();
-    let section = format!("url = \"file://{}\"\nevery_seconds = 1\n", archive.path().display());
+    let section = format!("url = \"file://{}\"\ninterval_seconds = 1\n", archive.path().display());
     let change = |node: &mut toml::Table| {
         node.insert("archive".to_owned(), section.parse::<toml::Table>().expect("it is TOML").into());
     };

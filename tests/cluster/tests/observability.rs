@@ -21,16 +21,10 @@ async fn metric_help_matches_the_docs() {
         let help = shown.lines().find_map(|line| line.strip_prefix(&format!("# HELP {name} ")));
         let help =
             help.unwrap_or_else(|| panic!("{name} has no help text; define it as evenkeel_process::Metric"));
-        let renamed = |line| str::strip_prefix(line, &format!("| `{name}` | `"))?.strip_suffix("` |");
-        let name = page.lines().find_map(renamed).unwrap_or(name);
-        assert!(typed.contains(&(name, kind)), "{name} is not exported");
         let row = format!("| `{name}` | {kind} | {help} |");
         assert!(page.lines().any(|line| line == row), "docs/metrics.md lacks this line:\n{row}");
     }
     assert!(shown.lines().any(|line| line == "evenkeel_ready 1"), "{shown}");
-    for legacy in ["flips_total", "process_cpu_milliseconds_total", "router_request_microseconds_bucket"] {
-        assert!(typed.contains(&(&format!("evenkeel_{legacy}"), "counter")), "{legacy} is on by default");
-    }
     for cause in ["created", "restart", "transfer", "step_down", "failure"] {
         let label = format!("cause=\"{cause}\"");
         let is_series =
@@ -44,8 +38,8 @@ async fn metric_help_matches_the_docs() {
 }
 
 #[tokio::test]
-async fn requests_fill_the_histograms_without_legacy_metrics() {
-    let dev = Dev::temporary(&["--no-legacy-metrics", "--metadata-servers", "1"]);
+async fn requests_fill_the_histograms() {
+    let dev = Dev::temporary(&["--metadata-servers", "1"]);
     let http = &mut dev.http().await;
     http.create_table("voyages", &[("ship", "S")]).await;
     http.put("voyages", &json!({ "ship": { "S": "Aurora" } })).await;
@@ -75,9 +69,6 @@ async fn requests_fill_the_histograms_without_legacy_metrics() {
         text.contains("\nevenkeel_router_request_duration_seconds_count{operation=\"PutItem\"} 1\n"),
         "{text}"
     );
-    for legacy in ["_microseconds", "_milliseconds", "evenkeel_process_", "evenkeel_flips_total"] {
-        assert!(!text.contains(legacy), "{legacy}");
-    }
     dev.stop();
 }
 

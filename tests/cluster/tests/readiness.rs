@@ -234,7 +234,7 @@ fn non_loopback_admin_ports_require_authentication() {
     let dev = Dev::start(cluster);
     let visitor = |name: &str, right: &str| {
         dev.json_of(&["user", "create", name, "--allow", right]);
-        let pass = &dev.json_of(&["user", "pass", name])[0]["Pass"];
+        let pass = &dev.json_of(&["user", "password", name])[0]["Pass"];
         format!("{name}:{}", pass.as_str().expect("a pass is text"))
     };
     let (watcher, writer) = (visitor("watcher", "read"), visitor("writer", "write"));

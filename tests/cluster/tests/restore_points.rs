@@ -65,7 +65,7 @@ async fn the_first_backup_after_splits_waits_for_no_parent() {
     let data = data_directory();
     let split_early = |node: &mut toml::Table| {
         node["storage"].as_table_mut().unwrap().insert("partition_bytes_max".to_owned(), (1 << 20).into());
-        node["archive"].as_table_mut().unwrap().remove("every_seconds");
+        node["archive"].as_table_mut().unwrap().remove("interval_seconds");
     };
     let cluster = Cluster::start(binary::evenkeel(), data.path(), split_early).await;
     let http = &mut cluster.http().await;

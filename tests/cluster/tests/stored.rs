@@ -3,6 +3,7 @@
 //! `stored/COMMIT/` holds the directory of that commit's `evenkeel dev` after a kill or a graceful stop, an access key,
 //! and the expected content: one item per line, with bytes as `{"hex": …}` and sets sorted.
 
+mod configuration;
 mod features;
 mod global;
 mod orders;
@@ -158,6 +159,7 @@ async fn opens_intact_and(commit: &str, archive: &str, check: impl AsyncFnOnce(&
     let data = unpack(stored(commit, archive), directory.path());
     let expected = expected(commit);
     assert!(!expected.is_empty());
+    configuration::check_files(&data).await;
     let dev = Dev::start(&data);
     assert_same(&found(&dev).await, &expected, "at the first start");
     dev.kill();

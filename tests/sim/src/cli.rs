@@ -25,10 +25,10 @@ pub struct Arguments {
     #[arg(long, requires = "seed", conflicts_with_all = ["seeds", "mutants"])]
     trace: bool,
     /// Print the full run with node logs, without shrinking it
-    #[arg(long = "full", alias = "whole", requires = "trace")]
+    #[arg(long = "full", requires = "trace")]
     whole: bool,
     /// Inject a known bug, by its number in `--mutants`
-    #[arg(long = "mutant", alias = "mistake")]
+    #[arg(long = "mutant")]
     #[arg(value_name = "N", value_parser = parse_mutant, conflicts_with = "mutants")]
     mutant: Option<&'static Row>,
     /// Enable indexes, streams, TTL and transactions, and concentrate on one area
@@ -64,7 +64,7 @@ struct Selection {
     #[arg(long, value_name = "A..B", value_parser = parse_seeds)]
     seeds: Option<Range<u64>>,
     /// List the mutants (known bugs that can be injected)
-    #[arg(long = "mutants", alias = "mistakes")]
+    #[arg(long = "mutants")]
     mutants: bool,
 }
 

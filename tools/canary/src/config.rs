@@ -72,14 +72,14 @@ pub struct CanarySection {
     /// API URLs. Every address that a name resolves to is probed, so one name for all routers suffices.
     pub endpoints: Vec<String>,
     /// CAs for the API's certificate. Default: `tls.ca`.
-    #[serde(default, skip_serializing_if = "Option::is_none", alias = "ca")]
-    pub authorities: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<PathBuf>,
     /// Requests per second across all routers. Default: one every five seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per_second: Option<u32>,
     /// Spool file for unreported windows. Default: memory only.
-    #[serde(default, skip_serializing_if = "Option::is_none", alias = "spool_file")]
-    pub untold: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spool_file: Option<PathBuf>,
 }
 
 /// The alarms that a canary evaluates.
@@ -89,8 +89,8 @@ pub struct AlarmsSection {
     /// Admin endpoints of this machine's processes, `host:port`.
     pub watch: Vec<String>,
     /// A file with `name:pass`, if the endpoints require authentication.
-    #[serde(skip_serializing_if = "Option::is_none", alias = "password_file")]
-    pub pass_file: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub password_file: Option<PathBuf>,
     /// The webhook URL. If unset, alarms are only counted and recorded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub webhook: Option<String>,
@@ -98,8 +98,8 @@ pub struct AlarmsSection {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub webhook_token_file: Option<PathBuf>,
     /// Base URL of the manual, for links in alarms. Default: paths within the documentation.
-    #[serde(skip_serializing_if = "Option::is_none", alias = "docs_url")]
-    pub manual: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub docs_url: Option<String>,
     /// Whether passwords and tokens may be sent without TLS beyond loopback.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_plain_http: Option<bool>,
@@ -157,12 +157,12 @@ impl CanaryConfig {
         let base = path.parent().unwrap_or(Path::new(""));
         config.tls.locate(base);
         config.admin.iter_mut().for_each(|admin| admin.locate(base));
-        let CanarySection { authorities, untold, .. } = &mut config.canary;
-        let AlarmsSection { pass_file, webhook_token_file, .. } = &mut config.alarms;
+        let CanarySection { ca, spool_file, .. } = &mut config.canary;
+        let AlarmsSection { password_file, webhook_token_file, .. } = &mut config.alarms;
         let key_file = &mut config.authentication.key_file;
         let of_regions =
             config.regions.iter_mut().flat_map(|region| [&mut region.ca, &mut region.access_key_file]);
-        for file in [authorities, untold, pass_file, webhook_token_file, key_file]
+        for file in [ca, spool_file, password_file, webhook_token_file, key_file]
             .into_iter()
             .chain(of_regions)
             .flatten()
@@ -179,7 +179,7 @@ impl CanaryConfig {
         let (name, per_second) = (Some(name.to_owned()), Some(per_second));
         CanaryConfig {
             log: LogFormat::default(),
-            canary: CanarySection { name, endpoints, authorities: None, per_second, untold: None },
+            canary: CanarySection { name, endpoints, ca: None, per_second, spool_file: None },
             alarms: AlarmsSection::default(),
             admin: None,
             cluster: ClusterSection { id: cluster, seeds, zone: None },
@@ -323,10 +323,10 @@ mod tests {
         new.canary.name = Some("other".to_owned());
         new.alarms = AlarmsSection {
             watch: Vec::new(),
-            pass_file: Some("pass".into()),
+            password_file: Some("pass".into()),
             webhook: None,
             webhook_token_file: Some("token".into()),
-            manual: Some("https://manual.example".to_owned()),
+            docs_url: Some("https://manual.example".to_owned()),
             allow_plain_http: Some(true),
         };
         let live = KEYS.iter().flat_map(|section| {

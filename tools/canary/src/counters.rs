@@ -1,10 +1,8 @@
 //! A canary's counters, exported as metrics and used by its own alarms.
 
-use crate::metric_table::{
-    ALARMS_LOST, ATTEMPTS, DURATION, LATENCY_BUCKET, LATENCY_COUNT, LATENCY_SUM, REQUESTS, WRONG_ANSWERS,
-};
+use crate::metric_table::{ALARMS_LOST, ATTEMPTS, DURATION, REQUESTS, WRONG_ANSWERS};
 use crate::scrape::Samples;
-use evenkeel_availability::{BUCKETS_US, READS, bucket};
+use evenkeel_availability::READS;
 use evenkeel_process::{Histogram, HistogramHandle, Metric};
 use metrics::Label;
 use std::collections::BTreeMap;
@@ -66,13 +64,6 @@ impl Counters {
     pub fn took(&mut self, took: Duration) {
         self.latency.record(took.as_nanos() as u64);
         self.latency_handle.publish(self.latency.snapshot());
-        let took_us = took.as_micros() as u64;
-        let bounds = BUCKETS_US.iter().map(u64::to_string).chain(["+Inf".to_owned()]);
-        for (place, bound) in bounds.enumerate() {
-            self.add(LATENCY_BUCKET, vec![("le", bound)], u64::from(place >= bucket(took_us)));
-        }
-        self.add(LATENCY_SUM, Vec::new(), took_us);
-        self.add(LATENCY_COUNT, Vec::new(), 1);
     }
 
     /// Counts an attempt at a router.
@@ -126,8 +117,7 @@ mod tests {
         let samples = counters.samples("db1");
         let sum = |metric: Metric, labels: &[(&str, &str)]| samples.sum(metric.name, labels);
         assert!(samples.has(ATTEMPTS.name) && sum(ATTEMPTS, &[("outcome", "failed")]) == 0.0);
-        let below = [("50", 0.0), ("100", 1.0), ("+Inf", 1.0)];
-        below.iter().for_each(|(bound, count)| assert_eq!(sum(LATENCY_BUCKET, &[("le", bound)]), *count));
-        assert_eq!((sum(LATENCY_SUM, &[]), sum(LATENCY_COUNT, &[])), (60.0, 1.0));
+        let latency = counters.latency.snapshot();
+        assert_eq!((latency.count(), latency.sum_ns), (1, 60_000));
     }
 }

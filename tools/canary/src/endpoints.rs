@@ -3,7 +3,7 @@
 use crate::alarms::is_used;
 use crate::config::AlarmsSection;
 use crate::scrape::Samples;
-use crate::{cluster, legacy, web};
+use crate::{cluster, web};
 use evenkeel_http::AdminClient;
 use evenkeel_http::plain_http::is_loopback;
 use http::StatusCode;
@@ -92,13 +92,13 @@ async fn scrape(
     let allows_plain_http = settings.allows_plain_http();
     let mut client =
         AdminClient { credentials: None, authorities, allows_plain_http, bytes_max: web::ANSWER_BYTES_MAX };
-    if let Some(file) = &settings.pass_file {
+    if let Some(file) = &settings.password_file {
         let pass = std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
         client.credentials = Some(pass.trim().to_owned());
     }
     match web::response(client.get(target, "/metrics"), SCRAPE_TIMEOUT).await? {
         (status, text) if status.is_success() => {
-            Ok(legacy::parse(&String::from_utf8_lossy(&text), is_wanted))
+            Ok(Samples::parse_some(&String::from_utf8_lossy(&text), is_wanted))
         }
         (status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN), said) => {
             let refusal = web::refusal(status, &said);
@@ -129,10 +129,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let directory = tempfile::tempdir().unwrap();
-        let pass_file = directory.path().join("pass");
-        std::fs::write(&pass_file, "ann:open\n").unwrap();
+        let password_file = directory.path().join("pass");
+        std::fs::write(&password_file, "ann:open\n").unwrap();
         let watch = vec![format!("127.0.0.1:{port}")];
-        let settings = AlarmsSection { watch, pass_file: Some(pass_file), ..AlarmsSection::default() };
+        let settings =
+            AlarmsSection { watch, password_file: Some(password_file), ..AlarmsSection::default() };
         let mut watched = Endpoints::default();
         let text =
             "evenkeel_partitions 3\nevenkeel_ready 1\nevenkeel_cluster_nodes{life=\"up\"} 0\nother 1\n";
@@ -223,7 +224,7 @@ mod tests {
         let target = format!("0.0.0.0:{}", listener.local_addr().unwrap().port());
         for (allow_plain_http, requests) in [(None, 1), (Some(true), 2)] {
             let settings = AlarmsSection {
-                pass_file: Some(file.path().to_owned()),
+                password_file: Some(file.path().to_owned()),
                 allow_plain_http,
                 ..AlarmsSection::default()
             };

@@ -71,7 +71,7 @@ const CANARY: &[Key] = &[
          routers is enough.",
     ),
     Key::optional(
-        "authorities",
+        "ca",
         ValueKind::Text,
         "\"/etc/ssl/certs/ca-certificates.crt\"",
         "CA certificates for verifying the API: a PEM file, relative to this file. Defaults to `tls.ca`.",
@@ -84,7 +84,7 @@ const CANARY: &[Key] = &[
     )
     .live(),
     Key::optional(
-        "untold",
+        "spool_file",
         ValueKind::Text,
         "\"/var/lib/evenkeel-canary/untold\"",
         "File that buffers availability reports while the cluster is unreachable, relative to this file. By \
@@ -102,7 +102,7 @@ const ALARMS: &[Key] = &[
     )
     .live(),
     Key::optional(
-        "pass_file",
+        "password_file",
         ValueKind::Text,
         "\"pass\"",
         "File with `name:password` for those endpoints, if they require it; relative to this file.",
@@ -124,7 +124,7 @@ const ALARMS: &[Key] = &[
     )
     .live(),
     Key::optional(
-        "manual",
+        "docs_url",
         ValueKind::Text,
         "\"https://manual.example.com/evenkeel\"",
         "Base URL for documentation links in alarms. By default alarms give file names.",

@@ -18,7 +18,6 @@ mod endpoints;
 mod events;
 mod failover;
 mod keys;
-mod legacy;
 mod metric_table;
 mod observations;
 mod poll;

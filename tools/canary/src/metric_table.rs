@@ -23,17 +23,6 @@ pub const DURATION: Metric = Metric::histogram(
     "evenkeel_canary_request_duration_seconds",
     "Latency of canary operations, including retries.",
 );
-/// Their legacy buckets.
-pub const LATENCY_BUCKET: Metric = Metric::counter(
-    "evenkeel_canary_microseconds_bucket",
-    "Histogram of operation latency in microseconds, including retries.",
-);
-/// Their sum.
-pub const LATENCY_SUM: Metric =
-    Metric::counter("evenkeel_canary_microseconds_sum", "Sum of operation latencies in microseconds.");
-/// Their count.
-pub const LATENCY_COUNT: Metric =
-    Metric::counter("evenkeel_canary_microseconds_count", "Operations in the latency histogram.");
 /// Canaries that are missing.
 pub const SILENT: Metric =
     Metric::gauge("evenkeel_canary_unreachable", "Canaries whose heartbeat is older than a minute.");
@@ -52,7 +41,5 @@ pub const ALARMS_LOST: Metric = Metric::counter(
 );
 
 pub fn metrics() -> Vec<Metric> {
-    let latency = [DURATION, LATENCY_BUCKET, LATENCY_SUM, LATENCY_COUNT];
-    let watched = [SILENT, WITHOUT_QUORUM, ALARM_FIRING, ALARMS_LOST];
-    [REQUESTS, ATTEMPTS, WRONG_ANSWERS].into_iter().chain(latency).chain(watched).collect()
+    vec![REQUESTS, ATTEMPTS, WRONG_ANSWERS, DURATION, SILENT, WITHOUT_QUORUM, ALARM_FIRING, ALARMS_LOST]
 }

@@ -195,7 +195,7 @@ impl Poller {
         }
         let own = canary.state.counters.borrow().samples(canary.name());
         self.evaluator.take(now_s, own, false);
-        let trusted: Vec<_> = settings.canary.authorities.iter().chain([&settings.tls.ca]).cloned().collect();
+        let trusted: Vec<_> = settings.canary.ca.iter().chain([&settings.tls.ca]).cloned().collect();
         for seen in self.watched.ask(&settings.alarms, &trusted, canary.name(), status.state.is_some()).await
         {
             self.evaluator.take(now_s, seen, false);
@@ -303,7 +303,7 @@ fn report(canary: &Canary, settings: &CanaryConfig, call: &Notification, cause: 
         let sender = Sender {
             seen_from: canary.place(),
             cluster: settings.cluster.id.clone(),
-            manual: settings.alarms.manual.clone(),
+            manual: settings.alarms.docs_url.clone(),
             cause: cause.filter(|_| call.until_s.is_none()).map(str::to_owned),
         };
         canary.state.outbox.put(Alert::new(call, &sender));

@@ -50,7 +50,7 @@ impl Files {
         let CanaryConfig { canary, authentication, tls, .. } = config;
         let pem = tls.read().map_err(at("tls"))?;
         let TlsSection { ca, certificate, key } = tls.clone();
-        let authorities = canary.authorities.clone().unwrap_or_else(|| ca.clone());
+        let authorities = canary.ca.clone().unwrap_or_else(|| ca.clone());
         let tls = ClientTls::from_files(TlsFiles { ca, certificate, key }, Path::new("tls"));
         let sealing = authentication.key_file.as_deref().map(SealingKey::read).transpose();
         Ok(Files {
@@ -61,9 +61,9 @@ impl Files {
                 .iter()
                 .map(|region| read_region(region, &authorities))
                 .collect::<Result<_, _>>()?,
-            names: Names::new(config.endpoints()?, authorities).map_err(at("canary.authorities"))?,
+            names: Names::new(config.endpoints()?, authorities).map_err(at("canary.ca"))?,
             sealing: sealing.map_err(at("authentication.key_file"))?,
-            spool: Spool::read(canary.untold.clone()).map_err(at("canary.untold"))?,
+            spool: Spool::read(canary.spool_file.clone()).map_err(at("canary.spool_file"))?,
         })
     }
 }

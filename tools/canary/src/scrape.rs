@@ -56,12 +56,6 @@ impl Samples {
     }
 }
 
-impl FromIterator<Sample> for Samples {
-    fn from_iter<I: IntoIterator<Item = Sample>>(samples: I) -> Samples {
-        Samples(samples.into_iter().collect())
-    }
-}
-
 fn owned(labels: &[(&str, &str)]) -> impl Iterator<Item = (String, String)> {
     labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
 }

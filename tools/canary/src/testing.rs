@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 pub fn client_file() -> ClientFile {
     let tls = TlsFiles { ca: "ca.pem".into(), certificate: "c.pem".into(), key: "c.key".into() };
     let seeds = vec!["db1:7101".to_owned()];
-    ClientFile { seeds, cluster: None, key_file: None, tells_as: None, tls }
+    ClientFile { seeds, cluster: None, key_file: None, report_as: None, tls }
 }
 
 /// A local alarm that begins at `now_s`.

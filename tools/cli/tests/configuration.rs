@@ -2,7 +2,6 @@
 //!
 //! `EVENKEEL_WRITE=1 cargo xtask test cli configuration` writes the tables of the page anew.
 
-use evenkeel_process::aliases;
 use evenkeel_process::keys::{Key, Section, WhenAbsent};
 use std::collections::HashMap;
 use std::fs;
@@ -29,7 +28,7 @@ fn tables<'a>(file: &'a str, sections: &[Section], printed: &mut HashMap<String,
         if !section.text.is_empty() {
             text += &format!("\n{}\n", section.text);
         }
-        let rows: String = section.keys.iter().map(|key| row(section, key)).collect();
+        let rows: String = section.keys.iter().map(row).collect();
         let first_file = *printed.entry(format!("{}\n{rows}", section.name)).or_insert(file);
         if first_file == file || section.name.is_empty() {
             text += &format!("\n| key | default | description |\n|---|---|---|\n{rows}");
@@ -40,15 +39,13 @@ fn tables<'a>(file: &'a str, sections: &[Section], printed: &mut HashMap<String,
     text + "\n"
 }
 
-fn row(section: &Section, key: &Key) -> String {
+fn row(key: &Key) -> String {
     let absent = match key.absent {
         WhenAbsent::Refused => "required".to_owned(),
         WhenAbsent::Value(value) => format!("`{value}`"),
         WhenAbsent::Example(_) => key.unwritten_default.map(|value| format!("`{value}`")).unwrap_or_default(),
     };
-    let standard = aliases::standard(aliases::KEYS, &section.path(key.name));
-    let standard = standard.map(|name| format!("`{name}` or ")).unwrap_or_default();
-    format!("| {standard}`{}` | {absent} | {} |\n", key.name, key.description())
+    format!("| `{}` | {absent} | {} |\n", key.name, key.description())
 }
 
 #[test]

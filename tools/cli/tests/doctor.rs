@@ -24,7 +24,7 @@ const NODE: &str = r#"
     certificate = "node.pem"
     key = "node.key"
     [storage]
-    table_bytes_max = 1125899906842624
+    memtable_bytes_max = 1125899906842624
 "#;
 
 const ROUTER: &str = r#"
@@ -137,7 +137,7 @@ fn node_checks_follow_its_configuration() {
     let found = findings(directory.path(), "true", &["--config", "node.toml"]);
     let memory = find(&found, "memory").unwrap();
     assert_eq!(memory["state"], "fatal");
-    assert!(sentences(memory).contains("Lower storage.table_bytes_max"), "{memory}");
+    assert!(sentences(memory).contains("Lower storage.memtable_bytes_max"), "{memory}");
     assert!(!directory.path().join("data").exists(), "nothing is made");
     let table = evenkeel(directory.path(), "true", &["doctor", "--config", "node.toml"]);
     let printed = String::from_utf8_lossy(&table.stdout);

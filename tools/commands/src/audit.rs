@@ -40,7 +40,7 @@ enum AuditCommand {
         #[arg(long, default_value = "all", value_parser = ["all", "read", "write"])]
         events: String,
         /// Include item keys, with one event per item.
-        #[arg(long, alias = "include-keys")]
+        #[arg(long)]
         keys: bool,
         #[command(flatten)]
         cluster: ClusterArguments,

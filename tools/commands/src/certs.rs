@@ -80,8 +80,6 @@ enum CertsCommand {
         wanted: CertificateOptions,
     },
     /// Issue a certificate that can only monitor, for `evenkeel console`: console.pem and console.key.
-    ///
-    /// Nodes of 0.3.0 give it a router's access.
     Console {
         #[command(flatten)]
         wanted: CertificateOptions,

@@ -8,10 +8,11 @@ use evenkeel_client_core::{ClientConfig, ClientFile};
 use evenkeel_keys::{EncryptionSection, KeyError, KeyFile};
 use evenkeel_local::CLIENT_KEYS;
 use evenkeel_model::ClusterId;
+use evenkeel_model::former_keys::from_toml;
 use evenkeel_node::NodeConfig;
 use evenkeel_node::metadata::{self, MetadataConfig};
 use evenkeel_process::keys::{Key, Section};
-use evenkeel_process::{AdminSection, Overrides, aliases, at};
+use evenkeel_process::{AdminSection, Overrides, at};
 use evenkeel_router::RouterConfig;
 use serde_json::{Value, json};
 use std::fs;
@@ -150,7 +151,7 @@ fn cluster_label(cluster: Option<ClusterId>) -> String {
 
 fn read(file: &Path) -> Result<Table, CommandError> {
     let text = fs::read_to_string(file).context(file.display())?;
-    text.parse().map_err(|error: toml::de::Error| {
+    from_toml(&text).map_err(|error| {
         let reason = evenkeel_model::redact::toml_error(&error);
         failure!("{}: {reason}", file.display())
     })
@@ -258,7 +259,7 @@ fn shown(section: &Section, given: &Table, values: &Table, set: &[String]) -> Ve
         let value = at(values, &path).cloned().or_else(|| default?.parse().ok());
         let from = match &value {
             _ if set.contains(&path) => "environment",
-            _ if aliases::is_set(given, &path) => "file",
+            _ if at(given, &path).is_some() => "file",
             Some(_) => "default",
             None => "not set",
         };
@@ -317,7 +318,7 @@ mod tests {
         let rows: Vec<_> = shown.iter().map(ConfigEntry::row).collect();
         assert!(rows.contains(&["metadata.pin", "file", "false"].map(str::to_owned)), "{rows:?}");
         for row in
-            [["metadata.io_backend", "default", "\"io_uring\""], ["admin.legacy_metrics", "not set", ""]]
+            [["metadata.io_backend", "default", "\"io_uring\""], ["admin.allow_plain_http", "not set", ""]]
         {
             assert!(rows.contains(&row.map(str::to_owned)), "{rows:?}");
         }
@@ -326,10 +327,10 @@ mod tests {
     }
 
     #[test]
-    fn a_renamed_key_is_shown_under_its_original_name() {
-        let text = format!("report_as = \"orders\"\n{CLIENT}");
+    fn a_former_key_is_shown_under_its_current_name() {
+        let text = format!("tells_as = \"orders\"\n{CLIENT}");
         let shown = with(&text, |file| show(file, &Overrides::default())).unwrap();
-        assert!(shown.iter().any(|shown| shown.row() == ["tells_as", "file", "\"orders\""]));
+        assert!(shown.iter().any(|shown| shown.row() == ["report_as", "file", "\"orders\""]));
     }
 
     #[test]

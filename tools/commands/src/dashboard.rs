@@ -94,7 +94,7 @@ mod tests {
         let copy = include_str!("../../package/helm/evenkeel/rules.yaml");
         assert!(copy == prometheus_rules(ALARMS), "write it again with `evenkeel dashboard --rules`");
     }
-    use evenkeel_process::{Metric, MetricKind, aliases, process_metrics};
+    use evenkeel_process::{Metric, MetricKind, process_metrics};
     use std::collections::HashSet;
 
     /// Every metric that a process of a cluster may have.
@@ -104,13 +104,6 @@ mod tests {
             .chain(evenkeel_router::metrics())
             .chain(evenkeel_canary::metrics())
             .collect()
-    }
-
-    /// The metrics that remain with `admin.legacy_metrics = false`.
-    fn standard_metrics() -> impl Iterator<Item = Metric> {
-        every_metric()
-            .into_iter()
-            .filter(|metric| aliases::standard(aliases::REPLACED_METRICS, metric.name).is_none())
     }
 
     fn series(Metric { name, kind, .. }: Metric) -> Vec<String> {
@@ -138,8 +131,8 @@ mod tests {
     }
 
     #[test]
-    fn only_legacy_metrics_break_the_naming_rules_of_promtool() {
-        for metric in standard_metrics() {
+    fn metrics_follow_the_naming_rules_of_promtool() {
+        for metric in every_metric() {
             assert_eq!(lint(metric), None, "{}", metric.name);
         }
         for name in ["aB", "a:b", "a_total", "a_count", "a_gauge", "a_ms", "a_hours", "a_milliseconds"] {
@@ -159,10 +152,6 @@ mod tests {
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
         let page = std::fs::read_to_string(page).unwrap();
         let metrics = every_metric();
-        for (original, standard) in aliases::METRICS {
-            assert!(page.contains(&format!("| `{original}` | `{standard}` |")), "{original}");
-            assert!(metrics.iter().all(|metric| metric.name != *original), "{original}");
-        }
         let row =
             |metric: &Metric| format!("| `{}` | {} | {} |", metric.name, metric.kind.name(), metric.help);
         let rows: Vec<String> = metrics.iter().map(row).collect();
@@ -170,8 +159,7 @@ mod tests {
             rows.iter().filter(|row| !page.lines().any(|line| line == *row)).collect();
         assert!(missing.is_empty(), "docs/metrics.md lacks these lines:\n{missing:#?}");
         let known: HashSet<&str> = metrics.iter().map(|metric| metric.name).collect();
-        let names = named(&page).map(|name| aliases::standard(aliases::METRICS, name).unwrap_or(name));
-        let stale: Vec<&str> = names.filter(|name| !known.contains(name)).collect();
+        let stale: Vec<&str> = named(&page).filter(|name| !known.contains(name)).collect();
         assert!(stale.is_empty(), "docs/metrics.md names metrics that do not exist: {stale:?}");
         assert_eq!(known.len(), metrics.len(), "a name stands for one metric");
         for Metric { name, help, .. } in metrics {
@@ -180,12 +168,10 @@ mod tests {
     }
 
     #[test]
-    fn panels_and_alarms_work_without_legacy_metrics() {
+    fn panels_and_alarms_use_only_metrics_that_exist() {
         // The scraper generates `up`.
-        let known: HashSet<String> = standard_metrics().flat_map(series).chain(["up".to_owned()]).collect();
-        for (_, replacement) in aliases::METRICS.iter().chain(aliases::REPLACED_METRICS) {
-            assert!(known.contains(*replacement), "{replacement}");
-        }
+        let known: HashSet<String> =
+            every_metric().into_iter().flat_map(series).chain(["up".to_owned()]).collect();
         let values = ALARMS.iter().flat_map(|alarm| [Some(alarm.value), alarm.per]).flatten();
         for term in values.flat_map(|value| value.terms) {
             assert!(known.contains(term.metric), "{}", term.metric);

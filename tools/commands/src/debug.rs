@@ -56,7 +56,7 @@ struct BundleArguments {
     #[arg(value_parser = client_file())]
     cluster: PathBuf,
     /// File to write, or - for standard output [default: evenkeel-debug-TIME.json].
-    #[arg(long, alias = "output", value_name = "FILE")]
+    #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     /// Configuration file or directory of servers on this machine; may be repeated [default: those beside --cluster, or
     /// else /etc/evenkeel].

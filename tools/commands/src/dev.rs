@@ -122,9 +122,6 @@ pub struct DevArguments {
     /// examples provision very few units.
     #[arg(long)]
     throttle: bool,
-    /// Leave the legacy series out of /metrics, like admin.legacy_metrics = false.
-    #[arg(long)]
-    no_legacy_metrics: bool,
     /// Let reads of global indexes miss recent writes, as in production and in DynamoDB. By default they see all earlier
     /// writes.
     #[arg(long)]
@@ -205,7 +202,6 @@ impl DevArguments {
             consistent_index_reads: !self.index_lag,
             routers: 1,
             metrics,
-            legacy_metrics: !self.no_legacy_metrics,
             before_routers: Arc::new(|| Ok(())),
             cancel: Arc::default(),
         })

@@ -80,8 +80,8 @@ pub fn router_needs(config: &RouterConfig) -> Requirements {
     Requirements {
         files_min: ROUTER_FILES,
         files: ROUTER_FILES.saturating_add(config.http.connections_max as u64),
-        memory_bytes: config.http.answer_bytes_max as u64,
-        memory_settings: "http.answer_bytes_max",
+        memory_bytes: config.http.response_bytes_max as u64,
+        memory_settings: "http.response_bytes_max",
         ..Requirements::default()
     }
 }

@@ -558,7 +558,8 @@ mod tests {
             (all, "node.toml", "admin", "listen", json!("0.0.0.0:9101"), true),
             (all, "node.toml", "node", "listen", json!("10.0.0.1"), false),
             (&all[1..2], "node.toml", "archive", "url", json!("file:///mnt/archive"), true),
-            (all, "node.toml", "storage", "memtable_bytes_max", json!(1 << 29), false),
+            (all, "node.toml", "storage", "table_bytes_max", json!(1 << 29), false),
+            (all, "node.toml", "admin", "legacy_metrics", json!(false), false),
             (all, "node.toml", "node", "memory_bytes", json!(8_u64 << 30), true),
             (all, "router.toml", "http", "workers", json!(3), true),
             (all, "router.toml", "http", "region", json!("eu-west-1"), true),
@@ -585,7 +586,7 @@ mod tests {
         assert_eq!(read("db4", "node.toml")["admin"]["tls"]["key"], "http.key", "plain HTTP was not chosen");
         let added = NodeConfig::load(&directory.join("db4/node.toml")).unwrap();
         assert_eq!((added.node.id, added.node.replaces, added.own().shards), (5, None, 4));
-        assert_eq!(read("db4", "node.toml")["storage"]["table_bytes_max"], 1 << 29, "its original name");
+        assert_eq!(read("db4", "node.toml")["storage"]["memtable_bytes_max"], 1 << 29, "its current name");
         fs::write(directory.join("db1/node.toml"), "[").unwrap();
         assert!(init(&directory, &["db5", "--add"]).unwrap_err().contains("db1/node.toml"));
         assert!(!directory.join("db5").exists());

@@ -12,8 +12,6 @@ mod build_info;
 mod canary;
 mod certs;
 mod cluster;
-#[cfg(test)]
-mod compatibility;
 mod completions;
 mod config;
 mod console;
@@ -57,6 +55,8 @@ mod server;
 mod service_manager;
 mod signals;
 mod status;
+#[cfg(test)]
+mod surface;
 mod telemetry;
 mod trace;
 mod user;

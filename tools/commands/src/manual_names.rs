@@ -2,19 +2,18 @@
 //! spelling. It reads code spans and code blocks, not prose.
 
 use crate::Arguments;
-use crate::compatibility::{METRICS_PAGE, has_metric};
 use clap::error::ErrorKind;
 use clap::{Command, CommandFactory};
 use evenkeel_model::catalogue::Permissions;
-use evenkeel_process::aliases;
+use evenkeel_model::former_keys::current_path;
 use evenkeel_process::keys::Section;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// These pages list former names on purpose.
-const PAGES_WITH_ALIASES: [&str; 3] = ["configuration.md", "metrics.md", "upgrades.md"];
+/// A test beside the dashboard checks that this page lists exactly the metrics that exist.
+const METRICS_PAGE: &str = include_str!("../../../docs/metrics.md");
 const FILES: [&[Section]; 5] = [
     evenkeel_node::KEYS,
     evenkeel_node::metadata::KEYS,
@@ -116,8 +115,7 @@ impl Names {
         let mut keys = BTreeSet::new();
         for section in FILES.into_iter().flatten() {
             keys.insert(section.name.to_owned());
-            let paths = section.keys.iter().map(|key| section.path(key.name));
-            keys.extend(paths.map(|path| aliases::standard_path(&path).unwrap_or(path)));
+            keys.extend(section.keys.iter().map(|key| section.path(key.name)));
         }
         Names { program, flags, keys, chart: serde_json::from_str(CHART_SCHEMA).unwrap() }
     }
@@ -207,8 +205,8 @@ impl Names {
     }
 
     fn check_key(&self, path: &str) -> Result<(), String> {
-        let is_former = |(former, _): &(&str, &str)| former.rsplit('.').next() == Some(path);
-        if path.contains('_') && aliases::KEYS.iter().any(is_former) {
+        let mut in_sections = FILES.into_iter().flatten().map(|section| section.path(path));
+        if path.contains('_') && in_sections.any(|path| current_path(&path) != Some(path.as_str())) {
             return Err("this key has been renamed".to_owned());
         }
         let Some((section, name)) = path.rsplit_once('.') else { return Ok(()) };
@@ -252,7 +250,12 @@ fn check_permission(word: &str) -> Result<(), String> {
     Permissions::parse(word.split([',', ' '])).map(drop).map_err(|error| error.to_string())
 }
 
-/// A test beside the dashboard checks that the page of metrics lists exactly those that exist.
+pub fn has_metric(name: &str) -> bool {
+    let histogram = ["_bucket", "_count", "_sum"].iter().find_map(|suffix| name.strip_suffix(suffix));
+    METRICS_PAGE.contains(&format!("\n| `{name}` |"))
+        || histogram.is_some_and(|name| METRICS_PAGE.contains(&format!("\n| `{name}` | histogram |")))
+}
+
 fn check_metrics(text: &str) -> Result<(), String> {
     for word in
         text.split(|character: char| !character.is_ascii_alphanumeric() && !"_:.-=".contains(character))
@@ -265,9 +268,7 @@ fn check_metrics(text: &str) -> Result<(), String> {
             continue;
         }
         let is_prefix = name.ends_with('_') && METRICS_PAGE.contains(&format!("\n| `{name}"));
-        let exists = has_metric(name) || is_prefix;
-        let mut former = aliases::METRICS.iter().chain(aliases::REPLACED_METRICS);
-        if !exists || former.any(|(former, _)| *former == name) {
+        if !has_metric(name) && !is_prefix {
             return Err(format!("{name} is not the current name of a metric"));
         }
     }
@@ -293,22 +294,13 @@ fn the_manual_uses_only_current_names() {
     let names = Names::new();
     let mut mistakes = Vec::new();
     for page in pages(&root.join("docs")).into_iter().chain([root.join("README.md")]) {
-        let may_have_aliases = PAGES_WITH_ALIASES.iter().any(|name| page.ends_with(name));
         for (form, text) in snippets(&fs::read_to_string(&page).unwrap()) {
-            if may_have_aliases && form == Form::Span && is_alias(&text) {
-                continue;
-            }
             if let Err(reason) = names.check(form, &text) {
                 mistakes.push(format!("{}: `{text}`: {reason}", page.strip_prefix(&root).unwrap().display()));
             }
         }
     }
     assert!(mistakes.is_empty(), "{}", mistakes.join("\n"));
-}
-
-fn is_alias(name: &str) -> bool {
-    let mut all = aliases::KEYS.iter().chain(aliases::METRICS).chain(aliases::REPLACED_METRICS);
-    all.any(|(former, _)| *former == name || former.rsplit('.').next() == Some(name))
 }
 
 #[test]

@@ -55,7 +55,7 @@ pub struct RecoverArguments {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Client configuration of the new cluster, or its directory. Without it, only the plan is printed.
-    #[arg(long, alias = "cluster", value_name = "FILE", value_parser = client_file())]
+    #[arg(long, value_name = "FILE", value_parser = client_file())]
     into: Option<PathBuf>,
     /// Confirm without a prompt that all nodes and routers of the old cluster are off and stay off.
     #[arg(long, requires = "into")]

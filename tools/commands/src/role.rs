@@ -29,7 +29,6 @@ enum RoleCommand {
     /// Create a role, or replace its whole definition. Its sessions continue, with the new permissions.
     ///
     /// Routers must list the issuer in authentication.issuers.
-    #[command(alias = "create")]
     Put(Box<Definition>),
     /// Print a role with its policies, as JSON.
     Show(Target),

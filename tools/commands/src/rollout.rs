@@ -43,7 +43,6 @@ pub struct RolloutArguments {
     /// Debian package of the current version, reinstalled if the new one causes client-visible errors.
     #[arg(
         long = "rollback-to",
-        alias = "back-to",
         value_name = "OLD.deb",
         required_unless_present_any = ["finish", "kubernetes", "check_shards"]
     )]
@@ -69,7 +68,7 @@ pub struct RolloutArguments {
     #[arg(conflicts_with_all = ["next", "former", "from", "dry_run", "finish", "kubernetes"])]
     check_shards: Option<u16>,
     /// Number of machines in a zone to upgrade in parallel.
-    #[arg(long = "parallel", alias = "at-once")]
+    #[arg(long = "parallel")]
     #[arg(value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     at_once: u16,
     /// Resume an interrupted rollout at this machine.
@@ -79,7 +78,7 @@ pub struct RolloutArguments {
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = evenkeel_model::text::duration::parse)]
     watch: Duration,
     /// How long to wait for a service to start and for all replicas to be in sync.
-    #[arg(long = "timeout", alias = "patience")]
+    #[arg(long = "timeout")]
     #[arg(value_name = "TIME", default_value = "5m", value_parser = evenkeel_model::text::duration::parse)]
     timeout: Duration,
     /// Print the commands without running them.
@@ -168,7 +167,7 @@ async fn execute(
 fn canary(arguments: &RolloutArguments, endpoints: Vec<String>) -> Result<CanaryHandle, CommandError> {
     let client = ClientFile::read(&arguments.machines.cluster)?;
     let mut config = CanaryConfig::inside(&client, "rollout", endpoints, CANARY_PER_SECOND);
-    config.canary.authorities.clone_from(&arguments.machines.ca);
+    config.canary.ca.clone_from(&arguments.machines.ca);
     Ok(evenkeel_canary::start(config)?)
 }
 

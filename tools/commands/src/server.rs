@@ -105,7 +105,6 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), CommandError> {
         crate::build_info::warn_if_unoptimised();
     }
     let (readiness, status, known) = (Arc::<Readiness>::default(), Arc::new(status), UserSource::default());
-    let legacy_metrics = admin.as_ref().is_some_and(AdminSection::exports_legacy_metrics);
     let metrics = telemetry::collect_metrics();
     let https = admin.as_ref().map_or(Ok(None), AdminSection::https)?;
     let guard = admin
@@ -113,8 +112,7 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), CommandError> {
         .map_or(Ok(None), |admin| admin.with_token(admin_access::guard(admin.listen, known.clone())));
     let (guard, admin) = (guard?, admin.map(|section| section.listen));
     let following = guard.is_some().then(|| users::follow(file.to_owned(), cluster, known));
-    let shown =
-        Admin { metrics, legacy_metrics, readiness: readiness.clone(), status: status.clone(), guard, https };
+    let shown = Admin { metrics, readiness: readiness.clone(), status: status.clone(), guard, https };
     // Created before the endpoint, so that it outlives the guard's client.
     let runtime = waiting_runtime().context(SETUP)?;
     let admin = admin.map(|listen| open_admin(listen, shown)).transpose()?;

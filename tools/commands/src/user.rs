@@ -80,7 +80,7 @@ enum UserCommand {
     /// Generate a user's password for admin endpoints on non-loopback addresses, replacing any previous one.
     ///
     /// It gives no access to the DynamoDB API. The user needs read permission on all tables.
-    #[command(name = "password", alias = "pass")]
+    #[command(name = "password")]
     Pass {
         /// User name.
         name: String,

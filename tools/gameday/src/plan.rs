@@ -112,7 +112,7 @@ struct PlanFile {
     load: u32,
     seed: Option<u64>,
     kinds: Option<Vec<FaultType>>,
-    #[serde(default, rename = "abort", alias = "brake")]
+    #[serde(default, rename = "abort")]
     abort_condition: AbortCondition,
     #[serde(default)]
     faults: Vec<FaultEntry>,
@@ -379,7 +379,7 @@ mod tests {
             (instead("\"cut\"", "\"flood\""), "unknown variant `flood`"),
             (instead("load = 100", "load = 100\nseed = 7"), "cannot be combined with [[faults]]"),
             (instead("load = 100", "load = 100\nkinds = []"), "kinds requires a seed"),
-            (instead("load = 100", "load = 100\nbrake.lost = 101"), "abort.lost must be"),
+            (instead("load = 100", "load = 100\nabort.lost = 101"), "abort.lost must be"),
             (instead("load = 100", "load = 100\nabort.lost = 101"), "abort.lost must be"),
             (and("at = \"19m\"\nwhat = \"kill\"\nhost = \"db1\""), "kill db1: overlaps with cut off zone b"),
             (and("at = \"19m\"\nwhat = \"cut\"\nhost = \"db5\""), "undoing one would undo both"),

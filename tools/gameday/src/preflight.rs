@@ -81,7 +81,7 @@ impl ReadyCluster {
         let key = access_key(client, &file).await?;
         let routers = routers(day, addresses, key, &file).await?;
         let mut config = CanaryConfig::inside(&file, USER, day.endpoints.clone(), CANARY_PER_SECOND);
-        config.canary.authorities.clone_from(&day.authorities);
+        config.canary.ca.clone_from(&day.authorities);
         let canary = evenkeel_canary::start(config).map_err(to_text)?;
         await_healthy(&canary).await?;
         let ranges = create_table(client).await.map_err(to_text)?;

@@ -59,7 +59,7 @@ struct Source {
     cluster: Option<PathBuf>,
     /// URL of the DynamoDB API [default: that of --cluster, $AWS_ENDPOINT_URL, the profile or ./evenkeel-data, or port
     /// 8000 on 127.0.0.1].
-    #[arg(long, alias = "endpoint-url", value_name = "URL", value_parser = parse_endpoint)]
+    #[arg(long, value_name = "URL", value_parser = parse_endpoint)]
     endpoint: Option<Url>,
     /// AWS profile [default: credentials in the environment, $AWS_PROFILE, or the default profile].
     #[arg(long, value_name = "NAME")]

@@ -41,7 +41,6 @@ enum ArchiveTest {
     /// Point-in-time restore of a million items, then restore of the lost cluster
     Restore,
     /// Nodes are killed while the S3 server fails half the time, and for minutes
-    #[value(alias = "torment")]
     Outage,
     /// After faults the cluster is destroyed, and every backup is restored; needs libfaketime, but no S3 server
     Wipe,

@@ -25,7 +25,7 @@ pub struct Settings {
     /// Memory for records awaiting upload.
     pub kept_bytes: usize,
     /// Read rate limit for comparisons with the archive. A closure, because it can change at runtime.
-    pub reference_bytes_per_second: Box<dyn Fn() -> u64>,
+    pub verify_bytes_per_second: Box<dyn Fn() -> u64>,
 }
 
 #[derive(Clone, Debug, thiserror::Error)]

@@ -134,7 +134,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
 
     /// Sleeps to enforce the read rate limit.
     async fn throttle(&self, bytes: u64) {
-        let bytes_per_second = (self.context.settings.reference_bytes_per_second)().max(1);
+        let bytes_per_second = (self.context.settings.verify_bytes_per_second)().max(1);
         self.context
             .runtime
             .sleep(Duration::from_millis(bytes.saturating_mul(1000) / bytes_per_second))

@@ -1,6 +1,5 @@
 //! The admin endpoint: `/metrics` in Prometheus' text form, `/livez`, `/readyz`, and `/status` as JSON.
 
-use crate::aliases::{with_legacy_metrics, without_legacy_metrics};
 use crate::guard::Guard;
 use crate::https::Https;
 use crate::readiness::Readiness;
@@ -30,7 +29,6 @@ pub type MetricsRenderer = Arc<dyn Fn() -> String + Send + Sync>;
 pub struct Admin {
     /// Renders the metrics of the process.
     pub metrics: MetricsRenderer,
-    pub legacy_metrics: bool,
     pub readiness: Arc<Readiness>,
     /// The process's identity and liveness.
     pub status: Arc<Status>,
@@ -84,12 +82,7 @@ fn page(admin: &Admin, request: &RequestHead) -> Response<Full<Bytes>> {
     let mut content_type = TEXT;
     let (status, body) = match (&request.method, request.uri.path()) {
         (&Method::GET, "/metrics") => {
-            let text = usage::render(admin.readiness.get().is_ok()) + &(admin.metrics)();
-            if admin.legacy_metrics {
-                (StatusCode::OK, with_legacy_metrics(text))
-            } else {
-                (StatusCode::OK, without_legacy_metrics(&text))
-            }
+            (StatusCode::OK, usage::render(admin.readiness.get().is_ok()) + &(admin.metrics)())
         }
         (&Method::GET, "/livez") => match admin.status.check_live() {
             Ok(()) => (StatusCode::OK, "alive\n".to_owned()),
@@ -141,7 +134,6 @@ mod tests {
             metrics: metrics.clone(),
             readiness: readiness.clone(),
             status: status.clone(),
-            legacy_metrics: true,
             guard: None,
             https: None,
         };
@@ -171,7 +163,6 @@ mod tests {
             metrics: Arc::new(String::new),
             readiness: Arc::default(),
             status: Arc::new(Status::new("node")),
-            legacy_metrics: true,
             guard: None,
             https: None,
         };
@@ -190,14 +181,8 @@ mod tests {
     fn the_status_reports_identity_and_liveness() {
         let (readiness, status) = (Arc::<Readiness>::default(), Arc::new(Status::new("node")));
         let metrics: MetricsRenderer = Arc::new(String::new);
-        let admin = Admin {
-            metrics,
-            readiness: readiness.clone(),
-            status: status.clone(),
-            legacy_metrics: true,
-            guard: None,
-            https: None,
-        };
+        let admin =
+            Admin { metrics, readiness: readiness.clone(), status: status.clone(), guard: None, https: None };
         let endpoint = AdminEndpoint::open(SocketAddr::from(([127, 0, 0, 1], 0)), admin).unwrap();
         status.set("zone", "a");
         let answer = get(endpoint.address(), "/status");

@@ -2,8 +2,6 @@
 
 mod error;
 
-use crate::aliases::{self, standard_path};
-use crate::config_writer::at;
 use crate::guard::{Guard, accept_token};
 use crate::https::{self, HTTP1, HttpTlsSection, Https, HttpsError};
 use crate::keys::{Section, hint};
@@ -11,6 +9,7 @@ use crate::overrides::Overrides;
 use crate::renewal::Renewal;
 pub use error::{ConfigError, fault};
 use evenkeel_model::ClusterId;
+use evenkeel_model::former_keys::from_toml;
 use evenkeel_model::redact::toml_error;
 use evenkeel_trust::plain_http::PlainUse;
 use serde::de::{DeserializeOwned, Error};
@@ -37,8 +36,6 @@ pub struct AdminSection {
     /// Where it listens; port 0 for any free one.
     #[serde(deserialize_with = "listen_address")]
     pub listen: SocketAddr,
-    /// Whether to export legacy series too. Generated files omit it, because earlier releases reject the key.
-    pub legacy_metrics: Option<bool>,
     /// A file with a token that grants access without a user.
     pub token_file: Option<PathBuf>,
     /// Whether it may take passwords without TLS beyond loopback.
@@ -103,11 +100,6 @@ impl AdminSection {
     pub fn https(&self) -> Result<Option<(Https, Renewal)>, ConfigError> {
         self.check_plain_http()?;
         self.tls.as_ref().map(|tls| Https::watch(tls, HTTP1)).transpose().map_err(admin_tls_fault)
-    }
-
-    /// Whether `/metrics` includes the legacy series.
-    pub fn exports_legacy_metrics(&self) -> bool {
-        self.legacy_metrics.unwrap_or(true)
     }
 }
 
@@ -182,18 +174,13 @@ pub fn read<C: DeserializeOwned>(
         let reason = format!("{}{}", toml_error(&error), hint.unwrap_or_default());
         ConfigError::Parse { path: path.to_owned(), reason }
     };
-    let mut given: toml::Table = toml::from_str(&text).map_err(malformed)?;
-    for (key, _) in aliases::KEYS {
-        if at(&given, key).and_then(|_| at(&given, &standard_path(key)?)).is_some() {
-            return Err(fault(*key, "is set under both of its names; remove one"));
-        }
-    }
+    let mut given: toml::Table = from_toml(&text).map_err(malformed)?;
     overrides.apply(sections, &mut given)?;
     // Through text, because `Table::try_into` would compile a second deserializer for every section.
     match toml::from_str(&given.to_string()) {
         Ok(config) => Ok((config, given)),
         // If the file alone has the same error, that one includes the position.
-        Err(mut fault) => Err(malformed(match toml::from_str::<C>(&text) {
+        Err(mut fault) => Err(malformed(match from_toml::<C>(&text) {
             Err(placed) if placed.message() == fault.message() => placed,
             _ => {
                 fault.set_input(None);
@@ -329,41 +316,40 @@ mod tests {
     }
 
     #[test]
-    fn a_renamed_key_is_read_overridden_and_reloaded_under_either_name() {
-        #[derive(Debug, Serialize, Deserialize)]
+    fn former_keys_load_from_the_file_and_the_environment() {
+        #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
         struct Storage {
-            #[serde(alias = "memtable_bytes_max")]
-            table_bytes_max: u64,
+            memtable_bytes_max: u64,
         }
-        #[derive(Debug, Serialize, Deserialize)]
+        #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
         struct Config {
             storage: Storage,
         }
-        const KEYS: &[Key] = &[Key::required("table_bytes_max", ValueKind::Number, "")];
+        const KEYS: &[Key] = &[Key::required("memtable_bytes_max", ValueKind::Number, "")];
         let sections = [Section { name: "storage", is_list: false, text: "", keys: KEYS }];
-        assert_eq!(crate::keys::differences::<Config>(&sections), Vec::<String>::new());
         let file = tempfile::NamedTempFile::new().unwrap();
-        let load = |keys: &[&str], variables: &[&str]| {
-            fs::write(&file, format!("[storage]\n{} = 1", keys.join(" = 1\n"))).unwrap();
+        let bytes = |line: &str, variables: &[&str]| {
+            fs::write(&file, format!("[storage]\n{line}")).unwrap();
             let variable =
                 |name: &&str| (format!("EVENKEEL__STORAGE__{}", name.to_uppercase()).into(), "2".into());
             read::<Config>(file.path(), &sections, &Overrides::among(variables.iter().map(variable)))
+                .map(|(config, _)| config.storage.memtable_bytes_max)
+                .map_err(|error| error.to_string())
         };
-        let names @ [old, new] = ["table_bytes_max", "memtable_bytes_max"];
-        for (key, variable) in [(old, old), (old, new), (new, old), (new, new)] {
-            let (before, given) = load(&[key], &[]).unwrap();
-            assert!(aliases::is_set(&given, "storage.table_bytes_max"));
-            assert_eq!(crate::documented(&sections, &before).unwrap(), "[storage]\ntable_bytes_max = 1\n");
-            let (now, _) = load(&[key], &[variable]).unwrap();
-            assert_eq!(now.storage.table_bytes_max, 2);
-            let changes = crate::Changes::between(&sections, &before, &now, &now).unwrap();
-            assert_eq!(changes.to_string(), format!("new values applied: storage.{old} ({new})"));
+        let names = ["table_bytes_max", "memtable_bytes_max"];
+        for name in names {
+            let line = format!("{name} = 1");
+            assert_eq!(bytes(&line, &[]), Ok(1));
+            assert_eq!(names.map(|variable| bytes(&line, &[variable])), [Ok(2), Ok(2)]);
         }
-        for twice in [load(&names, &[]), load(&[old], &names)] {
-            assert!(twice.unwrap_err().to_string().contains("(memtable_bytes_max): is set under both"));
-        }
+        assert!(bytes("", &names).unwrap_err().contains("is set by both EVENKEEL__STORAGE__TABLE_BYTES_MAX"));
+        let error = bytes("table_bytes_max = true", &[]).unwrap_err();
+        assert!(error.contains("line 2") && error.contains("expected u64"), "{error}");
+
+        let variable = ("EVENKEEL__ADMIN__LEGACY_METRICS", "false");
+        assert!(load("[admin]\nlisten = \"[::]:1\"\nlegacy_metrics = false", &[variable]).is_ok());
     }
 
     #[test]

@@ -29,7 +29,7 @@ impl Series {
     /// Appends its samples. Each label has a trailing comma.
     pub(crate) fn render(&self, text: &mut String, name: &str, labels: &str) {
         let mut count = 0;
-        for (bucket, (_, bound)) in self.buckets.iter().zip(bucket_bounds()) {
+        for (bucket, bound) in self.buckets.iter().zip(bucket_bounds()) {
             count += bucket.load(Relaxed);
             text.push_str(&format!("{name}_bucket{{{labels}le=\"{bound}\"}} {count}\n"));
         }
@@ -80,10 +80,9 @@ impl HistogramHandle {
     }
 }
 
-/// The upper bounds of all buckets, in microseconds and as values of the label `le`.
-pub fn bucket_bounds() -> impl Iterator<Item = (u64, String)> {
-    let finite = BOUNDS_US.into_iter().map(|bound_us| (bound_us, (bound_us as f64 / 1e6).to_string()));
-    finite.chain([(u64::MAX, "+Inf".to_owned())])
+/// The upper bounds of all buckets, as values of the label `le`.
+fn bucket_bounds() -> impl Iterator<Item = String> {
+    BOUNDS_US.into_iter().map(|bound_us| (bound_us as f64 / 1e6).to_string()).chain(["+Inf".to_owned()])
 }
 
 /// Renders all histograms of this process as Prometheus text.

@@ -3,7 +3,6 @@
 //! Each kind has one key table. Generated files, `docs/configuration.md`, typo hints and environment variables all
 //! derive from it. A test beside each table uses [`check`] to compare it with the deserialized type.
 
-use crate::aliases::standard_path;
 use crate::config_writer::{at, documented};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -35,14 +34,6 @@ pub const ADMIN: &[Key] = &[
         "File with a token of at least 16 characters, relative to this file. It is accepted as a bearer token or as \
          the password of any user name, and needs no quorum.",
     ),
-    Key::optional(
-        "legacy_metrics",
-        ValueKind::Bool,
-        "false",
-        "Also export metrics under their legacy names and units. On by default; when off, \
-         `/metrics` passes `promtool check metrics`.",
-    )
-    .defaults_to("true"),
     allow_plain_http("Accept passwords and the token without `[admin.tls]` on a non-loopback address."),
 ];
 pub const ADMIN_TLS: Section = Section {
@@ -287,10 +278,9 @@ pub fn nearest(sections: &[Section], path: &str) -> Option<String> {
     most_similar(paths(sections), score)
 }
 
-/// The dotted paths of all keys, including aliases.
+/// The dotted paths of all keys.
 fn paths(sections: &[Section]) -> impl Iterator<Item = String> {
-    let paths = sections.iter().flat_map(|section| section.keys.iter().map(|key| section.path(key.name)));
-    paths.flat_map(|path| standard_path(&path).into_iter().chain([path]))
+    sections.iter().flat_map(|section| section.keys.iter().map(|key| section.path(key.name)))
 }
 
 fn most_similar(known: impl Iterator<Item = String>, score: impl Fn(&str) -> f64) -> Option<String> {

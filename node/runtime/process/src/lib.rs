@@ -4,7 +4,6 @@
 //! It knows nothing of what a process does.
 
 pub mod admin;
-pub mod aliases;
 pub mod build;
 pub mod certificate;
 pub mod config;
@@ -36,7 +35,7 @@ pub use config::{AdminSection, ConfigError, LogFormat, Pem, PemError, TlsSection
 pub use config_writer::{at, documented};
 pub use evenkeel_host::{Histogram, HistogramSnapshot};
 pub use guard::{AccessDenied, Guard, Visit};
-pub use histogram::{HistogramHandle, bucket_bounds, render_histograms};
+pub use histogram::{HistogramHandle, render_histograms};
 pub use liveness::Liveness;
 pub use metric::{Metric, MetricKind};
 pub use overrides::Overrides;

@@ -2,9 +2,9 @@
 //!
 //! They take precedence over the file. Unknown variables are rejected like unknown keys.
 
-use crate::aliases::{self, original_path};
 use crate::config::{ConfigError, fault};
 use crate::keys::{Section, ValueKind, find, nearest};
+use evenkeel_model::former_keys::current_path;
 use std::ffi::OsString;
 use toml::{Table, Value};
 
@@ -26,7 +26,7 @@ impl Overrides {
 
     /// The dotted paths they set.
     pub fn paths(&self) -> impl Iterator<Item = String> {
-        self.0.iter().map(|(variable, _)| path(variable))
+        self.0.iter().filter_map(|(variable, _)| path(variable))
     }
 
     /// Applies them to a parsed file.
@@ -35,14 +35,14 @@ impl Overrides {
     /// The first variable that names no key, or has a value that the key does not take.
     pub fn apply(&self, sections: &[Section], given: &mut Table) -> Result<(), ConfigError> {
         for (variable, text) in &self.0 {
-            let path = path(variable);
-            let Some((section, key)) = find(sections, &path) else {
-                return Err(fault(variable, unknown(sections, &path)));
-            };
-            let alias = aliases::standard(aliases::KEYS, &path);
-            if alias.is_some() && self.paths().filter(|other| *other == path).count() > 1 {
-                return Err(fault(path, "is set under both of its names in the environment; remove one"));
+            let Some(wanted) = path(variable) else { continue };
+            let is_synonym = |other: &String| other != variable && path(other).as_ref() == Some(&wanted);
+            if let Some((other, _)) = self.0.iter().find(|(other, _)| is_synonym(other)) {
+                return Err(fault(wanted, format!("is set by both {variable} and {other}; remove one")));
             }
+            let Some((section, key)) = find(sections, &wanted) else {
+                return Err(fault(variable, unknown(sections, &wanted)));
+            };
             if section.is_list {
                 let reason =
                     format!("[[{}]] is an array of tables and can only be set in the file", section.name);
@@ -50,7 +50,7 @@ impl Overrides {
             }
             let value =
                 read(key.kind, text).map_err(|reason| fault(variable, format!("{text:?} {reason}")))?;
-            set(given, section.name, key.name, alias, value);
+            set(given, section.name, key.name, value);
         }
         Ok(())
     }
@@ -66,9 +66,10 @@ pub fn variable(path: &str) -> String {
     format!("{PREFIX}{}", path.replace('.', SEPARATOR).to_uppercase())
 }
 
-fn path(variable: &str) -> String {
+/// The key that a variable sets; `None` if that key has been dropped.
+fn path(variable: &str) -> Option<String> {
     let path = variable.strip_prefix(PREFIX).unwrap_or(variable).replace(SEPARATOR, ".").to_lowercase();
-    original_path(&path).to_owned()
+    current_path(&path).map(str::to_owned)
 }
 
 fn unknown(sections: &[Section], path: &str) -> String {
@@ -93,7 +94,7 @@ fn read(kind: ValueKind, text: &str) -> Result<Value, &'static str> {
     }
 }
 
-fn set(given: &mut Table, section: &str, name: &str, alias: Option<&str>, value: Value) {
+fn set(given: &mut Table, section: &str, name: &str, value: Value) {
     let mut table = given;
     for part in section.split('.').filter(|part| !part.is_empty()) {
         let below = table.entry(part).or_insert_with(|| Value::Table(Table::new()));
@@ -101,7 +102,6 @@ fn set(given: &mut Table, section: &str, name: &str, alias: Option<&str>, value:
         let Value::Table(below) = below else { return };
         table = below;
     }
-    table.remove(alias.unwrap_or(name));
     table.insert(name.to_owned(), value);
 }
 
@@ -177,6 +177,6 @@ mod tests {
     fn a_key_and_its_variable_name_each_other() {
         let variable = variable("storage.wal_bytes_max");
         assert_eq!(variable, "EVENKEEL__STORAGE__WAL_BYTES_MAX");
-        assert_eq!(path(&variable), "storage.wal_bytes_max");
+        assert_eq!(path(&variable).unwrap(), "storage.wal_bytes_max");
     }
 }

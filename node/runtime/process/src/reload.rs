@@ -1,6 +1,5 @@
 //! The result of a configuration reload.
 
-use crate::aliases::both_names;
 use crate::config::{ConfigError, fault};
 use crate::config_writer::at;
 use crate::keys::Section;
@@ -37,9 +36,7 @@ impl Changes {
 
 impl fmt::Display for Changes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let list =
-            |paths: &[String]| paths.iter().map(|path| both_names(path)).collect::<Vec<_>>().join(", ");
-        let (taken, waiting) = (list(&self.taken), list(&self.waiting));
+        let (taken, waiting) = (self.taken.join(", "), self.waiting.join(", "));
         match (taken.is_empty(), waiting.is_empty()) {
             (true, true) => write!(f, "nothing has changed"),
             (false, true) => write!(f, "new values applied: {taken}"),

@@ -32,8 +32,8 @@ const FILES: &str = "Open file descriptors, including sockets.";
 /// Reads one metric's value; `None` omits the metric.
 type Read = fn(&ProcessUsage) -> Option<f64>;
 
-/// The standard series of Prometheus' client libraries, dropped datagrams, and legacy equivalents.
-const USAGE: [(Metric, Read); 12] = [
+/// The standard series of Prometheus' client libraries, and dropped datagrams.
+const USAGE: [(Metric, Read); 9] = [
     (Metric::counter("process_cpu_seconds_total", CPU), |usage| Some(usage.cpu_ms as f64 / 1000.0)),
     (Metric::gauge("process_resident_memory_bytes", MEMORY), |usage| Some(usage.resident_bytes as f64)),
     (Metric::gauge("process_virtual_memory_bytes", "Virtual memory of the process."), |usage| {
@@ -51,9 +51,6 @@ const USAGE: [(Metric, Read); 12] = [
         start_time,
     ),
     (Metric::counter("evenkeel_udp_receive_drops_total", DROPS), |_| Some(udp_drops::count()? as f64)),
-    (Metric::counter("evenkeel_process_cpu_milliseconds_total", CPU), |usage| Some(usage.cpu_ms as f64)),
-    (Metric::gauge("evenkeel_process_memory_bytes", MEMORY), |usage| Some(usage.resident_bytes as f64)),
-    (Metric::gauge("evenkeel_process_open_files", FILES), |_| open_files()),
 ];
 
 /// The metrics that every process with an admin endpoint has.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 
 /// Followers wait twice as long. The total stays below the threshold of the archive lag alarm.
-const EVERY_SECONDS: RangeInclusive<u32> = 1..=400;
+const INTERVAL_SECONDS: RangeInclusive<u32> = 1..=400;
 /// At most 1/N of the WAL space may be retained for the archive.
 const BACKLOG_DIVISOR: u64 = 4;
 /// Minimum background read rate.
@@ -27,14 +27,14 @@ pub struct ArchiveSection {
     #[serde(default)]
     pub when: ArchiveMode,
     /// Maximum delay between a write and its upload.
-    #[serde(default = "every_seconds_default", alias = "interval_seconds")]
-    pub every_seconds: u32,
+    #[serde(default = "interval_seconds_default")]
+    pub interval_seconds: u32,
     /// WAL bytes retained per shard during a store outage; 0 for the maximum.
     #[serde(default)]
     pub backlog_bytes: u64,
     /// How fast each shard reads content to compare it with the archive.
-    #[serde(default = "reference_default", alias = "verify_bytes_per_second")]
-    pub reference_bytes_per_second: u64,
+    #[serde(default = "verify_default")]
+    pub verify_bytes_per_second: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,11 +47,11 @@ pub enum ArchiveMode {
     Asked,
 }
 
-fn every_seconds_default() -> u32 {
+fn interval_seconds_default() -> u32 {
     300
 }
 
-fn reference_default() -> u64 {
+fn verify_default() -> u64 {
     4 << 20
 }
 
@@ -63,9 +63,9 @@ impl ArchiveSection {
             options: Vec::new(),
             instance_credentials: false,
             when: ArchiveMode::default(),
-            every_seconds: every_seconds_default(),
+            interval_seconds: interval_seconds_default(),
             backlog_bytes: 0,
-            reference_bytes_per_second: reference_default(),
+            verify_bytes_per_second: verify_default(),
         }
     }
 
@@ -92,16 +92,16 @@ impl ArchiveSection {
             // Each node would poll for an object once per second until it exists.
             return Err(fault("archive.when", "must be \"always\" unless url names a directory"));
         }
-        if !EVERY_SECONDS.contains(&self.every_seconds) {
-            let (least, most) = EVERY_SECONDS.into_inner();
-            return Err(fault("archive.every_seconds", format!("must be between {least} and {most}")));
+        if !INTERVAL_SECONDS.contains(&self.interval_seconds) {
+            let (least, most) = INTERVAL_SECONDS.into_inner();
+            return Err(fault("archive.interval_seconds", format!("must be between {least} and {most}")));
         }
         if self.backlog_bytes > wal_bytes_max / BACKLOG_DIVISOR {
             return Err(fault("archive.backlog_bytes", "must be at most a quarter of storage.wal_bytes_max"));
         }
-        if self.reference_bytes_per_second < BYTES_PER_SECOND_MIN {
+        if self.verify_bytes_per_second < BYTES_PER_SECOND_MIN {
             let reason = format!("must be at least {BYTES_PER_SECOND_MIN}");
-            return Err(fault("archive.reference_bytes_per_second", reason));
+            return Err(fault("archive.verify_bytes_per_second", reason));
         }
         Ok(())
     }

@@ -7,7 +7,6 @@ use evenkeel_archive::limits::BUFFER_BYTES_MAX;
 use evenkeel_driver::{Topology, memory_share_bytes};
 use evenkeel_node_service::gateway::RegionBuffers;
 use evenkeel_node_service::limits::RequestMemory;
-use evenkeel_process::aliases::is_set;
 use evenkeel_process::at;
 use evenkeel_process::config::{fault, number_or_auto};
 use evenkeel_quic::limits::{CLIENT_CONNECTIONS_MIN, CONNECTION_BYTES};
@@ -17,7 +16,7 @@ use std::net::IpAddr;
 use std::num::NonZeroUsize;
 
 /// Limits a new node's shards where no quota does, as in a pod with only a CPU request. It is not a key of the file,
-/// because 0.3.0 would reject that.
+/// because 0.4.0 would reject that.
 const CPUS_VARIABLE: &str = "EVENKEEL_CPUS";
 /// Stands for `memory_bytes = "auto"` until the configuration is fitted. No TOML integer is this large.
 const MEMORY_AUTO: u64 = u64::MAX;
@@ -107,7 +106,7 @@ fn storage_bytes(shard_bytes: u64, shards: u64) -> u64 {
 /// One budget, divided among the nodes and the router of a local cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalMemory {
-    /// The router's `http.answer_bytes_max`.
+    /// The router's `http.response_bytes_max`.
     pub router_bytes: u64,
     /// Each node's `node.memory_bytes`.
     pub node_bytes: u64,
@@ -213,12 +212,13 @@ impl NodeConfig {
         self.node.client_connections_max.get_or_insert(client_connections_for(shard_bytes));
 
         let storage = &mut self.storage;
-        let memtable = is_set(given, "storage.table_bytes_max").then_some(storage.table_bytes_max);
-        let cache = is_set(given, "storage.page_cache_bytes").then_some(storage.page_cache_bytes);
+        let memtable =
+            at(given, "storage.memtable_bytes_max").is_some().then_some(storage.memtable_bytes_max);
+        let cache = at(given, "storage.page_cache_bytes").is_some().then_some(storage.page_cache_bytes);
         if has_shards && self.node.memory_bytes.is_none() {
             // The file of an earlier release. An upgrade must not take more memory.
             let most = (resources.machine_bytes / 8 * 3 / shards).max(MEMTABLE_BYTES_MIN);
-            storage.table_bytes_max = memtable.unwrap_or(storage.table_bytes_max.min(most));
+            storage.memtable_bytes_max = memtable.unwrap_or(storage.memtable_bytes_max.min(most));
             storage.page_cache_bytes = cache.unwrap_or(storage.page_cache_bytes.min(most));
             return Ok(());
         }
@@ -226,12 +226,12 @@ impl NodeConfig {
         let rest = |used: u64| budget.saturating_sub(used).max(MEMTABLE_BYTES_MIN);
         // The fixed default is also the maximum: a larger memtable would outgrow the WAL and lengthen recovery.
         let wanted = cache.map_or(budget / MEMTABLE_DIVISOR, rest);
-        storage.table_bytes_max =
-            memtable.unwrap_or(wanted.clamp(MEMTABLE_BYTES_MIN, storage.table_bytes_max));
-        storage.page_cache_bytes = cache.unwrap_or(rest(storage.table_bytes_max));
+        storage.memtable_bytes_max =
+            memtable.unwrap_or(wanted.clamp(MEMTABLE_BYTES_MIN, storage.memtable_bytes_max));
+        storage.page_cache_bytes = cache.unwrap_or(rest(storage.memtable_bytes_max));
         self.node.memory_bytes = Some(memory_bytes);
 
-        let needed = storage.table_bytes_max.saturating_add(storage.page_cache_bytes).max(SHARD_BYTES_MIN);
+        let needed = storage.memtable_bytes_max.saturating_add(storage.page_cache_bytes).max(SHARD_BYTES_MIN);
         if explicit_bytes.is_some() && shard_bytes < needed {
             let reason = format!(
                 "must be at least {}: each shard needs 64 MiB, and at least storage.memtable_bytes_max plus \
@@ -335,7 +335,11 @@ mod tests {
             let local = LocalMemory::divide(mib << 20, 3, 2);
             let setting = format!("node.memory_bytes = {}", local.node_bytes);
             let server = fitted(&setting, "shards = 2", machine(2, 8)).unwrap().storage;
-            assert_eq!((server.table_bytes_max + server.page_cache_bytes) / 2, local.memtable_bytes, "{mib}");
+            assert_eq!(
+                (server.memtable_bytes_max + server.page_cache_bytes) / 2,
+                local.memtable_bytes,
+                "{mib}"
+            );
         }
     }
 
@@ -351,7 +355,7 @@ mod tests {
     fn the_file_of_an_earlier_release_keeps_its_budgets() {
         let budgets = |settings, gib| {
             let storage = fitted(settings, "shards = 8", machine(64, gib)).unwrap().storage;
-            (storage.table_bytes_max >> 20, storage.page_cache_bytes >> 20)
+            (storage.memtable_bytes_max >> 20, storage.page_cache_bytes >> 20)
         };
         assert_eq!([256, 16, 0].map(|gib| budgets("", gib)), [(1024, 1024), (768, 768), (16, 16)]);
         assert_eq!(budgets("storage.page_cache_bytes = 2147483648", 16), (768, 2048));

@@ -110,7 +110,7 @@ impl Cluster {
             "node = {{ id = 1, data = \"data\", pin = false, io_backend = \"auto\" }}\n\
              admission = {{ throttle = false }}\n\
              [storage]\nwal_segment_bytes = 8388608\n\
-             wal_bytes_max = 67108864\ntable_bytes_max = 67108864\npage_cache_bytes = 67108864\n{}\
+             wal_bytes_max = 67108864\nmemtable_bytes_max = 67108864\npage_cache_bytes = 67108864\n{}\
              catalogue_nodes = [1]\nform = true\n{further}\n",
             self.described()
         );

@@ -359,7 +359,7 @@ impl Machines {
         text += &self.listed_nodes();
         text += &tls("../certs", &format!("node-{node}"));
         text += "\n[storage]\nwal_segment_bytes = 8388608\nwal_bytes_max = 134217728\n\
-                 table_bytes_max = 33554432\npage_cache_bytes = 16777216\n";
+                 memtable_bytes_max = 33554432\npage_cache_bytes = 16777216\n";
         let directory = self.data.join(format!("node-{node}"));
         fs::create_dir_all(&directory).map_err(system(&directory))?;
         write(&directory.join("node.toml"), &text)

@@ -17,7 +17,7 @@ start_node() {
         relocate < etc/evenkeel/node.toml | sed -E -e "s/127.0.0.1:9101/$HOST:0/" \
             -e 's/^#io_backend = .*/io_backend = "auto"/' \
             -e 's/^memory_bytes = .*/memory_bytes = 536870912/' \
-            -e 's/^#pin = .*/pin = false/' -e '/^\[archive\]/a every_seconds = 1' \
+            -e 's/^#pin = .*/pin = false/' -e '/^\[archive\]/a interval_seconds = 1' \
             -e 's/^#\[storage\]/[storage]\nwal_segment_bytes = 8388608/' > etc/evenkeel/local.toml
         : > node.log
         (

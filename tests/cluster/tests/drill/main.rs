@@ -36,7 +36,7 @@ fn archive_at(node: &mut Table, address: &str, folder: &str) {
 /// Has a node keep its archive in this store.
 fn archive(node: &mut Table, store: &str) {
     let every = SENT_EVERY.as_secs();
-    let section = format!("{store}every_seconds = {every}\n");
+    let section = format!("{store}interval_seconds = {every}\n");
     node.insert("archive".to_owned(), section.parse::<Table>().expect("it is TOML").into());
 }
 

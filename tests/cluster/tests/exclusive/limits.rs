@@ -39,7 +39,7 @@ fn tables(random: &mut Random, is_long: bool) -> Vec<Table> {
 fn configure(node: &mut toml::Table) {
     let settings = [
         ("wal_bytes_max", WAL_BYTES),
-        ("table_bytes_max", 32 << 20),
+        ("memtable_bytes_max", 32 << 20),
         ("partition_bytes_max", 3 << 20),
         ("ttl_delay_seconds", 0),
     ];

@@ -57,7 +57,7 @@ impl Region {
                 "[node]\nid = {id}\ndata = 'node-{id}'\npin = false\n\
                  [cluster]\nid = '{cluster}'\ncatalogue_nodes = {NODES:?}\nform = true\n{}\
                  [storage]\nwal_segment_bytes = 8388608\nwal_bytes_max = 134217728\n\
-                 table_bytes_max = 33554432\npage_cache_bytes = 16777216\n",
+                 memtable_bytes_max = 33554432\npage_cache_bytes = 16777216\n",
                 listed.concat()
             );
             region.spawn("node", &format!("node-{id}"), &config)

@@ -18,7 +18,7 @@ scp() { to=${2#root@}; cp "$1" "${to%%:*}/"; }
 "#;
 const REACH: &str = r#"reach = ["sh", "-c", 'eval "$(echo "$0" | sed s,/etc/evenkeel,{host},)"'] #"#;
 const NODE_SETTINGS: [(&str, &str); 5] = [
-    ("EVENKEEL__ARCHIVE__EVERY_SECONDS", "2"),
+    ("EVENKEEL__ARCHIVE__INTERVAL_SECONDS", "2"),
     ("EVENKEEL__NODE__PIN", "false"),
     ("EVENKEEL__NODE__IO_BACKEND", "auto"),
     ("EVENKEEL__STORAGE__WAL_SEGMENT_BYTES", "8388608"),

@@ -167,7 +167,7 @@ impl Core for RegionCore {
         if setup.disks.is_some() {
             // The usual rates are for tiny items.
             settings.throttle = false;
-            settings.index_fill_bytes_per_second = 4 << 20;
+            settings.index_backfill_bytes_per_second = 4 << 20;
         }
         start.node.settings.set(&settings);
         let holders = catalogue_replicas(&start.incarnations).iter().map(|member| member.place).collect();

@@ -59,9 +59,9 @@ pub fn settings(shape: &Shape, server: Option<NodeId>) -> Settings {
         replace_after_seconds: 3,
         ttl_deletes_per_second: 1_000,
         // Slow enough for faults to hit a backfill.
-        index_fill_bytes_per_second: 4 * 1024,
+        index_backfill_bytes_per_second: 4 * 1024,
         partition_bytes_max: u64::MAX,
-        reference_bytes_per_second: 4 << 20,
+        verify_bytes_per_second: 4 << 20,
         throttle: true,
         partition_units: if let Throttle::Partition(units) = shape.throttle { units } else { 100_000 },
         metadata: listed.into_iter().chain(["dedicated:7000".to_owned()]).collect(),

@@ -52,7 +52,7 @@ impl Canary {
     }
 
     fn incident_file(&self) -> Option<PathBuf> {
-        self.settings.borrow().canary.untold.as_ref().map(|spool| spool.with_added_extension("alarms"))
+        self.settings.borrow().canary.spool_file.as_ref().map(|spool| spool.with_added_extension("alarms"))
     }
 
     fn close_event(&self, open: &Notification, owner: &str, now_s: u64) {
@@ -144,7 +144,7 @@ mod tests {
         async fn run(&mut self, name: &str, metrics: &str, status: u16) -> Vec<String> {
             let mut canary = canary(self.cluster.config().tls);
             let mut config = canary.settings.borrow().clone();
-            config.canary.untold = self.spool.clone();
+            config.canary.spool_file = self.spool.clone();
             config.alarms.watch = vec![self.endpoint.local_addr().unwrap().to_string()];
             config.alarms.webhook = Some(format!("http://{}/", self.receiver.local_addr().unwrap()));
             (canary.reporter.name, canary.settings) = (name.to_owned(), watch::channel(config).1);

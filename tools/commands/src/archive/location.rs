@@ -193,7 +193,7 @@ mod tests {
     fn any_kind_of_configuration_locates_the_archive() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("node.toml");
-        let file = "[archive]\nurl = \"s3://ships/log\"\nevery_seconds = 5\n[http]\nregion = \"sea\"\n";
+        let file = "[archive]\nurl = \"s3://ships/log\"\ninterval_seconds = 5\n[http]\nregion = \"sea\"\n";
         std::fs::write(&path, file).unwrap();
         let section = section_of(&path).unwrap();
         assert_eq!((section.url.as_str(), section.options.len()), ("s3://ships/log", 0));

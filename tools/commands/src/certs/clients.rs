@@ -102,9 +102,9 @@ pub fn add_client(
 
 /// The text of an application's `client.toml`, derived from an administrator's.
 fn application_file(cluster: &Path) -> Option<String> {
-    let file: ClientFile = toml::from_str(&fs::read_to_string(cluster).ok()?).ok()?;
+    let file = ClientFile::read(cluster).ok()?;
     let tls = TlsFiles { ca: "ca.pem".into(), certificate: "client.pem".into(), key: "client.key".into() };
-    toml::to_string(&ClientFile { key_file: None, tells_as: None, tls, ..file }).ok()
+    toml::to_string(&ClientFile { key_file: None, report_as: None, tls, ..file }).ok()
 }
 
 /// Whether an upgraded cluster has this user, and the generation that it has or will get; `None` if the cluster cannot be

@@ -51,7 +51,7 @@ pub enum TableCommand {
     #[command(subcommand)]
     Index(IndexCommand),
     /// Enable or disable time to live (TTL).
-    #[command(name = "ttl", alias = "expiry")]
+    #[command(name = "ttl")]
     Expiry {
         /// Table name.
         name: String,

@@ -45,10 +45,9 @@ pub async fn collect(arguments: &BundleArguments, missing: &Missing) -> Value {
         };
         let text = |key| entries.iter().find(|entry| entry.path == key)?.value.as_ref()?.as_str();
         if own.contains(file) || *file == arguments.cluster {
-            authorities
-                .extend(["tls.ca", "canary.authorities"].into_iter().filter_map(text).map(PathBuf::from));
+            authorities.extend(["tls.ca", "canary.ca"].into_iter().filter_map(text).map(PathBuf::from));
             addresses.extend(text("admin.listen").and_then(dialable));
-            password_file = password_file.or_else(|| text("alarms.pass_file").map(PathBuf::from));
+            password_file = password_file.or_else(|| text("alarms.password_file").map(PathBuf::from));
         }
         configuration.insert(file.display().to_string(), entries.iter().map(setting).collect::<Value>());
     }

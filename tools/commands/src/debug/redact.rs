@@ -116,7 +116,7 @@ mod tests {
     fn config_show_hides_only_secrets() {
         let public = json!(["AWS_REGION = eu", "access_key_id=id", "account_name=a", "s3_express=true"]);
         assert_eq!(secrets("archive.options", public.clone()), public);
-        assert_eq!(secrets("tells_as", json!("shop@app1")), "shop@app1");
+        assert_eq!(secrets("report_as", json!("shop@app1")), "shop@app1");
         for name in
             ["AWS_SECRET_ACCESS_KEY ", "sas_token", "client_secret", "sse_customer_key_base64", "misspelt"]
         {

@@ -11,7 +11,7 @@ const HEADING: &str = "Root key (encryption at rest)";
 #[derive(Args, Clone, Debug, Default)]
 pub struct RootKeyOptions {
     /// Root key file.
-    #[arg(long, alias = "root-key-file", value_name = "FILE", help_heading = HEADING)]
+    #[arg(long, value_name = "FILE", help_heading = HEADING)]
     root_key: Option<PathBuf>,
     /// Vault or OpenBao server whose transit engine holds the root key.
     #[arg(long, value_name = "URL", requires = "vault_key", help_heading = HEADING)]

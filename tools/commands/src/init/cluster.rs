@@ -288,7 +288,7 @@ impl Cluster {
     pub fn canary_file(&self, machine: &Machine) -> Value {
         let router = self.router_file(machine);
         json!({
-            "canary": { "endpoints": self.endpoints(), "untold": CANARY_SPOOL },
+            "canary": { "endpoints": self.endpoints(), "spool_file": CANARY_SPOOL },
             "alarms": { "watch": machine.processes().map(|(_, admin)| admin).collect::<Vec<_>>() },
             "admin": { "listen": CANARY_ADMIN },
             "cluster": router["cluster"],

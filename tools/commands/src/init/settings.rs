@@ -6,9 +6,9 @@ use crate::error::CommandError;
 use crate::rollout::plain_http::is_allowed_by;
 use clap::Args;
 use evenkeel_keys::EncryptionSection;
+use evenkeel_model::former_keys::from_toml;
 use evenkeel_model::redact::toml_error;
 use evenkeel_objects::{Store, StoreError, StoreSection};
-use evenkeel_process::aliases;
 use evenkeel_process::config::AUTO;
 use evenkeel_process::keys::Section;
 use evenkeel_trust::plain_http::is_loopback;
@@ -32,7 +32,7 @@ const NOT_INHERITED: [(&str, &[&str]); 5] = [
 /// Keys that `init` sets to "auto". Only another value is an operator's setting.
 const SIZE_KEYS: [&str; 2] = ["memory_bytes", "workers"];
 /// Keys that name a file which `init` does not generate.
-const FILE_KEYS: [&str; 3] = ["authorities", "pass_file", "webhook_token_file"];
+const FILE_KEYS: [&str; 3] = ["ca", "password_file", "webhook_token_file"];
 
 /// The archive of a new cluster.
 #[derive(Args, Clone, Debug)]
@@ -235,17 +235,9 @@ fn admin_tls() -> Value {
 fn read_inheritable(path: &Path) -> Result<Map<String, Value>, CommandError> {
     let text = fs::read_to_string(path).map_err(file_error(path))?;
     let mut config: Map<String, Value> =
-        toml::from_str(&text).map_err(|error| malformed(path)(toml_error(&error)))?;
+        from_toml(&text).map_err(|error| malformed(path)(toml_error(&error)))?;
     config.retain(|name, value| {
         let Some(section) = value.as_object_mut() else { return true };
-        // Files are written with the original name of a renamed key.
-        for (path, alias) in aliases::KEYS {
-            if let Some((_, key)) = path.split_once('.').filter(|(known, _)| *known == name.as_str())
-                && let Some(value) = section.remove(*alias)
-            {
-                section.insert(key.to_owned(), value);
-            }
-        }
         let excluded =
             NOT_INHERITED.iter().find(|(known, _)| known == name).map_or(&[][..], |(_, keys)| keys);
         section.retain(|key, value| {

@@ -22,7 +22,7 @@ pub struct MigrateArguments {
     #[arg(long, value_name = "ENDPOINT", value_parser = parse_endpoint)]
     pub(super) to: Url,
     /// Table to migrate; may be repeated [default: all].
-    #[arg(long = "table", alias = "tables", value_name = "NAME", value_delimiter = ',')]
+    #[arg(long = "table", value_name = "NAME", value_delimiter = ',')]
     pub(super) tables: Vec<String>,
     #[command(flatten)]
     pub(super) goal: Goal,
@@ -42,7 +42,7 @@ pub struct MigrateArguments {
     pub(super) overwrite: bool,
     /// Maximum items per second to copy or verify, and to replay, over all tables. It must exceed the source's write
     /// rate [default: no limit].
-    #[arg(long, alias = "rate-limit", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) rate: Option<u32>,
     /// Batches of 25 items in flight.
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=256))]
@@ -125,7 +125,7 @@ pub struct Goal {
 #[derive(clap::Args)]
 pub struct Cutover {
     /// After the source's writers have stopped: apply the last changes, verify, and enable the target's TTL and stream.
-    #[arg(long, alias = "cut-over")]
+    #[arg(long)]
     pub cutover: bool,
     /// How long the source must have no writes before the cut-over.
     #[arg(long, value_name = "DURATION", default_value = "10s", requires = "cutover")]

@@ -1,6 +1,5 @@
 //! Why a configuration is invalid.
 
-use crate::aliases::both_names;
 use std::path::PathBuf;
 
 #[derive(Debug, thiserror::Error)]
@@ -14,7 +13,7 @@ pub enum ConfigError {
         reason: String,
     },
     /// A value contradicts a limit or another value.
-    #[error("configuration: {}: {reason}", both_names(key))]
+    #[error("configuration: {key}: {reason}")]
     Value {
         /// The key, as a dotted path.
         key: String,

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 /// The router's index among the processes.
 const ROUTER: usize = 3;
-/// What the manual's loss window adds to `every_seconds` after a leader change and a router crash.
+/// What the manual's loss window adds to `interval_seconds` after a leader change and a router crash.
 const LOSS_MARGIN: Duration = Duration::from_secs(17);
 
 #[derive(Clone, Copy, Debug)]

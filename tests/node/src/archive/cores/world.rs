@@ -72,7 +72,7 @@ impl Topic for Archiving {
         let settings = Settings {
             every: self.upload_interval,
             kept_bytes: 1 << 20,
-            reference_bytes_per_second: Box::new(|| 1 << 30),
+            verify_bytes_per_second: Box::new(|| 1 << 30),
         };
         // One core reads everything from its disk, and one has little memory.
         engine.wal().cache_tail([64 << 10, 4 << 10, 0][core % 3]);

@@ -17,8 +17,7 @@ fn run_modes_are_mutually_exclusive() {
         "--seeds 3..9 --mutant 0",
         "--seed 7 --mutant 40 --focus splits",
         "--mutants",
-        "--mistakes",
-        "--seed 7 --trace --whole --mistake 18",
+        "--seed 7 --trace --full --mutant 18",
     ] {
         assert!(is_understood(line), "{line}");
     }

@@ -158,7 +158,6 @@ mod tests {
             certificates::files(directory.path(), "router");
         let admin = Admin {
             metrics: Arc::new(|| "of_the_pod 1\n".to_owned()),
-            legacy_metrics: false,
             readiness: Arc::default(),
             status: Arc::new(Status::new("router")),
             guard: None,

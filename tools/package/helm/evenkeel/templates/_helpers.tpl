@@ -150,7 +150,7 @@ metadata:
     evenkeel/restart: {{ toJson $values.restart | quote }}
     {{- range $files }}
     {{- if include "evenkeel.isConfidential" .text }}
-    {{- /* If it were omitted, a client-side apply could leave the text of 0.3.0 that a rollback has restored. */}}
+    {{- /* evenkeel.keepArchive looks for this text. */}}
     evenkeel/{{ .annotation }}: "# in a Secret"
     {{- else }}
     evenkeel/{{ .annotation }}: |

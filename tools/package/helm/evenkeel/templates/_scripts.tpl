@@ -105,11 +105,8 @@ for node in $(grep -oE '"name": *"{{ .Release.Name }}-node-[^"]+' nodes.json | c
         *) leaving="$leaving $node" ;;
     esac
 done
-# One call drains none of the nodes unless all their replicas have a destination. Version 0.2.0 takes one node per call.
-case $(evenkeel node drain --help) in
-    *--force*) echo $leaving | xargs -r evenkeel node drain ;;
-    *) echo $leaving | xargs -r -n 1 evenkeel node drain ;;
-esac
+# One call drains none of the nodes unless all their replicas have a destination.
+echo $leaving | xargs -r evenkeel node drain
 for node in $leaving; do
     # The command also succeeds if the drain is cancelled.
     evenkeel node drain "$node" --wait | grep 'is drained'

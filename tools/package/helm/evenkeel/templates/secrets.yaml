@@ -31,8 +31,7 @@ data:
       "api" (concat $api .Values.api.names | uniq) }}
 {{- if .Values.api.existingSecret }}{{ $certificates = omit $certificates "api" }}{{ end }}
 {{- if and .Values.console.enabled (not .Values.console.existingSecret) }}
-{{- /* Nodes ignore the second name, except those of 0.3.0, which do not know the first. */}}
-{{- $_ := set $certificates "console" (list "console.evenkeel" "router.evenkeel") }}
+{{- $_ := set $certificates "console" (list "console.evenkeel") }}
 {{- end }}
 {{- $issuers := dict }}
 {{- if eq $tls.mode "certManager" }}
