@@ -3,11 +3,10 @@
 //! Checks module docs, file and function lengths (excluding tests), markers of unfinished work, and machine-specific
 //! paths and hosts. Soft length limits warn; hard limits fail.
 
-use std::ops::Range;
 use std::path::Path;
 
 use crate::failure::Failure;
-use crate::source;
+use crate::source::Outline;
 use crate::workspace::Workspace;
 
 /// Soft and hard line limits for a file or function, excluding tests.
@@ -21,9 +20,6 @@ const FUNCTION: Limit = Limit { soft_lines: 70, hard_lines: 120 };
 
 /// Words that mark unfinished work. Split, so that this file does not contain them.
 const MARKERS: [&str; 3] = [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("X", "XX")];
-
-/// Code that must not be committed, in masked source.
-const LEFTOVERS: [&str; 2] = ["#[ignore", concat!("dbg", "!(")];
 
 /// Prefixes of machine-specific paths.
 const MACHINE_PATHS: [&str; 3] = [concat!("/ho", "me/"), concat!("/ro", "ot/"), concat!("/wo", "rk/")];
@@ -51,6 +47,8 @@ struct Finding {
 enum FindingKind {
     #[error("the file does not begin with a `//!` module doc")]
     NoModuleDoc,
+    #[error("unbalanced delimiter, or an unfinished literal or comment")]
+    Syntax,
     #[error("{lines} lines without tests, {} {limit}", if *.fails { "hard limit" } else { "limit" })]
     LongFile { lines: usize, limit: usize, fails: bool },
     #[error("fn {name} has {lines} lines, {} {limit}", if *.fails { "hard limit" } else { "limit" })]
@@ -92,16 +90,12 @@ pub fn run(workspace: &Workspace) -> Result<(), Failure> {
     for path in &files {
         let bytes = std::fs::read(workspace.root.join(path)).map_err(Failure::file(path))?;
         let Ok(text) = String::from_utf8(bytes) else { continue };
-        let mut findings = examine(path, &text);
+        let mut findings = examine(path, &text, &crates);
         if path.ends_with(".rs") {
-            let mut add = |line, what| findings.push(Finding { path: path.clone(), line, what });
-            foreign_sources(path.as_ref(), &text, &crates)
-                .into_iter()
-                .for_each(|line| add(line, FindingKind::ForeignSource));
             if let (Some(line), Some(root)) = (first_doctest(&text), crate_of(path.as_ref(), &crates))
                 && workspace.read(&root.join("Cargo.toml").to_string_lossy())?.contains("doctest = false")
             {
-                add(line, FindingKind::UntestedExample);
+                findings.push(Finding { path: path.clone(), line, what: FindingKind::UntestedExample });
             }
             rust_files += 1;
             rust_lines += text.lines().count();
@@ -120,72 +114,79 @@ pub fn run(workspace: &Workspace) -> Result<(), Failure> {
 }
 
 /// Every finding in one file. Cargo.lock is cargo's text, not ours.
-fn examine(path: &str, text: &str) -> Vec<Finding> {
+fn examine(path: &str, text: &str, crates: &[&Path]) -> Vec<Finding> {
     if path == "Cargo.lock" {
         return Vec::new();
     }
     let mut found = Vec::new();
     let mut add = |line: usize, what: FindingKind| found.push(Finding { path: path.to_owned(), line, what });
     for marker in MARKERS {
-        for offset in source::word_offsets(text, marker) {
-            add(source::line_of(text, offset), FindingKind::Marker(marker));
+        for offset in word_offsets(text, marker) {
+            add(line_of(text, offset), FindingKind::Marker(marker));
         }
     }
     for prefix in MACHINE_PATHS {
         for (offset, _) in text.match_indices(prefix).filter(|(offset, _)| begins_path(text, *offset)) {
-            add(source::line_of(text, offset), FindingKind::MachinePath(prefix));
+            add(line_of(text, offset), FindingKind::MachinePath(prefix));
         }
     }
     for host in REGISTRY_HOSTS {
         for (offset, _) in text.match_indices(host) {
-            add(source::line_of(text, offset), FindingKind::RegistryHost(host));
+            add(line_of(text, offset), FindingKind::RegistryHost(host));
         }
     }
     if path.ends_with(".rs") {
         if !text.starts_with("//!") {
             add(1, FindingKind::NoModuleDoc);
         }
-        let masked = source::mask(text);
-        for leftover in LEFTOVERS {
-            for (offset, _) in masked.match_indices(leftover) {
-                add(source::line_of(&masked, offset), FindingKind::Leftover(leftover));
-            }
-        }
         for (offset, _) in text.match_indices("println!(\"not run") {
-            add(source::line_of(text, offset), FindingKind::SkippedTest);
+            add(line_of(text, offset), FindingKind::SkippedTest);
         }
-        if !is_test_file(path) {
-            lengths(&masked, &mut add);
+        match Outline::of(text) {
+            Ok(outline) => examine_code(path, text.lines().count(), &outline, crates, &mut add),
+            Err(error) => add(error.span().start().line, FindingKind::Syntax),
         }
     }
     found
 }
 
-fn crate_of<'a>(file: &'a Path, crates: &[&Path]) -> Option<&'a Path> {
-    file.ancestors().find(|directory| crates.contains(directory))
+fn examine_code(
+    path: &str,
+    lines: usize,
+    outline: &Outline,
+    crates: &[&Path],
+    add: &mut impl FnMut(usize, FindingKind),
+) {
+    for &(line, leftover) in &outline.leftovers {
+        add(line, FindingKind::Leftover(leftover));
+    }
+    // A file of another crate would be compiled unseen by the layer check.
+    let file = Path::new(path);
+    let is_own = |name: &str| {
+        !name.contains("..") && crate_of(&file.with_file_name(name), crates) == crate_of(file, crates)
+    };
+    for (line, _) in outline.includes.iter().filter(|(_, name)| !name.as_deref().is_some_and(is_own)) {
+        add(*line, FindingKind::ForeignSource);
+    }
+    if !is_test_file(path) {
+        lengths(lines, outline, add);
+    }
 }
 
-/// The lines whose `#[path]` or `include!` may compile a file of another crate, unseen by the layer check.
-fn foreign_sources(file: &Path, text: &str, crates: &[&Path]) -> Vec<usize> {
-    if !text.contains("path =") && !text.contains("include!") {
-        return Vec::new();
-    }
-    let masked = source::mask(text);
-    let in_attribute = |at: usize| {
-        let before = &masked[..at];
-        before.ends_with("#[") || before.rfind("#[cfg_attr") > before.rfind(']')
-    };
-    let paths = masked.match_indices("path =").filter(|(at, _)| in_attribute(*at));
-    let is_own = |rest: &str| {
-        let literal = rest.trim_start_matches(['(', ' ', '\n']).strip_prefix('"');
-        literal.and_then(|rest| rest.split('"').next()).is_some_and(|name| {
-            !name.contains("..") && crate_of(&file.with_file_name(name), crates) == crate_of(file, crates)
-        })
-    };
-    let uses = paths.chain(masked.match_indices("include!"));
-    uses.filter(|(at, word)| !is_own(&text[at + word.len()..]))
-        .map(|(at, _)| source::line_of(text, at))
-        .collect()
+/// The offsets at which `word` stands as a whole word.
+fn word_offsets(text: &str, word: &str) -> Vec<usize> {
+    let is_word = |c: char| c.is_alphanumeric() || c == '_';
+    let is_whole =
+        |at: &usize| !text[..*at].ends_with(is_word) && !text[at + word.len()..].starts_with(is_word);
+    text.match_indices(word).map(|(at, _)| at).filter(is_whole).collect()
+}
+
+fn line_of(text: &str, offset: usize) -> usize {
+    1 + text[..offset].matches('\n').count()
+}
+
+fn crate_of<'a>(file: &'a Path, crates: &[&Path]) -> Option<&'a Path> {
+    file.ancestors().find(|directory| crates.contains(directory))
 }
 
 /// The line of the first Rust example in a doc comment.
@@ -212,19 +213,21 @@ fn is_test_file(path: &str) -> bool {
     path.split('/').any(|part| part == "tests" || part == "tests.rs" || part.ends_with("_tests.rs"))
 }
 
-fn lengths(masked: &str, add: &mut impl FnMut(usize, FindingKind)) {
-    let tests = source::test_lines(masked);
-    let in_tests = |line: usize| tests.iter().any(|range: &Range<usize>| range.contains(&line));
-    let lines = (1..=masked.lines().count()).filter(|line| !in_tests(*line)).count();
+fn lengths(lines: usize, outline: &Outline, add: &mut impl FnMut(usize, FindingKind)) {
+    let in_tests = |line: &usize| outline.tests.iter().any(|range| range.contains(line));
+    let lines = (1..=lines).filter(|line| !in_tests(line)).count();
     if lines > FILE.soft_lines {
         let fails = lines > FILE.hard_lines;
         add(1, FindingKind::LongFile { lines, limit: FILE.of(fails), fails });
     }
-    for function in source::functions(masked).into_iter().filter(|function| !in_tests(function.line)) {
-        let source::Function { name, line, lines } = function;
+    for (name, range) in outline.functions.iter().filter(|(_, range)| !in_tests(range.start())) {
+        let (line, lines) = (*range.start(), range.end() - range.start() + 1);
         if lines > FUNCTION.soft_lines {
             let fails = lines > FUNCTION.hard_lines;
-            add(line, FindingKind::LongFunction { name, lines, limit: FUNCTION.of(fails), fails });
+            add(
+                line,
+                FindingKind::LongFunction { name: name.clone(), lines, limit: FUNCTION.of(fails), fails },
+            );
         }
     }
 }
@@ -240,7 +243,8 @@ mod tests {
     use super::*;
 
     fn messages(path: &str, text: &str) -> Vec<String> {
-        examine(path, text).iter().map(|finding| format!("{}: {}", finding.line, finding.what)).collect()
+        let findings = examine(path, text, &["a", "a/inner"].map(Path::new));
+        findings.iter().map(|finding| format!("{}: {}", finding.line, finding.what)).collect()
     }
 
     #[test]
@@ -305,8 +309,8 @@ mod tests {
         assert_eq!(messages("a.rs", &file(500)), Vec::<String>::new());
         assert_eq!(messages("a.rs", &file(501)), ["1: 501 lines without tests, limit 500"]);
         assert_eq!(messages("a.rs", &file(801)), ["1: 801 lines without tests, hard limit 800"]);
-        assert!(!examine("a.rs", &file(800))[0].fails());
-        assert!(examine("a.rs", &file(801))[0].fails());
+        assert!(!examine("a.rs", &file(800), &[])[0].fails());
+        assert!(examine("a.rs", &file(801), &[])[0].fails());
         let function = |lines: usize| format!("//! Why.\nfn f() {{\n{}}}\n", "a();\n".repeat(lines - 2));
         assert_eq!(messages("a.rs", &function(70)), Vec::<String>::new());
         assert_eq!(messages("a.rs", &function(71)), ["2: fn f has 71 lines, limit 70"]);
@@ -315,16 +319,21 @@ mod tests {
 
     #[test]
     fn source_files_of_other_crates_are_found() {
-        let found = |text| foreign_sources(Path::new("a/lib.rs"), text, &["a", "a/inner"].map(Path::new));
+        let found = |text: &str| messages("a/lib.rs", &format!("//! Why.\n{text}"));
         for text in [
             "#[path = \"../b/c.rs\"]",
             "#[cfg_attr(test, path = \"inner/c.rs\")]",
             "include!(\"/b/c.rs\");",
             "include!(concat!(ROOT, \"c.rs\"));",
         ] {
-            assert_eq!(found(text), [1], "{text}");
+            assert_eq!(found(text), [format!("2: {}", FindingKind::ForeignSource)], "{text}");
         }
         assert!(found("// é\n#[path = \"c.rs\"] #[error(path = a)] // include!(\"../c.rs\")").is_empty());
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_lexed_is_a_finding() {
+        assert_eq!(messages("a.rs", "//! Why.\n\nfn f() {"), [format!("3: {}", FindingKind::Syntax)]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use cargo_metadata::{DependencyKind, Metadata};
 
 use super::rules;
 use crate::failure::Failure;
-use crate::source;
+use crate::source::Outline;
 use crate::workspace::Workspace;
 
 /// What cargo resolved. Keys are opaque and unique; names are not (two versions of one crate).
@@ -150,22 +150,20 @@ fn named_crates(directory: &Path) -> Result<BTreeSet<String>, Failure> {
                 open.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let text = std::fs::read_to_string(&path).map_err(Failure::file(&path))?;
-                let masked = source::mask(&text);
-                let mandated = rules::RULES.mandated.iter();
-                named.extend(mandated.filter(|name| names_crate(&masked, name)).map(|name| name.to_string()));
+                for package in rules::RULES.mandated {
+                    let name = package.replace('-', "_");
+                    // Lexing is slow, so it only confirms a first match.
+                    if !named.contains(*package)
+                        && text.contains(&name)
+                        && Outline::of(&text).is_ok_and(|outline| outline.roots.contains(&name))
+                    {
+                        named.insert((*package).to_owned());
+                    }
+                }
             }
         }
     }
     Ok(named)
-}
-
-fn names_crate(masked: &str, package: &str) -> bool {
-    let identifier = package.replace('-', "_");
-    source::word_offsets(masked, &identifier).into_iter().any(|start| {
-        let before = masked[..start].trim_end();
-        let after = masked[start + identifier.len()..].trim_start();
-        !before.ends_with("::") && (after.starts_with("::") || before.ends_with("use"))
-    })
 }
 
 fn unlisted(workspace: &Workspace, listed: &[String]) -> Result<Vec<String>, Failure> {
@@ -191,29 +189,4 @@ fn unlisted(workspace: &Workspace, listed: &[String]) -> Result<Vec<String>, Fai
     found.sort();
     found.dedup();
     Ok(found)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_crate_is_named_by_a_path_or_a_use_and_by_nothing_else() {
-        for (code, expected) in [
-            ("use quinn;", true),
-            ("use quinn as _;", true),
-            ("use quinn::Endpoint;", true),
-            ("pub use quinn::{A, B};", true),
-            ("fn f(e: &quinn::Endpoint) {}", true),
-            ("#[derive(Clone, quinn::Archive)]", true),
-            ("use quinn_proto::Endpoint;", false),
-            ("let quinn = 1;", false),
-            ("use crate::quinn::A;", false),
-            ("// use quinn::Endpoint;", false),
-            ("let text = \"quinn::Endpoint\";", false),
-        ] {
-            assert_eq!(names_crate(&source::mask(code), "quinn"), expected, "{code}");
-        }
-        assert!(names_crate("use quinn_proto::Endpoint;", "quinn-proto"));
-    }
 }
