@@ -6,6 +6,7 @@ use evenkeel_keys::KeyError;
 use evenkeel_node::NodeError;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
@@ -61,7 +62,7 @@ pub enum LocalError {
     Plaintext { data: PathBuf },
     #[error(transparent)]
     Certificates(#[from] CertificateError),
-    #[error("cannot find {ports} consecutive free UDP ports between {first} and {last}")]
+    #[error("cannot find {ports} consecutive free ports between {first} and {last}")]
     Ports {
         /// How many were needed.
         ports: u16,
@@ -83,6 +84,10 @@ pub enum LocalError {
         /// How it exited.
         reason: String,
     },
+    #[error("{name} exited before it was ready{log}")]
+    NotReady { name: String, log: String },
+    #[error("{name} {state} after {timeout:?}{log}")]
+    Stuck { name: String, state: &'static str, timeout: Duration, log: String },
     #[error("stopped during startup")]
     Cancelled,
     #[error(transparent)]

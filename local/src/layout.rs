@@ -4,7 +4,7 @@ use crate::certificates::{self, IdentityFiles};
 use crate::client_keys::CLIENT_KEYS;
 use crate::encryption::{self, ROOT_KEY_FILE};
 use crate::error::LocalError;
-use crate::ports::reserve_port;
+use crate::ports::free_ports;
 use crate::routers::{self, Addresses};
 use crate::{LocalConfig, metadata};
 use evenkeel_client_core::{ClientFile, TlsFiles};
@@ -130,7 +130,7 @@ pub fn check_flags(config: &LocalConfig) -> Result<(), LocalError> {
     Ok(())
 }
 
-fn zone(index: u16) -> String {
+pub fn zone(index: u16) -> String {
     char::from(b'a' + index as u8).to_string()
 }
 
@@ -275,17 +275,7 @@ fn old_entries(config: &LocalConfig, saved: &StoredSettings) -> Option<Vec<NodeE
 /// Chooses free ports for the nodes, followed by free ports for the metadata servers.
 pub fn choose_entries(saved: &StoredSettings, metadata_servers: u16) -> Result<Vec<NodeEntry>, LocalError> {
     let ports = saved.nodes * saved.cores_per_node + metadata_servers;
-    let span = PORTS.end - PORTS.start - ports;
-    let free = |base: u16| {
-        (base..base + ports).all(|port| reserve_port(port) && UdpSocket::bind((HOST, port)).is_ok())
-    };
-    let bases = (0..64).map(|_| PORTS.start + (random() % u64::from(span)) as u16);
-    let base = bases.into_iter().find(|base| free(*base)).ok_or(LocalError::Ports {
-        ports,
-        first: PORTS.start,
-        last: PORTS.end - 1,
-    })?;
-    Ok(entries_from(saved, base))
+    Ok(entries_from(saved, free_ports(PORTS, ports)?.start))
 }
 
 fn entries_from(saved: &StoredSettings, base: u16) -> Vec<NodeEntry> {
@@ -533,7 +523,7 @@ pub fn write(path: &Path, text: &str) -> Result<(), LocalError> {
     write_file(path, text.as_bytes()).map_err(file_error(path))
 }
 
-fn file_error(path: &Path) -> impl FnOnce(std::io::Error) -> LocalError {
+pub fn file_error(path: &Path) -> impl FnOnce(std::io::Error) -> LocalError {
     let path = path.to_owned();
     move |source| LocalError::File { path, source }
 }

@@ -21,7 +21,8 @@
 //! DIR/node-1.pid, router.pid     process ids, when run as separate processes
 //! ```
 //!
-//! The CA also serves multi-machine clusters ([`ca`], [`bundles`]).
+//! The CA also serves multi-machine clusters ([`ca`], [`bundles`]). Tests and benchmarks that control each server
+//! themselves use the [`launcher`].
 
 pub mod bundles;
 pub mod ca;
@@ -31,6 +32,7 @@ mod encryption;
 mod ephemeral;
 mod error;
 mod fallback;
+pub mod launcher;
 mod layout;
 mod metadata;
 mod overrides;

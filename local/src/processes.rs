@@ -5,15 +5,14 @@
 //! input closes: on a stop request, or when this process exits for any reason.
 
 use crate::error::LocalError;
+use crate::launcher::attached;
 use crate::{LocalConfig, layout, warn, warn_missing};
 use evenkeel_node::REMOVED_STATUS;
-use evenkeel_process::overrides::is_override;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdin, Command, ExitStatus};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -49,21 +48,8 @@ impl Program {
 
     fn spawn(&self) -> std::io::Result<Child> {
         let mut command = Command::new(self.binary.clone().map_or_else(std::env::current_exe, Ok)?);
-        // Overrides are meant for a single process, and would give all nodes the same id.
-        for (variable, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_override)) {
-            command.env_remove(variable);
-        }
-        command
-            .envs(self.environment.iter().cloned())
-            .arg(self.command)
-            .arg("--config")
-            .arg(&self.config)
-            .arg("--attached")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            // A process group of its own, so that the terminal's signals reach only this process.
-            .process_group(0)
-            .spawn()
+        command.envs(self.environment.iter().cloned());
+        attached(&mut command, self.command, &self.config).spawn()
     }
 
     /// Waits for any process left from an earlier run to exit.

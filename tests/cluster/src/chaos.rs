@@ -22,6 +22,7 @@ mod report;
 mod run;
 pub mod schedule;
 
+pub use machines::SMALL_STORAGE;
 pub use run::{Options, run};
 
 use std::time::Duration;
@@ -32,6 +33,8 @@ pub enum ChaosError {
     NotRun(String),
     #[error("NOT RUN to its end: {what}: {reason}")]
     System { what: String, reason: String },
+    #[error("NOT RUN to its end: {0}")]
+    Launch(#[from] evenkeel_local::LocalError),
     /// A process does not start or end as it should.
     #[error("{what}: {reason}")]
     Stuck { what: String, reason: String },

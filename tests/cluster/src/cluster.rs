@@ -1,75 +1,81 @@
 //! A cluster whose processes the test manages, so it can change each one's configuration and binary.
 
 use crate::http::Http;
-use crate::processes::signal;
-use crate::{HANG_TIMEOUT, free_address, native, until};
+use crate::processes::or_panic;
+use crate::{HANG_TIMEOUT, free_address, free_port, native, until};
 use evenkeel_client_core::{Client, PartitionDescription};
-use std::ffi::OsStr;
+use evenkeel_local::launcher::{self, Launcher, Process};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
-use tokio::time::timeout;
+use std::process::{Command, ExitStatus, Stdio};
 use toml::Table;
 
 /// What the status of a process that was killed says.
 const SIGKILL: i32 = 9;
+/// The processes, by index.
+const NAMES: [&str; 4] = ["node-1", "node-2", "node-3", "router"];
+const ROUTER: usize = 3;
 
 /// Three nodes and a router, killed when this is dropped.
 pub struct Cluster {
     pub data: PathBuf,
     pub address: String,
     pub client: Client,
-    /// The nodes, then the router.
-    processes: Vec<Process>,
-}
-
-struct Process {
-    command: &'static str,
-    config: PathBuf,
-    child: Child,
-}
-
-/// Starts a program and waits until it says that it is ready.
-async fn start(program: &Path, arguments: &[&OsStr]) -> Child {
-    let mut command = Command::new(program);
-    command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
-    let mut child = command.spawn().expect("the program starts");
-    let (mut output, mut line) = (BufReader::new(child.stdout.take().expect("piped")), String::new());
-    let read = timeout(HANG_TIMEOUT, output.read_line(&mut line)).await;
-    assert!(read.is_ok() && line.starts_with("ready"), "{program:?} {arguments:?} said {line:?}");
-    child
+    launcher: Launcher,
 }
 
 /// Sends a process a signal that ends it, and waits.
-async fn end(child: &mut Child, name: &str) -> ExitStatus {
-    signal(name, child.id().expect("it was not reaped"));
-    timeout(HANG_TIMEOUT, child.wait()).await.expect("it ends").expect("it is our child")
+async fn end(mut process: Process, signal: &str) -> ExitStatus {
+    process.signal(signal);
+    or_panic(process.wait_async(HANG_TIMEOUT).await)
 }
 
-async fn stop(child: &mut Child) {
-    let ended = end(child, "TERM").await;
+async fn stop(process: Process) {
+    let ended = end(process, "TERM").await;
     assert!(ended.success(), "{ended}");
-}
-
-impl Process {
-    async fn start(program: &Path, command: &'static str, config: PathBuf) -> Process {
-        let child = start(program, &[command.as_ref(), "--config".as_ref(), config.as_ref()]).await;
-        Process { command, config, child }
-    }
 }
 
 pub fn node_file(data: &Path, id: u32) -> PathBuf {
     data.join(format!("node-{id}/node.toml"))
 }
 
+/// Writes the file of a new node, with the zone and settings of a member. Returns it with its port.
+pub fn write_joining_node(data: &Path, id: u32, member: u32) -> (PathBuf, u16) {
+    let (mut config, port) = (read_toml(&node_file(data, member)), free_port());
+    config["node"]["id"] = id.into();
+    config["tls"]["certificate"] = format!("../certs/node-{id}.pem").into();
+    config["tls"]["key"] = format!("../certs/node-{id}.key").into();
+    config["cluster"].as_table_mut().expect("a section").remove("catalogue_nodes");
+    let nodes = config["cluster"]["nodes"].as_array_mut().expect("a list");
+    let mut own = nodes.iter().find(|node| node["id"] == member.into()).expect("it lists itself").clone();
+    (own["id"], own["port"]) = (id.into(), u32::from(port).into());
+    nodes.push(own);
+    std::fs::create_dir_all(data.join(format!("node-{id}"))).expect("a directory of the test");
+    std::fs::write(node_file(data, id), config.to_string()).expect("a file of the test");
+    (node_file(data, id), port)
+}
+
+/// The subcommand and the file of the process at this index.
+fn server(data: &Path, at: usize) -> (&'static str, PathBuf) {
+    if at == ROUTER { ("router", data.join("router.toml")) } else { ("node", node_file(data, at as u32 + 1)) }
+}
+
+/// Starts the processes at these indexes together, and waits until they are ready.
+async fn start(launcher: &mut Launcher, program: &Path, data: &Path, indexes: &[usize]) {
+    for &at in indexes {
+        let (role, config) = server(data, at);
+        or_panic(launcher.spawn(NAMES[at], Command::new(program), role, &config));
+    }
+    for process in indexes.iter().filter_map(|&at| launcher.get(NAMES[at])) {
+        or_panic(process.ready_async(HANG_TIMEOUT).await);
+    }
+}
+
 /// Starts the nodes together, because they wait for each other, and then the router.
-async fn start_all(program: &Path, data: &Path) -> Vec<Process> {
+async fn start_all(launcher: &mut Launcher, program: &Path, data: &Path) {
     crate::ports::reserve_node_ports(data);
-    let node = |id: u32| Process::start(program, "node", node_file(data, id));
-    let (one, two, three) = tokio::join!(node(1), node(2), node(3));
-    vec![one, two, three, Process::start(program, "router", data.join("router.toml")).await]
+    start(launcher, program, data, &[0, 1, 2]).await;
+    start(launcher, program, data, &[ROUTER]).await;
 }
 
 /// Issues a console's certificate in the directory of `evenkeel dev`, and returns its client configuration.
@@ -128,8 +134,11 @@ impl Cluster {
 
     /// Not generic, so that it is not compiled for each test.
     async fn create(program: &Path, data: &Path, change: &dyn Fn(&mut Table)) -> Cluster {
-        let dev = ["dev", "--processes", "--port", "0", "--data"].map(OsStr::new);
-        stop(&mut start(program, &[&dev[..], &[data.as_os_str()]].concat()).await).await;
+        let dev = or_panic(Process::spawn(
+            launcher::dev(program, data).arg("--processes").stderr(Stdio::inherit()),
+        ));
+        or_panic(dev.ready_async(HANG_TIMEOUT).await);
+        stop(dev).await;
         (1..=3).for_each(|id| change_file(&node_file(data, id), change));
         let (address, router) = (free_address().to_string(), data.join("router.toml"));
         // It stays the same however often the router is started.
@@ -137,9 +146,10 @@ impl Cluster {
             let http = router["http"].as_table_mut().expect("a section");
             http.insert("listen".to_owned(), address.clone().into());
         });
-        let processes = start_all(program, data).await;
+        let mut launcher = Launcher::default();
+        start_all(&mut launcher, program, data).await;
         let client = native::connect(&data.join("client.toml")).await;
-        Cluster { data: data.to_owned(), address, client, processes }
+        Cluster { data: data.to_owned(), address, client, launcher }
     }
 
     pub async fn http(&self) -> Http {
@@ -148,47 +158,45 @@ impl Cluster {
 
     /// The number of processes: the nodes, then the router.
     pub fn process_count(&self) -> usize {
-        self.processes.len()
+        NAMES.len()
     }
 
     pub fn node_pids(&self) -> Vec<u32> {
-        let nodes = self.processes.iter().filter(|process| process.command == "node");
-        nodes.filter_map(|node| node.child.id()).collect()
+        NAMES[..ROUTER].iter().filter_map(|name| self.launcher.get(name)).map(Process::id).collect()
     }
 
     /// Gives a process an admin port from its next start on; returns the address.
     pub fn add_admin_port(&self, at: usize) -> String {
         let address = free_address().to_string();
         let admin = Table::from_iter([("listen".to_owned(), address.clone().into())]);
-        change_file(&self.processes[at].config, |config| {
+        change_file(&server(&self.data, at).1, |config| {
             drop(config.insert("admin".to_owned(), admin.into()))
         });
         address
     }
 
     pub async fn stop(&mut self, at: usize) {
-        stop(&mut self.processes[at].child).await;
+        stop(self.launcher.take(NAMES[at]).expect("it runs")).await;
     }
 
     pub async fn kill(&mut self, at: usize) {
-        let ended = end(&mut self.processes[at].child, "KILL").await;
+        let ended = end(self.launcher.take(NAMES[at]).expect("it runs"), "KILL").await;
         assert_eq!(ended.signal(), Some(SIGKILL), "it had ended before: {ended}");
     }
 
     /// Starts a process that has ended, with this program.
     pub async fn respawn(&mut self, at: usize, program: &Path) {
-        let (command, config) = (self.processes[at].command, self.processes[at].config.clone());
-        self.processes[at] = Process::start(program, command, config).await;
+        start(&mut self.launcher, program, &self.data, &[at]).await;
     }
 
     /// Kills every process that the test has not ended yet, and starts all of them with this program.
     pub async fn kill_and_restart_all(&mut self, program: &Path) {
-        for at in 0..self.processes.len() {
-            if self.processes[at].child.id().is_some() {
+        for (at, name) in NAMES.into_iter().enumerate() {
+            if self.launcher.get(name).is_some() {
                 self.kill(at).await;
             }
         }
-        self.processes = start_all(program, &self.data).await;
+        start_all(&mut self.launcher, program, &self.data).await;
     }
 
     /// Waits until every partition has a leader and three in-sync replicas.

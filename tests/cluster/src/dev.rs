@@ -4,15 +4,14 @@
 //! `--encrypt`.
 
 use crate::http::{Answer, Http};
+use crate::processes::ChildGuard;
 use crate::{HANG_TIMEOUT, binary, until};
+use evenkeel_local::{LocalError, launcher};
 use http_body_util::Full;
 use hyper::Request;
 use serde_json::Value;
-use std::convert::Infallible;
-use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output};
-use std::sync::{Arc, Mutex, mpsc};
+use std::process::{Command, ExitStatus, Output};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -20,17 +19,13 @@ use tempfile::TempDir;
 /// not become ready. Seeing it only shortens the wait: the start would otherwise fail at [`HANG_TIMEOUT`].
 const ACCEPT_LOSS: &str = "recover 0 --accept-loss";
 const LOSS_NOTICED_WITHIN: Duration = Duration::from_secs(2);
-const READY: &str = "ready: http://";
 const ADMIN: &str = "admin:       http://";
 
 pub struct Dev {
-    child: Child,
+    child: ChildGuard,
     data: PathBuf,
     address: String,
     ready_after: Duration,
-    logged: Arc<Mutex<String>>,
-    /// Disconnected when both pipes have been closed by the other side.
-    silent: mpsc::Receiver<Infallible>,
     /// Deleted after the process has ended.
     _directory: Option<TempDir>,
 }
@@ -102,42 +97,26 @@ impl Dev {
         stops_at_loss: bool,
     ) -> Result<Dev, Exit> {
         let started = Instant::now();
-        let mut command = binary::command(&["dev", "--port", "0", "--data"]);
-        command.arg(data).args(arguments).envs(environment.iter().copied());
+        let mut command = launcher::dev(binary::evenkeel(), data);
+        command.args(arguments).envs(environment.iter().copied());
         if std::env::var_os("EVENKEEL_TEST_ENCRYPT").is_some_and(|value| value == "1")
             && !arguments.contains(&"--encrypt")
         {
             command.arg("--encrypt");
         }
-        let mut child = command.spawn().expect("the binary starts");
-        let logged = Arc::new(Mutex::new(String::new()));
-        let (ready, is_ready) = mpsc::channel();
-        let (speaking, silent) = mpsc::channel();
-        listen(child.stdout.take().expect("piped"), logged.clone(), speaking.clone(), Some(ready));
-        listen(child.stderr.take().expect("piped"), logged.clone(), speaking, None);
-        let has_lost = || stops_at_loss && logged.lock().expect("no listener panics").contains(ACCEPT_LOSS);
-        let received = loop {
-            match is_ready.recv_timeout(LOSS_NOTICED_WITHIN) {
-                Err(mpsc::RecvTimeoutError::Timeout) if !has_lost() && started.elapsed() < HANG_TIMEOUT => {}
-                received => break received,
-            }
-        };
-        let has_lost = has_lost();
-        let mut dev = Dev {
-            child,
-            data: data.to_owned(),
-            address: received.clone().unwrap_or_default(),
-            ready_after: started.elapsed(),
-            logged,
-            silent,
-            _directory: None,
-        };
-        match received {
-            Ok(_) => Ok(dev),
-            Err(mpsc::RecvTimeoutError::Disconnected) => Err(dev.wait()),
-            Err(mpsc::RecvTimeoutError::Timeout) if has_lost => Err(dev.kill()),
-            Err(mpsc::RecvTimeoutError::Timeout) => {
-                panic!("not ready after {HANG_TIMEOUT:?}: {}", dev.logged())
+        let (child, data) = (ChildGuard::spawn(&mut command), data.to_owned());
+        let mut dev =
+            Dev { child, data, address: String::new(), ready_after: Duration::ZERO, _directory: None };
+        loop {
+            match dev.child.ready(LOSS_NOTICED_WITHIN) {
+                Ok(url) => {
+                    dev.address = url.trim_start_matches("http://").to_owned();
+                    dev.ready_after = started.elapsed();
+                    return Ok(dev);
+                }
+                Err(LocalError::NotReady { .. }) => return Err(dev.wait()),
+                Err(_) if stops_at_loss && dev.logged().contains(ACCEPT_LOSS) => return Err(dev.kill()),
+                Err(_) => assert!(started.elapsed() < HANG_TIMEOUT, "not ready after {HANG_TIMEOUT:?}"),
             }
         }
     }
@@ -182,7 +161,7 @@ impl Dev {
     }
 
     pub fn logged(&self) -> String {
-        self.logged.lock().expect("no listener panics").clone()
+        self.child.logged()
     }
 
     pub async fn http(&self) -> Http {
@@ -207,9 +186,8 @@ impl Dev {
     }
 
     /// Kills it without warning and waits until it is gone.
-    pub fn kill(mut self) -> Exit {
-        self.child.kill().expect("it runs");
-        self.wait()
+    pub fn kill(self) -> Exit {
+        self.signal("KILL")
     }
 
     /// Asks it to stop and waits until it has.
@@ -223,47 +201,11 @@ impl Dev {
 
     /// Sends a signal that ends it, and waits.
     pub fn signal(mut self, name: &str) -> Exit {
-        crate::processes::signal(name, self.child.id());
+        self.child.signal(name);
         self.wait()
     }
 
     pub fn wait(&mut self) -> Exit {
-        if let Err(mpsc::RecvTimeoutError::Timeout) = self.silent.recv_timeout(HANG_TIMEOUT) {
-            panic!("still running after {HANG_TIMEOUT:?}: {}", self.logged());
-        }
-        let status = self.child.wait().expect("it is our child");
-        Exit { status, logged: self.logged() }
+        Exit { status: self.child.until_exit(), logged: self.logged() }
     }
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        // Both fail only if the process has ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        if std::thread::panicking() {
-            eprintln!("dev had said:\n{}", self.logged());
-        }
-    }
-}
-
-/// Collects the output, and passes on the address in the line `ready:`.
-fn listen(
-    pipe: impl Read + Send + 'static,
-    logged: Arc<Mutex<String>>,
-    speaking: mpsc::Sender<Infallible>,
-    ready: Option<mpsc::Sender<String>>,
-) {
-    std::thread::spawn(move || {
-        let _speaking = speaking;
-        for line in BufReader::new(pipe).lines().map_while(Result::ok) {
-            if let (Some(ready), Some(address)) = (&ready, line.strip_prefix(READY)) {
-                // Only the first is awaited.
-                let _ = ready.send(address.trim_end_matches('/').to_owned());
-            }
-            let mut logged = logged.lock().expect("no listener panics");
-            logged.push_str(&line);
-            logged.push('\n');
-        }
-    });
 }

@@ -1,8 +1,9 @@
 //! Ports that stay free until a child process binds them, and while it restarts.
 
 use crate::cluster::{node_file, read_toml};
+use evenkeel_local::launcher::free_ports;
 use evenkeel_local::reserve_port;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::path::Path;
 
@@ -11,14 +12,7 @@ const PORTS: Range<u16> = 61_000..65_000;
 
 /// Reserves a TCP and UDP port, and the one after it, against all other tests until this process exits.
 pub fn free_port() -> u16 {
-    let is_free = |port| {
-        let address = (Ipv4Addr::LOCALHOST, port);
-        TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
-    };
-    let mut ports = PORTS.step_by(2);
-    ports
-        .find(|&port| reserve_port(port) && is_free(port) && is_free(port + 1))
-        .expect("there are free ports")
+    free_ports(PORTS, 2).expect("there are free ports").start
 }
 
 pub fn free_address() -> SocketAddr {

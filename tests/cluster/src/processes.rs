@@ -1,57 +1,86 @@
-//! Process guards, signals, and the pids and health of `evenkeel dev --processes`.
+//! The launcher's processes and signals with panics for errors, and the pids and health of `evenkeel dev --processes`.
 
-use crate::{Dev, block_until, until};
+use crate::{Dev, HANG_TIMEOUT, binary, block_until, until};
+use evenkeel_local::LocalError;
+use evenkeel_local::launcher::{self, Process};
 use serde_json::Value;
-use std::io::{BufRead, BufReader};
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus};
+use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// A process that is killed when this is dropped.
-pub struct ChildGuard(pub Child);
+/// A process that is killed when this is dropped. If the test has failed, its output is printed then.
+pub struct ChildGuard(Process);
+
+/// Unlike `expect`, this prints the log in an error as lines.
+#[track_caller]
+pub fn or_panic<T>(result: Result<T, LocalError>) -> T {
+    match result {
+        Ok(value) => value,
+        Err(error) => panic!("{error}"),
+    }
+}
 
 impl ChildGuard {
+    #[track_caller]
     pub fn spawn(command: &mut Command) -> ChildGuard {
-        ChildGuard(command.spawn().expect("the binary starts"))
+        ChildGuard(or_panic(Process::spawn(command)))
     }
 
-    /// Reads the first line of standard output, and closes the pipe.
-    pub fn first_line(&mut self) -> String {
-        let mut line = String::new();
-        BufReader::new(self.0.stdout.take().expect("piped")).read_line(&mut line).expect("text");
-        line
+    /// Starts a server as a service manager would, with variables that override its file.
+    pub fn server(role: &str, config: &Path, variables: &[(&str, &str)]) -> ChildGuard {
+        ChildGuard::spawn(binary::command(&[role, "--config"]).arg(config).envs(variables.iter().copied()))
+    }
+
+    /// Waits for the line `ready`, and returns the URL in it, if any.
+    #[track_caller]
+    pub fn until_ready(&self) -> String {
+        or_panic(self.ready(HANG_TIMEOUT))
+    }
+
+    /// Waits for the first line of standard output.
+    #[track_caller]
+    pub fn first_line(&self) -> String {
+        block_until!(self.has_closed_output() || !self.stdout().is_empty());
+        self.stdout().split_inclusive('\n').next().unwrap_or_default().to_owned()
+    }
+
+    /// Waits for a line that contains this text, and returns it.
+    #[track_caller]
+    pub fn until_logged(&self, text: &str) -> String {
+        block_until!(self.has_closed_output() || self.logged().contains(text));
+        let line = self.logged().lines().find(|line| line.contains(text)).map(str::to_owned);
+        line.unwrap_or_else(|| panic!("it never printed {text:?}"))
     }
 
     #[track_caller]
     pub fn until_exit(&mut self) -> ExitStatus {
-        block_until!(status = self.0.try_wait().expect("it is our child"), status.is_some())
-            .expect("it has exited")
+        or_panic(self.wait(HANG_TIMEOUT))
     }
 }
 
 impl Deref for ChildGuard {
-    type Target = Child;
+    type Target = Process;
 
-    fn deref(&self) -> &Child {
+    fn deref(&self) -> &Process {
         &self.0
     }
 }
 
 impl DerefMut for ChildGuard {
-    fn deref_mut(&mut self) -> &mut Child {
+    fn deref_mut(&mut self) -> &mut Process {
         &mut self.0
     }
 }
 
 impl Drop for ChildGuard {
     fn drop(&mut self) {
-        // Both fail only if it has ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        if thread::panicking() {
+            eprintln!("process {} had printed:\n{}", self.id(), self.logged());
+        }
     }
 }
 
@@ -61,8 +90,7 @@ pub fn pid(data: &Path, name: &str) -> Option<u32> {
 }
 
 pub fn signal(name: &str, pid: u32) {
-    let sent = Command::new("kill").args([format!("-{name}"), pid.to_string()]).status();
-    assert!(sent.is_ok_and(|status| status.success()), "kill -{name} {pid}");
+    launcher::signal(name, pid).unwrap_or_else(|error| panic!("SIG{name} to {pid}: {error}"));
 }
 
 /// Processes that are killed again whenever they have been started again. They may come back once this is dropped.
@@ -77,7 +105,7 @@ impl KeptDown {
         let kill = |data: &Path, name: &str| {
             if let Some(pid) = pid(data, name).filter(|pid| is_of(data, *pid)) {
                 // It fails only if the process has just ended.
-                let _ = Command::new("kill").args(["-KILL", &pid.to_string()]).status();
+                let _ = launcher::signal("KILL", pid);
             }
         };
         names.iter().for_each(|name| kill(data, name));

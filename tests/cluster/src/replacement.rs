@@ -2,9 +2,9 @@
 
 use crate::archive::{TABLE, restorable};
 use crate::binary::{self, printed};
-use crate::cluster::{change_file, node_file, read_toml};
+use crate::cluster::{change_file, node_file, write_joining_node};
 use crate::processes::ChildGuard;
-use crate::{Cluster, Http, free_port, until};
+use crate::{Cluster, Http, until};
 use serde_json::{Value, json};
 use std::path::Path;
 use toml::Table;
@@ -15,21 +15,9 @@ const ITEM_BYTES: usize = 100_000;
 
 /// Starts the successor of one of the first three nodes, in its zone. Returns it with its address.
 pub fn add_successor(data: &Path, predecessor: u32) -> (ChildGuard, String) {
-    let (mut file, id, port) = (read_toml(&node_file(data, predecessor)), predecessor + 3, free_port());
-    file["node"]["id"] = id.into();
-    let cluster = file["cluster"].as_table_mut().expect("a section");
-    cluster.remove("catalogue_nodes");
-    let nodes = cluster["nodes"].as_array_mut().expect("a list");
-    let mut own = nodes[predecessor as usize - 1].clone();
-    (own["id"], own["port"]) = (id.into(), i64::from(port).into());
-    nodes.push(own);
-    file["tls"]["certificate"] = format!("../certs/node-{id}.pem").into();
-    file["tls"]["key"] = format!("../certs/node-{id}.key").into();
-    let path = node_file(data, id);
-    std::fs::create_dir_all(path.parent().expect("it is in a directory")).expect("a directory of the test");
-    std::fs::write(&path, file.to_string()).expect("a file of the test");
-    let mut node = ChildGuard::spawn(binary::command(&["node", "--config"]).arg(&path));
-    assert_eq!(node.first_line(), "ready\n");
+    let (file, port) = write_joining_node(data, predecessor + 3, predecessor);
+    let node = ChildGuard::server("node", &file, &[]);
+    node.until_ready();
     (node, format!("127.0.0.1:{port}"))
 }
 

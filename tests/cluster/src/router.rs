@@ -1,10 +1,8 @@
 //! One more router of a cluster that `evenkeel dev` runs, in a process of its own.
 
-use crate::binary;
 use crate::http::Http;
 use crate::processes::ChildGuard;
 use std::path::Path;
-use std::process::Stdio;
 
 /// A running `evenkeel router`, killed when this is dropped.
 pub struct Router {
@@ -21,12 +19,8 @@ impl Router {
 
     /// The same with environment variables, which override the file.
     pub fn start_with(data: &Path, variables: &[(&str, &str)]) -> Router {
-        let mut command = binary::command(&["router", "--config"]);
-        command.arg(data.join("router.toml")).envs(variables.iter().copied()).stderr(Stdio::inherit());
-        let mut child = ChildGuard::spawn(&mut command);
-        let line = child.first_line();
-        let address = line.trim_end().strip_prefix("ready: http://");
-        let address = address.unwrap_or_else(|| panic!("the router said {line:?}")).to_owned();
+        let child = ChildGuard::server("router", &data.join("router.toml"), variables);
+        let address = child.until_ready().strip_prefix("http://").expect("it serves plain HTTP").to_owned();
         Router { child, address }
     }
 

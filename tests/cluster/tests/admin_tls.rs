@@ -3,7 +3,7 @@
 use evenkeel_cluster_tests::processes::ChildGuard;
 use evenkeel_cluster_tests::{Dev, binary, data_directory};
 use evenkeel_http::AdminClient;
-use std::fs::{self, File};
+use std::fs;
 use std::path::PathBuf;
 
 #[tokio::test]
@@ -15,14 +15,14 @@ async fn the_tools_reach_an_admin_port_and_a_console_that_serve_only_tls() {
     binary::printed(&["certs", "http", "--dir", &path("web"), "--host", "localhost"]).await;
     let [ca, certificate, key] = ["web/ca.pem", "web/http/http.pem", "web/http/http.key"].map(path);
 
-    let mut command = binary::command(&["router", "--config", &path("router.toml")]);
-    command
-        .env("EVENKEEL__ADMIN__TLS__CERTIFICATE", "web/http/http.pem")
-        .env("EVENKEEL__ADMIN__TLS__KEY", &key);
-    command.env("EVENKEEL_LOG", "info").stderr(File::create(path("tls.log")).unwrap());
-    let mut router = ChildGuard::spawn(&mut command);
-    router.first_line();
-    let log = fs::read_to_string(path("tls.log")).unwrap();
+    let variables = [
+        ("EVENKEEL__ADMIN__TLS__CERTIFICATE", "web/http/http.pem"),
+        ("EVENKEEL__ADMIN__TLS__KEY", &key),
+        ("EVENKEEL_LOG", "info"),
+    ];
+    let router = ChildGuard::server("router", &directory.path().join("router.toml"), &variables);
+    router.until_ready();
+    let log = router.until_logged("admin_address=");
     let address = log.split_whitespace().find_map(|word| word.strip_prefix("admin_address=")).expect(&log);
     let url = format!("https://{}", address.replace("127.0.0.1", "localhost"));
     binary::printed(&["health", &url, "--ca", &ca, "--wait", "60"]).await;
@@ -51,7 +51,7 @@ async fn the_tools_reach_an_admin_port_and_a_console_that_serve_only_tls() {
     assert_eq!(bundle["endpoints"][format!("http://{address}")]["status"]["process"], "router");
 
     let flags = ["console", "--console-port", "0", "--tls-certificate", &certificate, "--tls-key", &key];
-    let mut console = ChildGuard::spawn(&mut dev.command(&flags));
+    let console = ChildGuard::spawn(&mut dev.command(&flags));
     let line = console.first_line();
     assert!(line.starts_with("console: https://"), "{line}");
     let page = client(&ca).get(line.trim().trim_start_matches("console: "), "/").await.unwrap();

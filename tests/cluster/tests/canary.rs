@@ -11,7 +11,7 @@ use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::thread;
 
@@ -25,15 +25,13 @@ struct Canary {
 
 impl Canary {
     fn start(file: &Path) -> Canary {
-        let mut command = Command::new(binary::evenkeel());
-        command.args(["canary", "--attached", "--config"]).arg(file);
-        let mut child = ChildGuard::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
-        let logged = BufReader::new(child.stdout.take().expect("piped"));
-        let admin = logged
-            .lines()
-            .map_while(Result::ok)
-            .find_map(|line| Some(line.strip_prefix("admin: http://")?.strip_suffix("/metrics")?.to_owned()));
-        Canary { child, admin: admin.expect("it says where its admin endpoint is") }
+        let mut command = binary::command(&["canary", "--attached", "--config"]);
+        let child = ChildGuard::spawn(command.arg(file).stdin(Stdio::piped()));
+        let line = child.until_logged("admin: http://");
+        Canary {
+            child,
+            admin: line.trim_start_matches("admin: http://").trim_end_matches("/metrics").to_owned(),
+        }
     }
 
     fn get(&self, path: &str) -> String {
@@ -52,8 +50,8 @@ impl Canary {
     }
 
     fn stop(mut self) -> ExitStatus {
-        drop(self.child.stdin.take());
-        self.child.wait().expect("it is our child")
+        self.child.close_input();
+        self.child.until_exit()
     }
 }
 

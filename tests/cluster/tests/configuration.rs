@@ -1,45 +1,31 @@
 //! Host names in configuration files, and live reload.
 
 use evenkeel_cluster_tests::cluster::read_toml;
-use evenkeel_cluster_tests::processes::{ChildGuard, signal};
-use evenkeel_cluster_tests::{HANG_TIMEOUT, binary, stopped_cluster};
+use evenkeel_cluster_tests::processes::ChildGuard;
+use evenkeel_cluster_tests::{block_until, stopped_cluster};
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
 use toml::Value;
 
 /// A node or router with its configuration file, killed on drop.
 struct Process {
     child: ChildGuard,
     file: PathBuf,
-    logged: mpsc::Receiver<String>,
 }
 
 impl Process {
     fn start(command: &str, file: &Path) -> Process {
-        let mut child = ChildGuard::spawn(binary::command(&[command, "--config"]).arg(file));
-        let errors = BufReader::new(child.stderr.take().expect("piped"));
-        let (say, logged) = mpsc::channel();
-        // The receiver is gone when the test has ended.
-        std::thread::spawn(move || errors.lines().map_while(Result::ok).try_for_each(|line| say.send(line)));
-        let line = child.first_line();
-        assert!(line.starts_with("ready"), "{}: {line:?}", file.display());
-        Process { child, file: file.to_owned(), logged }
+        let child = ChildGuard::server(command, file, &[]);
+        child.until_ready();
+        Process { child, file: file.to_owned() }
     }
 
     /// Writes another file and sends SIGHUP; waits until the process says this.
     fn reload(&self, text: &str, wanted: &str) {
         fs::write(&self.file, text).expect("a file of the test");
-        signal("HUP", self.child.id());
-        let mut before = Vec::new();
-        loop {
-            match self.logged.recv_timeout(HANG_TIMEOUT) {
-                Ok(line) if line.contains(wanted) => return,
-                Ok(line) => before.push(line),
-                Err(_) => panic!("it did not say {wanted:?}, but {before:?}"),
-            }
-        }
+        let before = self.child.logged().len();
+        self.child.signal("HUP");
+        block_until!(logged = self.child.logged().split_off(before), logged.contains(wanted));
     }
 }
 

@@ -28,7 +28,7 @@ impl Console {
     async fn with_own_certificate(dev: &Dev) -> Console {
         let file = console_file(dev.client_file().parent().expect("it is in a directory")).await;
         let mut command = binary::command(&["console", "--console-port", "0", "--cluster"]);
-        let mut process = ChildGuard::spawn(command.arg(file));
+        let process = ChildGuard::spawn(command.arg(file));
         let line = process.first_line();
         let (_, address) = line.trim().split_once("http://").unwrap_or_else(|| panic!("{line:?}"));
         let console = Console { address: address.to_owned(), _process: Some(process) };

@@ -1,15 +1,14 @@
 //! Encryption at rest, from outside: what files hold, key errors, rotation, restores and conversion.
 
 use evenkeel_cluster_tests::binary::{self, printed};
-use evenkeel_cluster_tests::cluster::{change_file, cluster_id, node_file, read_toml};
+use evenkeel_cluster_tests::cluster::{change_file, cluster_id, node_file, read_toml, write_joining_node};
 use evenkeel_cluster_tests::http::{Http, create_table};
 use evenkeel_cluster_tests::processes::ChildGuard;
-use evenkeel_cluster_tests::{Dev, data_directory, free_port, until};
+use evenkeel_cluster_tests::{Dev, data_directory, until};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 /// Part of every table name, backup name, attribute name, key and value.
 const SECRET: &str = "confidential";
@@ -160,21 +159,13 @@ async fn a_data_key_rotation_resumes_after_a_crash_and_needs_no_archiver() {
 
 /// Writes the configuration of a plaintext node that joins through the node before it.
 fn next_node(data: &Path, id: u32) -> PathBuf {
-    let mut config = read_toml(&node_file(data, id - 1));
-    config.remove("encryption");
-    config["node"]["id"] = id.into();
-    config["tls"]["certificate"] = format!("../certs/node-{id}.pem").into();
-    config["tls"]["key"] = format!("../certs/node-{id}.key").into();
-    config["cluster"].as_table_mut().expect("a section").remove("catalogue_nodes");
-    let nodes = config["cluster"]["nodes"].as_array_mut().expect("a list");
-    let seed = nodes.pop().expect("a node lists itself");
-    *nodes = vec![seed.clone(), seed];
-    (nodes[1]["id"], nodes[1]["port"]) = (id.into(), u32::from(free_port()).into());
-    nodes[1]["zone"] = ["c", "a", "b"][id as usize % 3].into();
-    let file = node_file(data, id);
-    fs::create_dir(data.join(format!("node-{id}")))
-        .and_then(|()| fs::write(&file, config.to_string()))
-        .expect("ours");
+    let (file, _) = write_joining_node(data, id, id - 1);
+    change_file(&file, |config| {
+        config.remove("encryption");
+        let nodes = config["cluster"]["nodes"].as_array_mut().expect("a list");
+        nodes.drain(..nodes.len() - 2);
+        nodes[1]["zone"] = ["c", "a", "b"][id as usize % 3].into();
+    });
     file
 }
 
@@ -186,16 +177,15 @@ fn encrypted_node(data: &Path, id: u32, key_file: &str) -> PathBuf {
 }
 
 fn start_node(config: PathBuf) -> ChildGuard {
-    let mut node =
-        ChildGuard::spawn(binary::command(&["node", "--config"]).arg(config).stderr(Stdio::inherit()));
-    assert_eq!(node.first_line(), "ready\n");
+    let node = ChildGuard::server("node", &config, &[]);
+    node.until_ready();
     node
 }
 
 /// Runs a command that waits for the cluster, with a time limit.
 fn finish(dev: &Dev, arguments: &[&str]) {
-    let status = ChildGuard::spawn(dev.command(arguments).stderr(Stdio::inherit())).until_exit();
-    assert!(status.success(), "{arguments:?}");
+    let mut command = ChildGuard::spawn(&mut dev.command(arguments));
+    assert!(command.until_exit().success(), "{arguments:?}");
 }
 
 #[tokio::test]

@@ -94,8 +94,7 @@ async fn a_restart_keeps_the_mode_and_the_origins_until_a_flag_changes_them() {
 fn exited(command: &mut Command) -> Output {
     let mut server = ChildGuard::spawn(command);
     let status = server.until_exit();
-    let errors = std::io::read_to_string(server.stderr.take().expect("piped")).expect("text");
-    Output { status, stdout: Vec::new(), stderr: errors.into() }
+    Output { status, stdout: Vec::new(), stderr: server.logged().into() }
 }
 
 #[track_caller]
@@ -172,7 +171,7 @@ async fn new_files_are_private_and_replaced_ones_keep_their_mode() {
     let root = directory.path();
     fs::create_dir(root.join("evenkeel-data")).unwrap();
     fs::set_permissions(root.join("evenkeel-data"), Permissions::from_mode(0o755)).unwrap();
-    let mut dev = ChildGuard::spawn(&mut without_umask(root, "dev --nodes 1 --port 0"));
+    let dev = ChildGuard::spawn(&mut without_umask(root, "dev --nodes 1 --port 0"));
     let line = dev.first_line();
     let mut http = Http::connect(line.trim().trim_start_matches("ready: http://")).await.unwrap();
     http.create_table("orders", &[("id", "S")]).await;

@@ -99,7 +99,7 @@ fn a_stopping_router_fails_health_checks_and_finishes_its_requests() {
     let _dev = Dev::start(directory.path());
     let mut router =
         Router::start_with(directory.path(), &[("EVENKEEL__HTTP__SHUTDOWN_DELAY_SECONDS", "3600")]);
-    let (address, pid, served) = (router.address(), router.child.0.id(), format!("200 {NO_TABLES}"));
+    let (address, pid, served) = (router.address(), router.child.id(), format!("200 {NO_TABLES}"));
     block_until!(response = check(address, "HEAD /readyz"), response == "200 ");
     let idle = BODIES.map(|body| kept_alive(address, body));
     let mut unfinished = Vec::new();

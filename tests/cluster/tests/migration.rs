@@ -7,7 +7,6 @@ use evenkeel_cluster_tests::processes::{ChildGuard, signal};
 use evenkeel_cluster_tests::regions::Region;
 use evenkeel_cluster_tests::{Dev, HANG_TIMEOUT, Http, binary, data_directory, until};
 use serde_json::{Value, json};
-use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::Command;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
@@ -98,12 +97,9 @@ async fn a_table_moves_there_and_back_across_a_kill() {
     target.refused("DescribeTable", json!({"TableName": TABLE})).await;
     assert_eq!(directory.path().read_dir().unwrap().count(), 0);
 
-    let mut migrator = ChildGuard::spawn(&mut there(""));
-    assert!(
-        BufReader::new(migrator.stdout.take().unwrap())
-            .lines()
-            .any(|line| line.unwrap().starts_with("in sync"))
-    );
+    let migrator = ChildGuard::spawn(&mut there(""));
+    migrator.until_logged("in sync");
+    assert!(migrator.stdout().lines().any(|line| line.starts_with("in sync")));
     expect(there("--once"), 1, &["another process"]);
     drop(migrator);
     assert!(!has_ttl(&mut target).await);

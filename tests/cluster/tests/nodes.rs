@@ -2,10 +2,10 @@
 //! is drained, switched off and removed.
 
 use evenkeel_client_core::{Cause, Error};
-use evenkeel_cluster_tests::cluster::read_toml;
+use evenkeel_cluster_tests::cluster::{change_file, read_toml, write_joining_node};
 use evenkeel_cluster_tests::processes::{ChildGuard, signal};
 use evenkeel_cluster_tests::replacement::replace_all_machines;
-use evenkeel_cluster_tests::{Dev, binary, block_until, data_directory, free_port, native, until};
+use evenkeel_cluster_tests::{Dev, binary, block_until, data_directory, native, until};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -137,22 +137,11 @@ fn run_on_without_a_removed_node(arguments: &[&str]) {
 
 /// Writes the file of node 4, which knows only node 2 and itself.
 fn write_fourth(data: &Path) -> PathBuf {
-    let known = fs::read_to_string(data.join("node-2/node.toml")).expect("dev has written it");
-    let mut file: toml::Table = known.parse().expect("dev has written TOML");
-    file["node"]["id"] = 4_i64.into();
-    let cluster = file["cluster"].as_table_mut().expect("a section");
-    cluster.remove("catalogue_nodes");
-    let nodes = cluster["nodes"].as_array_mut().expect("a list");
-    nodes.retain(|node| node["id"].as_integer() == Some(2));
-    let mut fourth = nodes[0].clone();
-    fourth["id"] = 4_i64.into();
-    fourth["port"] = i64::from(free_port()).into();
-    nodes.push(fourth);
-    file["tls"]["certificate"] = "../certs/node-4.pem".into();
-    file["tls"]["key"] = "../certs/node-4.key".into();
-    let path = data.join("node-4/node.toml");
-    fs::create_dir_all(data.join("node-4")).expect("a directory of the test");
-    fs::write(&path, file.to_string()).expect("a file of the test");
+    let (path, _) = write_joining_node(data, 4, 2);
+    change_file(&path, |file| {
+        let nodes = file["cluster"]["nodes"].as_array_mut().expect("a list");
+        nodes.retain(|node| matches!(node["id"].as_integer(), Some(2 | 4)));
+    });
     path
 }
 
@@ -161,7 +150,7 @@ async fn a_node_joins_through_any_peer_and_is_locked_out_once_it_is_removed() {
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let file = write_fourth(directory.path());
-    let start_fourth = || ChildGuard::spawn(binary::command(&["node", "--config"]).arg(&file));
+    let start_fourth = || ChildGuard::server("node", &file, &[]);
     let mut fourth = start_fourth();
     assert_eq!(fourth.first_line(), "ready\n");
     until_status(&dev, |status| status["nodes"].as_array().is_some_and(|nodes| nodes.len() == 4));
@@ -200,7 +189,7 @@ async fn a_node_joins_through_any_peer_and_is_locked_out_once_it_is_removed() {
     assert_eq!(dev.json_of(&["node", "list"]).as_array().map(Vec::len), Some(3));
     let mut removed = start_fourth();
     let status = removed.until_exit().code();
-    let logged = std::io::read_to_string(removed.stderr.take().expect("piped")).expect("text");
+    let logged = removed.logged();
     assert_eq!(status, Some(3), "{logged}");
     assert!(logged.contains("node 4 was permanently removed from the cluster"), "{logged}");
 }

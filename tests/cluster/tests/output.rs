@@ -3,7 +3,7 @@
 use evenkeel_cluster_tests::import::CREATE;
 use evenkeel_cluster_tests::processes::{ChildGuard, signal};
 use evenkeel_cluster_tests::{Dev, Http, binary, data_directory};
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::process::{Output, Stdio};
 
 /// Runs a command whose standard output, and standard error if `both`, is a pipe without a reader.
@@ -40,15 +40,16 @@ async fn dev_goes_on_serving_when_only_its_first_line_is_read() {
     let directory = data_directory();
     // With an explicit backend, there is no fallback to report on machines without io_uring.
     let arguments = ["dev", "--io-backend", "portable", "--port", "0", "--data"];
-    let mut dev = ChildGuard::spawn(binary::command(&arguments).arg(directory.path()));
-    let line = dev.first_line();
+    let (reader, writer) = std::io::pipe().expect("the system has pipes");
+    let mut dev = ChildGuard::spawn(binary::command(&arguments).arg(directory.path()).stdout(writer));
+    let line = BufReader::new(reader).lines().next().expect("it prints a line").expect("text");
     let address = line.trim().strip_prefix("ready: http://").expect("the first line is for programs");
     let mut http = Http::connect(address).await.expect("it serves");
     http.create_table("voyages", &[("ship", "S")]).await;
     assert_eq!(http.count("voyages").await, 0);
     signal("TERM", dev.id());
-    let logged = std::io::read_to_string(dev.stderr.take().expect("piped")).expect("text");
+    let (status, logged) = (dev.until_exit(), dev.logged());
     let lines: Vec<&str> =
         logged.lines().filter(|line| !line.starts_with("warning: build: unoptimised")).collect();
-    assert_eq!((dev.wait().expect("it is our child").code(), lines), (Some(0), vec!["stopping"]));
+    assert_eq!((status.code(), lines), (Some(0), vec!["stopping"]));
 }

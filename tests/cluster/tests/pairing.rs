@@ -5,6 +5,7 @@
 use crate::access::peer::{Peer, request};
 use crate::access::{ONE_SHARD, client_file};
 use evenkeel_client_core::{Client, ClientConfig};
+use evenkeel_cluster_tests::processes::ChildGuard;
 use evenkeel_cluster_tests::processes::KeptDown;
 use evenkeel_cluster_tests::{Dev, Http, binary, data_directory, free_port, until};
 use evenkeel_wire::message::{
@@ -194,13 +195,13 @@ async fn local_regions_are_paired_when_the_port_opens() {
     let (directory, port) = (data_directory(), free_port());
     let mut command = binary::command(&["dev", "--regions", "us-east-1,eu-west-1", "--nodes", "1"]);
     command.args(["--port", &port.to_string(), "--data"]).arg(directory.path());
-    let mut dev = tokio::process::Command::from(command).kill_on_drop(true).spawn().unwrap();
+    let mut dev = ChildGuard::spawn(&mut command);
     let [first, second] = [port, port + 1].map(|port| format!("127.0.0.1:{port}"));
     until!(Http::connect(&first).await.is_ok());
     assert!(Http::connect(&second).await.is_ok());
     let client = connect(&directory.path().join("client.toml")).await;
     client.ping_region("eu-west-1").await.unwrap().unwrap();
-    dev.start_kill().unwrap();
+    dev.signal("KILL");
     // Returns when the regions have exited too, because they share its standard error.
-    dev.wait_with_output().await.unwrap();
+    dev.until_exit();
 }

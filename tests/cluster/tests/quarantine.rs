@@ -9,7 +9,6 @@ use evenkeel_cluster_tests::{Dev, binary, data_directory, until};
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 const TABLE: &str = "poisoned";
 const ITEMS: u64 = 30;
@@ -39,10 +38,10 @@ fn injection(data: &Path, node: u32) -> PathBuf {
 /// Forces flushes of a partition until the cluster has logged this many panics.
 async fn crash(dev: &Dev, id: &str, panics: usize) {
     let mut command = dev.command(&["partition", "scrub", id]);
-    let mut scrub = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    let mut scrub = ChildGuard::spawn(&mut command);
     until!({
-        if scrub.try_wait().unwrap().is_some() {
-            scrub = ChildGuard(command.spawn().unwrap());
+        if scrub.try_wait().is_some() {
+            scrub = ChildGuard::spawn(&mut command);
         }
         dev.logged().matches(EXITS).count() >= panics
     });

@@ -11,7 +11,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 /// A process with an admin endpoint, killed on drop.
@@ -23,14 +23,11 @@ struct Process {
 impl Process {
     /// Starts a node or a router by its file.
     fn spawn(arguments: &[&str], file: &Path, admin: SocketAddr) -> Process {
-        let mut command = Command::new(binary::evenkeel());
-        command.args(arguments).arg("--config").arg(file).stdin(Stdio::null()).stdout(Stdio::piped());
-        Process { child: ChildGuard(command.spawn().expect("the binary starts")), admin }
+        Process { child: ChildGuard::spawn(binary::command(arguments).arg("--config").arg(file)), admin }
     }
 
-    fn ready(mut self) -> Process {
-        let line = self.child.first_line();
-        assert!(line.starts_with("ready"), "it said {line:?}");
+    fn ready(self) -> Process {
+        self.child.until_ready();
         self
     }
 

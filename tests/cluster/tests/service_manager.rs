@@ -1,11 +1,10 @@
 //! The systemd notifications of nodes and routers, received by a mock.
 
-use evenkeel_cluster_tests::processes::{ChildGuard, signal};
-use evenkeel_cluster_tests::{Dev, binary, data_directory};
+use evenkeel_cluster_tests::processes::ChildGuard;
+use evenkeel_cluster_tests::{Dev, data_directory};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
-use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -30,10 +29,10 @@ impl Service {
         let address = SocketAddr::from_abstract_name(&name).expect("the name is short");
         let socket = UnixDatagram::bind_addr(&address).expect("the name is unique");
         socket.set_read_timeout(Some(NOTIFY_TIMEOUT)).expect("it is a socket");
-        let mut command = binary::command(&[command, "--config"]);
-        command.arg(file).env("NOTIFY_SOCKET", format!("@{name}"));
-        command.stdout(Stdio::null()).stderr(Stdio::inherit());
-        Service { child: ChildGuard::spawn(&mut command), socket }
+        Service {
+            child: ChildGuard::server(command, file, &[("NOTIFY_SOCKET", &format!("@{name}"))]),
+            socket,
+        }
     }
 
     fn wait_for(&self, expected: &str) {
@@ -49,10 +48,6 @@ impl Service {
         }
         panic!("it did not say {expected}, but {received:?}");
     }
-
-    fn stop(&self) {
-        signal("TERM", self.child.id());
-    }
 }
 
 #[test]
@@ -67,9 +62,9 @@ fn nodes_and_routers_notify_ready_alive_and_stopping() {
     for mut service in [router, node] {
         service.wait_for("STATUS=ready");
         service.wait_for("WATCHDOG=1");
-        service.stop();
+        service.child.signal("TERM");
         service.wait_for("STOPPING=1");
-        assert!(service.child.wait().expect("it is our child").success());
+        assert!(service.child.until_exit().success());
     }
 }
 
@@ -80,6 +75,6 @@ fn a_router_waiting_for_the_cluster_stops_on_request() {
     assert!(made.status.success(), "{made:?}");
     let mut router = Service::start("router", &directory.path().join("router.toml"));
     router.wait_for("STATUS=starting; waiting until the cluster is reachable");
-    router.stop();
-    assert!(router.child.wait().expect("it is our child").success(), "nothing has failed");
+    router.child.signal("TERM");
+    assert!(router.child.until_exit().success(), "nothing has failed");
 }

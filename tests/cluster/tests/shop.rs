@@ -1,14 +1,14 @@
 //! The example web service, with callers that disconnect, a killed node, and a restart of its stream consumer.
 
+use evenkeel_cluster_tests::processes::ChildGuard;
 use evenkeel_cluster_tests::{Cluster, HANG_TIMEOUT, Http, binary, data_directory, until};
 use hyper::Request;
 use serde_json::{Value, json};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 const STOCK: u64 = 1000;
 const QUANTITY: u64 = 3;
@@ -17,17 +17,15 @@ const ROUNDS: u64 = 24;
 struct Shop {
     address: String,
     /// Killed when dropped.
-    _process: Child,
+    _process: ChildGuard,
 }
 
 impl Shop {
     async fn start(cluster: &Cluster) -> Shop {
         let mut command = Command::new(binary::example("shop"));
         command.arg(cluster.data.join("client.toml")).arg("127.0.0.1:0");
-        let mut process = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("it is built");
-        let (mut output, mut line) = (BufReader::new(process.stdout.take().expect("piped")), String::new());
-        timeout(HANG_TIMEOUT, output.read_line(&mut line)).await.expect("it starts").expect("it prints text");
-        let address = line.trim().strip_prefix("ready: http://").expect("it is ready").to_owned();
+        let process = ChildGuard::spawn(command.stdout(Stdio::piped()));
+        let address = process.ready_async(HANG_TIMEOUT).await.expect("it starts").replace("http://", "");
         Shop { address, _process: process }
     }
 

@@ -47,11 +47,8 @@ async fn an_ephemeral_cluster_leaves_nothing_behind() {
             binary::printed(&health).await;
             signal("TERM", dev.id());
         }
+        // This also waits for the nodes and the cleanup process, which share its standard error.
         assert_eq!(dev.until_exit().success(), name != "KILL");
-        if name == "KILL" {
-            // The pipe closes when the nodes and the cleanup process have exited.
-            std::io::read_to_string(dev.stderr.take().expect("piped")).expect("text");
-        }
         assert_eq!(entry_count(parent.path()), 0, "after SIG{name}");
         assert_eq!(binary::run(&health[..2]).await.status.code(), Some(1));
     }

@@ -3,6 +3,7 @@
 mod rotation;
 
 use evenkeel_authentication::AccessKey;
+use evenkeel_cluster_tests::cluster::node_file;
 use evenkeel_cluster_tests::http::{create_table, now_s, signed};
 use evenkeel_cluster_tests::processes::ChildGuard;
 use evenkeel_cluster_tests::{Http, binary, data_directory, free_port, stopped_cluster, until};
@@ -206,17 +207,13 @@ async fn a_cluster_starts_in_any_order_and_replaces_wiped_nodes_only_with_a_quor
 async fn a_wiped_node_does_not_form_a_cluster_that_a_survivor_knows() {
     let directory = stopped_cluster();
     let node = |id: u32| {
-        let mut command = binary::command(&["node", "--config"]);
-        command
-            .arg(directory.path().join(format!("node-{id}/node.toml")))
-            .env("EVENKEEL__CLUSTER__FORM", "true");
-        ChildGuard::spawn(&mut command)
+        ChildGuard::server("node", &node_file(directory.path(), id), &[("EVENKEEL__CLUSTER__FORM", "true")])
     };
-    let mut survivor = node(1);
-    survivor.first_line();
+    let survivor = node(1);
+    survivor.until_ready();
     fs::remove_dir_all(directory.path().join("node-2/data")).expect("it was written");
     let mut wiped = node(2);
     assert_eq!(wiped.until_exit().code(), Some(1));
-    let log = std::io::read_to_string(wiped.stderr.take().expect("piped")).expect("text");
+    let log = wiped.logged();
     assert!(log.contains("node 2 is registered with a different disk"), "{log}");
 }

@@ -123,7 +123,7 @@ impl Nemesis {
 
     fn tick(&mut self) -> Result<(), ChaosError> {
         let now = self.clock.now();
-        self.stutter(now)?;
+        self.stutter(now);
         self.poll_node_changes(now)?;
         if let Some(at) = self.active.iter().position(|active| active.until <= now) {
             self.end_one(at)?;
@@ -247,8 +247,8 @@ impl Nemesis {
             Kind::KillRouter => self.machines.kill_router(),
             Kind::KillMetadata => self.machines.kill_metadata(),
             Kind::DropCaches => self.machines.cache_routes(0)?,
-            Kind::Stop => self.machines.request_stop(at)?,
-            Kind::Pause => self.machines.hold(at, true)?,
+            Kind::Stop => self.machines.request_stop(at),
+            Kind::Pause => self.machines.hold(at, true),
             Kind::SlowDisk => active.stutters = !self.machines.slow(at, true),
             Kind::EmptyDisk => {
                 let lost = self.lose(at)?;
@@ -301,8 +301,8 @@ impl Nemesis {
                 self.machines.await_stopped(at)?;
                 self.machines.start_node(at)?;
             }
-            Kind::Pause => self.machines.hold(at, false)?,
-            Kind::SlowDisk if stutters => self.machines.hold(at, false)?,
+            Kind::Pause => self.machines.hold(at, false),
+            Kind::SlowDisk if stutters => self.machines.hold(at, false),
             Kind::SlowDisk => {
                 self.machines.slow(at, false);
             }
@@ -332,12 +332,11 @@ impl Nemesis {
         Ok(())
     }
 
-    fn stutter(&mut self, now: Duration) -> Result<(), ChaosError> {
+    fn stutter(&mut self, now: Duration) {
         let stopped = (now.as_millis() / STUTTER.as_millis()).is_multiple_of(2);
         for active in self.active.iter().filter(|active| active.stutters) {
-            self.machines.hold(active.fault.machine, stopped)?;
+            self.machines.hold(active.fault.machine, stopped);
         }
-        Ok(())
     }
 
     /// Polls joins, drains and the re-replication of lost nodes.

@@ -12,14 +12,12 @@ pub use metadata::{CACHED_ROUTES, SERVERS as METADATA_SERVERS};
 use super::ChaosError;
 use super::disk::SlowDisk;
 use super::network::{self, End};
-use std::cell::Cell;
-use std::io::{BufRead, BufReader, Read};
+use evenkeel_local::launcher::{ClusterFiles, Launcher, NodeEntry, Process};
+use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc;
-use std::time::{Duration, Instant};
-use std::{fs, thread};
+use std::process::Command;
+use std::time::Duration;
 
 /// Two per zone, so that lost replicas can be rebuilt within the zone.
 pub const MACHINES: usize = 6;
@@ -27,8 +25,6 @@ pub const MACHINES: usize = 6;
 const NODES_MAX: u32 = 256;
 /// The zones they are in, in turn.
 pub const ZONES: [&str; 3] = ["a", "b", "c"];
-/// Catalogue replicas, initially on the first machines.
-const CATALOGUE_REPLICAS: usize = 3;
 /// Downtime before a node's replicas are replaced: the minimum allowed.
 const REPLACE_AFTER_SECONDS: u32 = 10;
 const NODE_PORT: u16 = 7101;
@@ -40,15 +36,10 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 /// Timeout of a graceful shutdown, regardless of other nodes.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 const SIGTERM: i32 = 15;
-const POLL_PERIOD: Duration = Duration::from_millis(10);
-
-struct Process {
-    child: Child,
-    /// Gets a message when the process has said that it is ready.
-    ready: mpsc::Receiver<()>,
-    /// Whether that message was received.
-    is_ready: Cell<bool>,
-}
+/// Node settings with which flushes, checkpoints and the reuse of segments are frequent.
+pub const SMALL_STORAGE: &str = "[storage]\nwal_segment_bytes = 8388608\nwal_bytes_max = 134217728\n\
+                                 memtable_bytes_max = 33554432\npage_cache_bytes = 16777216";
+const ROUTER: &str = "router";
 
 struct Machine {
     /// The node on it, or the last one that was.
@@ -57,25 +48,25 @@ struct Machine {
     replaces: Option<u32>,
     /// Whether the node has left permanently, and no other has come yet.
     is_vacant: bool,
-    process: Option<Process>,
     is_stopped: bool,
 }
 
 impl Machine {
     fn new(node: u32, replaces: Option<u32>) -> Machine {
-        Machine { node, replaces, is_vacant: false, process: None, is_stopped: false }
+        Machine { node, replaces, is_vacant: false, is_stopped: false }
+    }
+
+    fn name(&self) -> String {
+        format!("node-{}", self.node)
     }
 }
 
 pub struct Machines {
     evenkeel: PathBuf,
-    data: PathBuf,
-    cluster: String,
+    files: ClusterFiles,
+    launcher: Launcher,
     machines: Vec<Machine>,
-    router: Option<Process>,
-    metadata: [Option<Process>; metadata::SERVERS.len()],
     hosts: Vec<usize>,
-    is_formed: bool,
     slow_disk: SlowDisk,
     /// Processes that exited unexpectedly.
     pub ended: Vec<String>,
@@ -87,41 +78,34 @@ impl Machines {
     /// # Errors
     /// If they cannot be set up, or something does not become ready.
     pub fn start(evenkeel: &Path, data: &Path, cluster: u128) -> Result<Machines, ChaosError> {
+        let machines: Vec<_> = (1..=MACHINES as u32).map(|node| Machine::new(node, None)).collect();
+        let mut files = ClusterFiles::create(data, members(&machines), NODES_MAX)?;
+        files.id = format!("{cluster:032x}");
+        files.client("client.toml", "client")?;
         let mut machines = Machines {
             evenkeel: evenkeel.to_owned(),
-            data: data.to_owned(),
-            cluster: format!("{cluster:032x}"),
-            machines: (1..=MACHINES as u32).map(|node| Machine::new(node, None)).collect(),
-            router: None,
-            metadata: Default::default(),
+            files,
+            launcher: Launcher::logging_to(data),
+            machines,
             hosts: (0..MACHINES).collect(),
-            is_formed: false,
             slow_disk: SlowDisk::find(data),
             ended: Vec::new(),
         };
-        let certificates = evenkeel_local::certificates::create(&data.join("certs"), NODES_MAX);
-        certificates.map_err(|error| ChaosError::NotRun(error.to_string()))?;
-        for at in 0..MACHINES {
-            machines.start_node(at)?;
-        }
-        for at in 0..MACHINES {
-            let process = machines.machines[at].process.as_ref().expect("started above");
-            await_ready(process, &End::Machine(at).to_string())?;
-        }
-        machines.is_formed = true;
-        (0..MACHINES).try_for_each(|at| machines.write_node_file(at).map(|_| ()))?;
+        (0..MACHINES).try_for_each(|at| machines.start_node(at))?;
+        machines.launcher.ready(READY_WITHIN)?;
+        // From now on the catalogue may be anywhere, and nodes find it by each other.
+        machines.files.is_formed = true;
+        (0..MACHINES).try_for_each(|at| machines.write_node_file(at).map(drop))?;
         machines.start_metadata()?;
-        for server in machines.metadata.iter().flatten() {
-            await_ready(server, "a metadata server")?;
-        }
-        machines.write_client_files()?;
+        machines.launcher.ready(READY_WITHIN)?;
+        machines.write_router_file(CACHED_ROUTES)?;
         machines.start_router()?;
-        await_ready(machines.router.as_ref().expect("started above"), "the router")?;
+        machines.launcher.ready(READY_WITHIN)?;
         Ok(machines)
     }
 
     pub fn client_file(&self) -> PathBuf {
-        self.data.join("client.toml")
+        self.files.directory.join("client.toml")
     }
 
     pub fn http_address() -> String {
@@ -146,9 +130,9 @@ impl Machines {
         self.machines[at].is_vacant
     }
 
-    /// Whether the node of a machine has become ready since this was asked last.
+    /// Whether the node of a machine is ready.
     pub fn is_ready(&self, at: usize) -> bool {
-        self.machines[at].process.as_ref().is_some_and(|process| process.ready.try_recv().is_ok())
+        self.process(at).is_some_and(Process::is_ready)
     }
 
     /// Starts the node of a machine, if there is one that does not run.
@@ -156,13 +140,11 @@ impl Machines {
     /// # Errors
     /// If the process cannot be started.
     pub fn start_node(&mut self, at: usize) -> Result<(), ChaosError> {
-        if self.machines[at].process.is_some() || self.machines[at].is_vacant {
+        if self.process(at).is_some() || self.machines[at].is_vacant {
             return Ok(());
         }
         let file = self.write_node_file(at)?;
-        let name = format!("node-{}", self.machines[at].node);
-        let process = self.spawn(End::Machine(at), "node", &file, &name)?;
-        self.machines[at].process = Some(process);
+        self.spawn(End::Machine(at), &self.machines[at].name(), "node", &file)?;
         self.machines[at].is_stopped = false;
         Ok(())
     }
@@ -172,29 +154,21 @@ impl Machines {
     /// # Errors
     /// If the process cannot be started.
     pub fn start_router(&mut self) -> Result<(), ChaosError> {
-        if self.router.is_none() {
-            self.router =
-                Some(self.spawn(End::Router, "router", &self.data.join("router.toml"), "router")?);
-        }
-        Ok(())
+        self.spawn(End::Router, ROUTER, "router", &self.files.directory.join("router.toml"))
     }
 
     pub fn kill_node(&mut self, at: usize) {
-        kill(self.machines[at].process.take());
+        self.launcher.kill(&self.machines[at].name());
     }
 
     pub fn kill_router(&mut self) {
-        kill(self.router.take());
+        self.launcher.kill(ROUTER);
     }
 
     /// Tells the node of a machine to stop, and does not wait until it has.
-    ///
-    /// # Errors
-    /// If the signal cannot be sent.
-    pub fn request_stop(&mut self, at: usize) -> Result<(), ChaosError> {
-        match &self.machines[at].process {
-            Some(process) => signal("TERM", process.child.id()),
-            None => Ok(()),
+    pub fn request_stop(&self, at: usize) {
+        if let Some(process) = self.process(at) {
+            process.signal("TERM");
         }
     }
 
@@ -204,38 +178,28 @@ impl Machines {
     /// [`ChaosError::Stuck`] if it does not, or ends with a fault.
     pub fn await_stopped(&mut self, at: usize) -> Result<(), ChaosError> {
         let node = self.machines[at].node;
-        let Some(mut process) = self.machines[at].process.take() else { return Ok(()) };
+        let Some(mut process) = self.launcher.take(&self.machines[at].name()) else { return Ok(()) };
         let what = format!("node {node}, which was told to stop");
-        match wait(&mut process.child, STOPPED_WITHIN) {
-            Some(status) if status.success() => Ok(()),
+        match process.wait(STOPPED_WITHIN) {
+            Ok(status) if status.success() => Ok(()),
             // The process had just been started, and did not catch signals yet.
-            Some(status) if status.signal() == Some(SIGTERM) && process.ready.try_recv().is_err() => Ok(()),
-            Some(status) => Err(ChaosError::Stuck { what, reason: format!("ended with {status}") }),
-            None => {
-                kill(Some(process));
-                Err(ChaosError::Stuck { what, reason: format!("still ran after {STOPPED_WITHIN:?}") })
-            }
+            Ok(status) if status.signal() == Some(SIGTERM) && !process.is_ready() => Ok(()),
+            Ok(status) => Err(ChaosError::Stuck { what, reason: format!("ended with {status}") }),
+            Err(error) => Err(ChaosError::Stuck { what, reason: error.to_string() }),
         }
     }
 
     /// Suspends the process of a machine, or lets it go on (SIGSTOP, SIGCONT).
-    ///
-    /// # Errors
-    /// If the signal cannot be sent.
-    pub fn hold(&mut self, at: usize, stopped: bool) -> Result<(), ChaosError> {
-        let machine = &mut self.machines[at];
-        match &machine.process {
-            Some(process) if machine.is_stopped != stopped => {
-                machine.is_stopped = stopped;
-                signal(if stopped { "STOP" } else { "CONT" }, process.child.id())
-            }
-            _ => Ok(()),
+    pub fn hold(&mut self, at: usize, stopped: bool) {
+        if let Some(process) = self.process(at).filter(|_| self.machines[at].is_stopped != stopped) {
+            process.signal(if stopped { "STOP" } else { "CONT" });
+            self.machines[at].is_stopped = stopped;
         }
     }
 
     /// Makes the disk of a machine slow, or fast again; returns whether a control group does it.
     pub fn slow(&mut self, at: usize, slow: bool) -> bool {
-        let process = self.machines[at].process.as_ref().map(|process| process.child.id());
+        let process = self.process(at).map(Process::id);
         process.is_none_or(|process| self.slow_disk.hold(process, slow))
     }
 
@@ -246,7 +210,7 @@ impl Machines {
     pub fn lose(&mut self, at: usize) -> Result<u32, ChaosError> {
         self.kill_node(at);
         let lost = self.machines[at].node;
-        let directory = self.data.join(format!("node-{lost}"));
+        let directory = self.files.directory.join(self.machines[at].name());
         fs::remove_dir_all(&directory).map_err(system(&directory))?;
         self.machines[at].is_vacant = true;
         Ok(lost)
@@ -257,7 +221,7 @@ impl Machines {
     /// # Errors
     /// As for [`Machines::await_stopped`].
     pub fn shut_down(&mut self, at: usize) -> Result<(), ChaosError> {
-        self.request_stop(at)?;
+        self.request_stop(at);
         self.await_stopped(at)?;
         self.machines[at].is_vacant = true;
         Ok(())
@@ -282,14 +246,11 @@ impl Machines {
     /// If they cannot be started.
     pub fn supervise(&mut self, stop_requested: impl Fn(usize) -> bool) -> Result<(), ChaosError> {
         for at in (0..MACHINES).filter(|&at| !stop_requested(at)) {
-            if let Some(status) = ended(&mut self.machines[at].process) {
-                let node = self.machines[at].node;
-                self.ended.push(format!("node {node}: {status}; {}", self.log_tail(&format!("node-{node}"))));
+            if self.has_ended(&self.machines[at].name()) {
                 self.start_node(at)?;
             }
         }
-        if let Some(status) = ended(&mut self.router) {
-            self.ended.push(format!("the router: {status}; {}", self.log_tail("router")));
+        if self.has_ended(ROUTER) {
             self.start_router()?;
         }
         self.supervise_metadata()
@@ -302,7 +263,7 @@ impl Machines {
     pub fn stop(&mut self) -> Result<(), ChaosError> {
         self.kill_router();
         self.kill_metadata();
-        (0..MACHINES).try_for_each(|at| self.request_stop(at))?;
+        (0..MACHINES).for_each(|at| self.request_stop(at));
         (0..MACHINES).try_for_each(|at| self.await_stopped(at))
     }
 
@@ -312,171 +273,62 @@ impl Machines {
         command
     }
 
-    fn log_tail(&self, name: &str) -> String {
-        let logged = fs::read_to_string(self.log(name)).unwrap_or_default();
-        logged.lines().last().unwrap_or_default().to_owned()
+    fn process(&self, at: usize) -> Option<&Process> {
+        self.launcher.get(&self.machines[at].name())
     }
 
-    fn log(&self, name: &str) -> PathBuf {
-        self.data.join(format!("{name}.log"))
+    /// Whether a process has exited unexpectedly, which is recorded.
+    fn has_ended(&mut self, name: &str) -> bool {
+        self.launcher.reap(name).map(|report| self.ended.push(report)).is_some()
     }
 
-    fn spawn(&self, end: End, command: &str, file: &Path, name: &str) -> Result<Process, ChaosError> {
-        let log = self.log(name);
-        let log_file = fs::OpenOptions::new().create(true).append(true).open(&log).map_err(system(&log))?;
-        let mut child = network::on(end, &self.evenkeel)
-            .args([command, "--attached", "--config"])
-            .arg(file)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(log_file)
-            .spawn()
-            .map_err(system(&self.evenkeel))?;
-        let output = child.stdout.take().expect("piped");
-        let (sender, ready) = mpsc::channel();
-        thread::spawn(move || listen(output, &sender));
-        Ok(Process { child, ready, is_ready: Cell::default() })
+    /// Starts a server on a machine, unless it runs.
+    fn spawn(&mut self, end: End, name: &str, role: &str, file: &Path) -> Result<(), ChaosError> {
+        if self.launcher.get(name).is_none() {
+            self.launcher.spawn(name, network::on(end, &self.evenkeel), role, file)?;
+        }
+        Ok(())
     }
 
     /// Writes the configuration of a machine's node; returns the file.
-    fn write_node_file(&self, at: usize) -> Result<PathBuf, ChaosError> {
+    fn write_node_file(&mut self, at: usize) -> Result<PathBuf, ChaosError> {
         let Machine { node, replaces, .. } = self.machines[at];
-        let replaces = replaces.map(|lost| format!("replaces = {lost}\n")).unwrap_or_default();
-        // Later the catalogue may be anywhere, and nodes find it by each other.
-        let initial: Vec<u32> = if self.is_formed {
-            Vec::new()
-        } else {
-            self.machines[..CATALOGUE_REPLICAS].iter().map(|machine| machine.node).collect()
-        };
-        let mut text = format!(
-            "[node]\nid = {node}\ndata = \"data\"\npin = false\n{replaces}\n[cluster]\nid = \"{}\"\n\
-             catalogue_nodes = {initial:?}\nform = {}\nreplace_after_seconds = {REPLACE_AFTER_SECONDS}\n\
-             metadata = {:?}\n",
-            self.cluster,
-            !self.is_formed,
-            metadata::addresses(),
+        let replaces = replaces.map(|lost| format!("node.replaces = {lost}")).unwrap_or_default();
+        let cluster = format!(
+            "cluster = {{ replace_after_seconds = {REPLACE_AFTER_SECONDS}, metadata = {:?} }}",
+            metadata::addresses()
         );
-        text += &self.listed_nodes();
-        text += &tls("../certs", &format!("node-{node}"));
-        text += "\n[storage]\nwal_segment_bytes = 8388608\nwal_bytes_max = 134217728\n\
-                 memtable_bytes_max = 33554432\npage_cache_bytes = 16777216\n";
-        let directory = self.data.join(format!("node-{node}"));
-        fs::create_dir_all(&directory).map_err(system(&directory))?;
-        write(&directory.join("node.toml"), &text)
-    }
-
-    /// The nodes that there are, as files list them.
-    fn listed_nodes(&self) -> String {
-        let there = self.machines.iter().enumerate().filter(|(_, machine)| !machine.is_vacant);
-        let listed = there.map(|(at, machine)| {
-            let (id, zone, host) = (machine.node, ZONES[at % ZONES.len()], End::Machine(at).address());
-            format!(
-                "\n[[cluster.nodes]]\nid = {id}\nzone = \"{zone}\"\nhost = \"{host}\"\nport = {NODE_PORT}\nshards = 1\n"
-            )
-        });
-        listed.collect()
-    }
-
-    fn seeds() -> Vec<String> {
-        (0..MACHINES).map(|at| format!("{}:{NODE_PORT}", End::Machine(at).address())).collect()
-    }
-
-    fn write_client_files(&self) -> Result<(), ChaosError> {
-        let (seeds, cluster) = (Machines::seeds(), &self.cluster);
-        let client = format!(
-            "seeds = {seeds:?}\ncluster = \"{cluster}\"\nkey_file = \"users.key\"\n{}",
-            tls("certs", "client")
-        );
-        write(&self.client_file(), &client)?;
-        self.write_router_file(CACHED_ROUTES)
+        self.files.nodes = members(&self.machines);
+        Ok(self.files.node(node, &[&replaces, &cluster, SMALL_STORAGE])?)
     }
 
     /// Writes the router's configuration with this route cache size.
-    fn write_router_file(&self, cached_routes: usize) -> Result<(), ChaosError> {
-        let (seeds, cluster, host) = (Machines::seeds(), &self.cluster, End::Router.address());
-        let router = format!(
-            "[http]\nlisten = \"{host}:{HTTP_PORT}\"\nregion = \"us-east-1\"\nworkers = 2\nallow_plain_http = true\n\n\
-             [admin]\nlisten = \"{host}:{ADMIN_PORT}\"\nallow_plain_http = true\n\n\
-             [cluster]\nid = \"{cluster}\"\nseeds = {seeds:?}\n\
-             zone = \"{ROUTER_ZONE}\"\ncached_routes = {cached_routes}\n\n[authentication]\nmode = \"off\"\n{}",
-            tls("certs", "router")
+    fn write_router_file(&self, cached_routes: usize) -> Result<PathBuf, ChaosError> {
+        let seeds =
+            Vec::from_iter((0..MACHINES).map(|at| format!("{}:{NODE_PORT}", End::Machine(at).address())));
+        let host = End::Router.address();
+        let settings = format!(
+            "http = {{ listen = '{host}:{HTTP_PORT}', region = 'us-east-1', workers = 2, allow_plain_http = true }}\n\
+             admin = {{ listen = '{host}:{ADMIN_PORT}', allow_plain_http = true }}\n\
+             cluster = {{ seeds = {seeds:?}, zone = '{ROUTER_ZONE}', cached_routes = {cached_routes} }}"
         );
-        write(&self.data.join("router.toml"), &router).map(|_| ())
+        Ok(self.files.router("router.toml", &[&settings])?)
     }
 }
 
-impl Drop for Machines {
-    fn drop(&mut self) {
-        self.kill_router();
-        self.kill_metadata();
-        (0..MACHINES).for_each(|at| self.kill_node(at));
-    }
-}
-
-fn tls(directory: &str, role: &str) -> String {
-    format!(
-        "\n[tls]\nca = \"{directory}/ca.pem\"\ncertificate = \"{directory}/{role}.pem\"\nkey = \"{directory}/{role}.key\"\n"
-    )
-}
-
-fn write(path: &Path, text: &str) -> Result<PathBuf, ChaosError> {
-    fs::write(path, text).map_err(system(path))?;
-    Ok(path.to_owned())
+/// The nodes that have not left.
+fn members(machines: &[Machine]) -> Vec<NodeEntry> {
+    let entry = |(at, machine): (usize, &Machine)| NodeEntry {
+        id: machine.node,
+        zone: ZONES[at % ZONES.len()].to_owned(),
+        host: End::Machine(at).address().to_string(),
+        port: NODE_PORT,
+        shards: 1,
+    };
+    machines.iter().enumerate().filter(|(_, machine)| !machine.is_vacant).map(entry).collect()
 }
 
 fn system(path: &Path) -> impl FnOnce(std::io::Error) -> ChaosError {
     let what = path.display().to_string();
     move |error| ChaosError::System { what, reason: error.to_string() }
-}
-
-/// Passes on that the process is ready, then reads the rest of its output and ignores it.
-fn listen(output: impl Read, ready: &mpsc::Sender<()>) {
-    for line in BufReader::new(output).lines().map_while(Result::ok) {
-        if line.starts_with("ready") {
-            // Only the first start has a receiver.
-            let _ = ready.send(());
-        }
-    }
-}
-
-fn await_ready(process: &Process, what: &str) -> Result<(), ChaosError> {
-    let received = process.ready.recv_timeout(READY_WITHIN);
-    process.is_ready.set(received.is_ok());
-    received
-        .map_err(|_| ChaosError::NotRun(format!("{what} is not ready after {READY_WITHIN:?}, or has ended")))
-}
-
-fn ended(process: &mut Option<Process>) -> Option<ExitStatus> {
-    let status = process.as_mut()?.child.try_wait().ok()??;
-    *process = None;
-    Some(status)
-}
-
-fn wait(child: &mut Child, at_most: Duration) -> Option<ExitStatus> {
-    let began = Instant::now();
-    while began.elapsed() < at_most {
-        if let Ok(Some(status)) = child.try_wait() {
-            return Some(status);
-        }
-        thread::sleep(POLL_PERIOD);
-    }
-    None
-}
-
-fn kill(process: Option<Process>) {
-    if let Some(mut process) = process {
-        // Both fail only if the process has ended already.
-        let _ = process.child.kill();
-        let _ = process.child.wait();
-    }
-}
-
-fn signal(name: &str, process: u32) -> Result<(), ChaosError> {
-    let sent = Command::new("kill").args([&format!("-{name}"), &process.to_string()]).status();
-    match sent {
-        Ok(status) if status.success() => Ok(()),
-        // The process has ended by itself; the next check will notice that.
-        Ok(_) => Ok(()),
-        Err(error) => Err(ChaosError::System { what: "kill".to_owned(), reason: error.to_string() }),
-    }
 }

@@ -2,16 +2,16 @@
 
 use crate::peer::{Peer, request};
 use evenkeel_client_core::{Client, ClientConfig};
+use evenkeel_cluster_tests::chaos::SMALL_STORAGE;
 use evenkeel_cluster_tests::chaos::network::{self, End};
-use evenkeel_cluster_tests::processes::{ChildGuard, signal};
-use evenkeel_cluster_tests::{Http, binary, native};
+use evenkeel_cluster_tests::processes::or_panic;
+use evenkeel_cluster_tests::{HANG_TIMEOUT, Http, binary, native};
+use evenkeel_local::launcher::{ClusterFiles, Launcher, NodeEntry};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{AttributeValue, KeyValue, Timestamp, encode_item};
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::{MergeRows, ReplicaLink, ReplicatedRow, ToPartition};
-use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::UNIX_EPOCH;
 
 const NODES: [u16; 3] = [1, 2, 3];
@@ -21,68 +21,35 @@ pub struct Region {
     pub name: &'static str,
     pub end: End,
     pub data: PathBuf,
-    processes: Vec<ChildGuard>,
-}
-
-fn port(node: u16) -> u16 {
-    7000 + 200 * node
-}
-
-fn tls(role: &str) -> String {
-    format!("[tls]\nca = 'certs/ca.pem'\ncertificate = 'certs/{role}.pem'\nkey = 'certs/{role}.key'\n")
+    launcher: Launcher,
 }
 
 impl Region {
     /// Starts a new cluster on the machine with this index.
     pub fn start(name: &'static str, machine: usize, parent: &Path) -> Region {
-        let mut region =
-            Region { name, end: End::Machine(machine), data: parent.join(name), processes: Vec::new() };
-        fs::create_dir(&region.data).unwrap();
-        evenkeel_local::certificates::create(&region.data.join("certs"), 3).unwrap();
-        let (cluster, host) = (format!("{:032x}", machine + 1), region.end.address());
-        let seeds = NODES.map(|node| format!("{host}:{}", port(node)));
-        for (file, role) in [("client.toml", "client"), ("as-node.toml", "node-1")] {
-            let text =
-                format!("seeds = {seeds:?}\ncluster = '{cluster}'\nkey_file = 'users.key'\n{}", tls(role));
-            fs::write(region.data.join(file), text).unwrap();
+        let (end, data) = (End::Machine(machine), parent.join(name));
+        let host = end.address().to_string();
+        let entry = |id: u16| NodeEntry {
+            id: id.into(),
+            zone: format!("z{id}"),
+            host: host.clone(),
+            port: 7000 + 200 * id,
+            shards: 1,
+        };
+        let files = ClusterFiles::create(&data, NODES.map(entry).into(), 3).unwrap();
+        files.client("as-node.toml", "node-1").unwrap();
+        let (mut launcher, program) = (Launcher::logging_to(&data), || network::on(end, binary::evenkeel()));
+        for id in NODES {
+            let config = files.node(id.into(), &[SMALL_STORAGE]).unwrap();
+            or_panic(launcher.spawn(&format!("node-{id}"), program(), "node", &config));
         }
-        let listed = NODES.map(|id| {
-            format!(
-                "[[cluster.nodes]]\nid = {id}\nzone = 'z{id}'\nhost = '{host}'\nport = {}\nshards = 1\n",
-                port(id)
-            )
-        });
-        let nodes = NODES.map(|id| {
-            let config = format!(
-                "[node]\nid = {id}\ndata = 'node-{id}'\npin = false\n\
-                 [cluster]\nid = '{cluster}'\ncatalogue_nodes = {NODES:?}\nform = true\n{}\
-                 [storage]\nwal_segment_bytes = 8388608\nwal_bytes_max = 134217728\n\
-                 memtable_bytes_max = 33554432\npage_cache_bytes = 16777216\n",
-                listed.concat()
-            );
-            region.spawn("node", &format!("node-{id}"), &config)
-        });
-        nodes.into_iter().for_each(|node| region.adopt(node));
-        let config = format!(
-            "[http]\nlisten = '{host}:{HTTP_PORT}'\nregion = '{name}'\nworkers = 1\nallow_plain_http = true\n\
-             [admin]\nlisten = '127.0.0.1:8001'\n\
-             [cluster]\nid = '{cluster}'\nseeds = {seeds:?}\n[authentication]\nmode = 'off'\n"
-        );
-        region.adopt(region.spawn("router", "router", &config));
-        region
-    }
-
-    fn spawn(&self, command: &str, role: &str, config: &str) -> ChildGuard {
-        let file = self.data.join(format!("{role}.toml"));
-        fs::write(&file, format!("{config}{}", tls(role))).unwrap();
-        let log = fs::File::create(file.with_extension("log")).unwrap();
-        let mut program = network::on(self.end, binary::evenkeel());
-        ChildGuard::spawn(program.args([command, "--config"]).arg(file).stdout(Stdio::piped()).stderr(log))
-    }
-
-    fn adopt(&mut self, mut process: ChildGuard) {
-        assert!(process.first_line().starts_with("ready"), "see the logs in {}", self.data.display());
-        self.processes.push(process);
+        or_panic(launcher.ready(HANG_TIMEOUT));
+        let http =
+            format!("http = {{ listen = '{host}:{HTTP_PORT}', region = '{name}', allow_plain_http = true }}");
+        let config = files.router("router.toml", &[&http, "admin.listen = '127.0.0.1:8001'"]).unwrap();
+        or_panic(launcher.spawn("router", program(), "router", &config));
+        or_panic(launcher.ready(HANG_TIMEOUT));
+        Region { name, end, data, launcher }
     }
 
     pub fn config(&self) -> ClientConfig {
@@ -133,10 +100,11 @@ impl Region {
     }
 
     /// Stops all processes. One that has panicked does not exit with status 0.
-    pub fn stop(self) {
-        for mut process in self.processes.into_iter().rev() {
-            signal("TERM", process.id());
-            assert!(process.until_exit().success());
+    pub fn stop(mut self) {
+        for name in ["router", "node-3", "node-2", "node-1"] {
+            let mut server = self.launcher.take(name).unwrap();
+            server.signal("TERM");
+            assert!(or_panic(server.wait(HANG_TIMEOUT)).success());
         }
     }
 }

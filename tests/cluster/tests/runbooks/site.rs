@@ -1,13 +1,13 @@
 //! A cluster from `evenkeel init`. Each machine is a loopback address, with a directory in place of /etc/evenkeel.
 
-use evenkeel_cluster_tests::processes::ChildGuard;
-use evenkeel_cluster_tests::{binary, block_until, data_directory};
-use std::collections::BTreeMap;
-use std::fs::{self, File};
+use evenkeel_cluster_tests::processes::or_panic;
+use evenkeel_cluster_tests::{HANG_TIMEOUT, binary, block_until, data_directory};
+use evenkeel_local::launcher::Launcher;
+use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::thread;
 use tempfile::TempDir;
 
@@ -26,7 +26,7 @@ const NODE_SETTINGS: [(&str, &str); 5] = [
 ];
 
 pub struct Site {
-    processes: BTreeMap<(&'static str, &'static str), ChildGuard>,
+    launcher: Launcher,
     directory: TempDir,
     /// The API's port. It also makes the machines' addresses unique.
     pub port: u16,
@@ -38,8 +38,9 @@ impl Site {
     pub fn start(bucket: SocketAddr) -> Site {
         let reserved = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = reserved.local_addr().expect("it listens").port();
+        let directory = data_directory();
         let mut site =
-            Site { processes: BTreeMap::new(), directory: data_directory(), port, _reserved: reserved };
+            Site { launcher: Launcher::logging_to(directory.path()), directory, port, _reserved: reserved };
         site.run(&format!(
             r#"evenkeel init db1 db2 db3 --router db1 --metadata db1 --cores-per-node 1 --encrypt \
                 --archive s3://archive/a --archive-option endpoint=http://{bucket} --archive-option allow_http=true \
@@ -95,19 +96,16 @@ impl Site {
     }
 
     pub fn spawn(&mut self, host: &'static str, role: &'static str) {
-        let log = File::options().create(true).append(true).open(self.path(&format!("{host}/{role}.log")));
-        let mut command = binary::command(&[role, "--attached", "--config"]);
-        command
-            .arg(self.path(&format!("{host}/{role}.toml")))
-            .envs(NODE_SETTINGS.into_iter().filter(|_| role == "node"));
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log.expect("the directory exists"));
-        self.processes.insert((host, role), ChildGuard::spawn(command.env_remove("STATE_DIRECTORY")));
+        let (name, mut program) = (format!("{host}/{role}"), Command::new(binary::evenkeel()));
+        program.envs(NODE_SETTINGS.into_iter().filter(|_| role == "node")).env_remove("STATE_DIRECTORY");
+        let (name, config) = (self.resolve(&name), self.path(&format!("{name}.toml")));
+        or_panic(self.launcher.spawn(&name, program, role, &config));
     }
 
     pub fn stop(&mut self, host: &'static str, role: &'static str) {
-        if let Some(mut child) = self.processes.remove(&(host, role)) {
-            drop(child.stdin.take());
-            child.until_exit();
+        if let Some(mut server) = self.launcher.take(&self.resolve(&format!("{host}/{role}"))) {
+            server.close_input();
+            or_panic(server.wait(HANG_TIMEOUT));
         }
     }
 

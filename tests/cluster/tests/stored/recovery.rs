@@ -12,7 +12,6 @@ use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 const COMMIT: &str = "564a2dec";
@@ -44,10 +43,9 @@ async fn an_interrupted_recovery_resumes_and_keeps_items_settings_users_and_back
     assert_fails(&recover[..6], "not confirmed").await;
     assert!(settings(&dev).await.is_empty());
 
-    let mut first =
-        ChildGuard(Command::new(binary::evenkeel()).args(recover).stdout(Stdio::null()).spawn().unwrap());
+    let mut first = ChildGuard::spawn(&mut binary::command(&recover));
     while settings(&dev).await.len() < 2 {
-        assert_eq!(first.try_wait().unwrap(), None);
+        assert_eq!(first.try_wait(), None);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     drop(first);

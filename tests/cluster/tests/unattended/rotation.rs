@@ -77,7 +77,7 @@ impl<'a> Group<'a> {
                     self.site.command(&format!("node drain {} --wait --cluster .", self.machines[0].name));
                 // Not blocking, so that the load continues.
                 let mut hook = ChildGuard::spawn(&mut hook);
-                let status = until!(status = hook.try_wait().expect("it is our child"), status.is_some());
+                let status = until!(status = hook.try_wait(), status.is_some());
                 assert!(status.is_some_and(|status| status.success()));
                 self.terminate().await;
             }
@@ -88,7 +88,7 @@ impl<'a> Group<'a> {
     async fn terminate(&mut self) {
         let mut old = self.machines.pop_front().expect("the group is not empty");
         signal("TERM", old.process.id());
-        until!(old.process.try_wait().expect("it is our child").is_some());
+        until!(old.process.try_wait().is_some());
         fs::remove_dir_all(self.site.directory.path().join(&old.name)).expect("it has data");
         self.publish_seeds();
     }

@@ -16,7 +16,7 @@ impl Machines {
 
     /// Repairs the leaves that are still there.
     pub fn restore(&self, corrupt: Vec<CorruptLeaf>) -> Result<(), ChaosError> {
-        corrupt.into_iter().try_for_each(CorruptLeaf::restore).map_err(system(&self.data))
+        corrupt.into_iter().try_for_each(CorruptLeaf::restore).map_err(system(&self.files.directory))
     }
 
     /// Damages some of the newest frames in the log of a machine; returns them.
@@ -38,15 +38,13 @@ impl Machines {
                 needed.push(frame);
             }
         }
-        let name = format!("node-{node}");
-        let log = self.log(&name);
+        let log = self.launcher.log(&self.machines[at].name()).expect("servers log to files");
         let before = fs::read_to_string(&log).map_err(system(&log))?.len();
         self.start_node(at)?;
-        let process = self.machines[at].process.as_ref().expect("it was started");
-        let is_ready = process.ready.recv_timeout(READY_WITHIN).is_ok();
+        let ready = self.process(at).expect("it was started").ready(READY_WITHIN);
         let logged = fs::read_to_string(&log).map_err(system(&log))?;
-        let reason = if !is_ready {
-            format!("is not ready after {READY_WITHIN:?}, or has ended: {}", self.log_tail(&name))
+        let reason = if let Err(error) = ready {
+            error.to_string()
         } else if let Some(frame) = needed.iter().find(|frame| !frame.is_reported(&logged[before..])) {
             format!("has started without reporting frame {}, which is lost", frame.sequence)
         } else {
@@ -56,6 +54,6 @@ impl Machines {
     }
 
     fn data_of(&self, at: usize) -> PathBuf {
-        self.data.join(format!("node-{}/data", self.node(at)))
+        self.files.directory.join(format!("node-{}/data", self.node(at)))
     }
 }
