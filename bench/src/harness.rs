@@ -6,13 +6,12 @@ use crate::plot::{self, Span, Timeline};
 use clap::Args;
 use evenkeel_client_core::{Client, ClientConfig, NodeId, PartitionDescription};
 use evenkeel_driver::{Core, CoreConfig, run_core};
-use evenkeel_local::{LocalCluster, LocalConfig};
+use evenkeel_local::{LocalCluster, LocalConfig, launcher};
 use evenkeel_process::build::{IS_UNOPTIMISED, UNOPTIMISED};
 use serde::Serialize;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
@@ -193,12 +192,8 @@ pub fn leader(partition: &PartitionDescription) -> Option<NodeId> {
 pub fn send(signal: &str, pid_file: &Path) -> Result<(), BenchError> {
     let read = fs::read_to_string(pid_file);
     let pid = read.map_err(|source| BenchError::File { path: pid_file.to_owned(), source })?;
-    let sent = Command::new("kill").args([&format!("-{signal}"), pid.trim()]).status();
-    let sent = sent.phase("signal")?;
-    if sent.success() {
-        return Ok(());
-    }
-    Err(BenchError::Phase { phase: "signal", reason: format!("kill -{signal} {}: {sent}", pid.trim()) })
+    let sent = launcher::signal(signal, pid.trim().parse().phase("signal")?);
+    sent.map_err(|error| format!("SIG{signal} to {}: {error}", pid.trim())).phase("signal")
 }
 
 /// Writes the `--json` file, if requested.

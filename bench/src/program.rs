@@ -1,34 +1,28 @@
 //! Runs a cluster from any build of `evenkeel`, and measures server CPU time.
 
-use crate::error::BenchError;
+use crate::error::{BenchError, InPhase};
 use crate::machine::{TICKS_PER_SECOND, process_ticks};
+use evenkeel_local::launcher::{self, Process};
 use evenkeel_local::memory_mib_default;
-use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
+use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Stdio};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 const PREALLOCATE: &str = "--preallocate";
 const PHASE: &str = "program";
-/// The ready line's prefix, followed by the address.
-const READY: &str = "ready: http://";
-/// Graceful shutdown timeout, and its poll interval.
+/// A server may preallocate gigabytes on a slow disk.
+pub const READY_TIMEOUT: Duration = Duration::from_secs(600);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running cluster, stopped on drop.
 pub struct Cluster {
     /// Where the DynamoDB API listens.
     pub address: SocketAddr,
     data: PathBuf,
-    _running: RunningProcess,
+    process: Process,
 }
-
-/// The process and its stdout, of which only the first line is read.
-struct RunningProcess(Child, BufReader<ChildStdout>);
 
 impl Cluster {
     /// Runs `PROGRAM dev` with this data directory and extra arguments, and waits until it is ready. Sized so that two
@@ -37,36 +31,13 @@ impl Cluster {
     /// # Errors
     /// If the program cannot be run or starts no cluster.
     pub fn start(program: &Path, data: &Path, arguments: &[&str]) -> Result<Cluster, BenchError> {
-        let log = data.with_extension("log");
-        let errors = File::create(&log).map_err(|source| BenchError::File { path: log.clone(), source })?;
         // Earlier releases always preallocate their files, and lack the flag.
         let has_flag = has_dev_flag(program, PREALLOCATE);
-        let spawned = Command::new(program)
-            .args(["dev", "--port", "0", "--memory-mib"])
-            .arg(memory_mib().to_string())
-            .arg("--data")
-            .arg(data)
-            .args(has_flag.then_some(PREALLOCATE))
-            .args(arguments)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(errors)
-            .spawn();
-        let mut child = spawned.map_err(|source| BenchError::File { path: program.to_owned(), source })?;
-        let output = BufReader::new(child.stdout.take().expect("it was asked for"));
-        let mut running = RunningProcess(child, output);
-        let mut line = String::new();
-        // If reading fails, there is no such line.
-        let _ = running.1.read_line(&mut line);
-        match line.trim().strip_prefix(READY).and_then(|address| address.parse().ok()) {
-            Some(address) => Ok(Cluster { address, data: data.to_owned(), _running: running }),
-            None => {
-                drop(running);
-                let stderr = fs::read_to_string(&log).unwrap_or_default();
-                let reason = format!("{} dev did not start: {line}{}", program.display(), stderr.trim());
-                Err(BenchError::Phase { phase: PHASE, reason })
-            }
-        }
+        let mut command = launcher::dev(program, data);
+        command.args(["--memory-mib", &memory_mib().to_string()]).args(has_flag.then_some(PREALLOCATE));
+        let process = Process::spawn(command.args(arguments))?;
+        let address = process.ready(READY_TIMEOUT)?.trim_start_matches("http://").parse().phase(PHASE)?;
+        Ok(Cluster { address, data: data.to_owned(), process })
     }
 
     /// Total CPU time of the node and router processes.
@@ -105,17 +76,11 @@ pub fn processor_time(pid_files: &[PathBuf]) -> Option<Duration> {
     (!ticks.is_empty()).then(|| Duration::from_secs_f64(all / TICKS_PER_SECOND))
 }
 
-impl Drop for RunningProcess {
+impl Drop for Cluster {
     fn drop(&mut self) {
-        // It fails only if the process has ended already.
-        let _ = Command::new("kill").arg(self.0.id().to_string()).stderr(Stdio::null()).status();
-        let began = Instant::now();
-        while matches!(self.0.try_wait(), Ok(None)) {
-            if began.elapsed() > STOP_TIMEOUT {
-                let _ = self.0.kill();
-            }
-            sleep(POLL_INTERVAL);
-        }
+        self.process.signal("TERM");
+        // After the timeout it is killed.
+        let _ = self.process.wait(STOP_TIMEOUT);
     }
 }
 
@@ -132,7 +97,10 @@ mod tests {
         };
         // The shell looks for a script of this name.
         let refused = start("sh");
-        assert!(refused.contains("sh dev did not start: ") && refused.len() > 40, "{refused}");
+        assert!(
+            refused.starts_with("sh exited before it was ready\n  sh: ") && refused.len() > 40,
+            "{refused}"
+        );
         assert!(start("./not-built").contains("not-built: "));
     }
 

@@ -1,70 +1,20 @@
-//! Server processes on loopback, for benchmarks that need settings or metrics that `evenkeel dev` does not offer.
+//! Nodes on loopback and their metrics, for benchmarks that need more than `evenkeel dev` offers.
 
 mod nodes;
 
 pub use nodes::{Nodes, Settings as NodeSettings};
 
 use crate::error::{BenchError, InPhase};
-use std::fs::{self, File};
-use std::hash::{BuildHasher, RandomState};
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
-use std::ops::Range;
-use std::os::unix::process::CommandExt;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::net::Ipv4Addr;
 use std::time::Duration;
 use tokio::time::sleep;
 
 pub const HOST: Ipv4Addr = Ipv4Addr::LOCALHOST;
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Below the kernel's ephemeral ports.
-const PORTS: Range<u16> = 10_000..30_000;
 
-/// A process that is killed on drop. Its data is discarded, so it need not shut down gracefully.
-pub struct Process(pub Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // It fails only if the process has exited already.
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
-
-/// The command that runs a server. It logs to a file beside its configuration, and stops when its stdin is closed, so
-/// also if this process is killed.
-pub fn command(program: &Path, role: &str, config: &Path) -> Result<Command, BenchError> {
-    let path = config.with_extension("log");
-    let log = File::options().create(true).append(true).open(&path);
-    let log = log.map_err(|source| BenchError::File { path, source })?;
-    let mut command = Command::new(program);
-    command.args([role, "--attached", "--config"]).arg(config);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log);
-    // Ctrl-C must not stop the servers while the load still drains.
-    command.process_group(0);
-    // Configuration overrides are meant for a single server.
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("EVENKEEL__"))
-    {
-        command.env_remove(name);
-    }
-    Ok(command)
-}
-
-pub fn write(path: &Path, text: &str) -> Result<(), BenchError> {
-    fs::write(path, text).map_err(|source| BenchError::File { path: path.to_owned(), source })
-}
-
-/// The `[tls]` section of an identity in the directory `certs`.
-pub fn tls(name: &str) -> String {
-    format!("[tls]\nca = 'certs/ca.pem'\ncertificate = 'certs/{name}.pem'\nkey = 'certs/{name}.key'\n")
-}
-
-/// Consecutive ports that are free for both UDP and TCP.
-pub fn free_ports(count: u16) -> Result<Range<u16>, BenchError> {
-    let is_free = |port| UdpSocket::bind((HOST, port)).is_ok() && TcpListener::bind((HOST, port)).is_ok();
-    let random = |attempt| PORTS.start + (RandomState::new().hash_one(attempt) % PORTS.len() as u64) as u16;
-    let found =
-        (0..64).map(random).map(|first| first..first + count).find(|ports| ports.clone().all(is_free));
-    found.ok_or_else(|| format!("no {count} consecutive ports are free in {PORTS:?}")).phase("cluster")
+/// The settings of a measured node: it serves metrics at this TCP port, and neither throttles nor splits under load.
+pub fn measured_node(port: u16) -> String {
+    format!("admin.listen = '{HOST}:{port}'\nadmission = {{ throttle = false, partition_units = 1000000 }}")
 }
 
 /// The metrics of one or more nodes, in Prometheus text format.

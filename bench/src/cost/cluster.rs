@@ -7,7 +7,8 @@ use super::report::{Metric, Role, Sample};
 use crate::error::{BenchError, InPhase};
 use crate::harness::{block_on, with_client};
 use crate::native::Preloaded;
-use crate::servers::{HOST, Metrics, NodeSettings, Nodes, Process, tls};
+use crate::program::READY_TIMEOUT;
+use crate::servers::{HOST, Metrics, NodeSettings, Nodes};
 use evenkeel_authentication::SealingKey;
 use evenkeel_http::{Endpoint, users};
 use evenkeel_local::ca::{CertificateAuthority, Owner, Validity};
@@ -15,7 +16,7 @@ use evenkeel_model::catalogue::Permissions;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
@@ -54,7 +55,7 @@ pub struct Cluster {
     pub table: Preloaded,
     pub storage: Storage,
     /// Last, so that the directory is deleted after the servers have exited.
-    launcher: Launcher,
+    servers: Servers,
 }
 
 /// The means to measure a server process.
@@ -63,8 +64,8 @@ pub struct Server {
     counters: Option<Counters>,
 }
 
-struct Launcher {
-    routers: Vec<Process>,
+struct Servers {
+    program: PathBuf,
     probe: Option<Probe>,
     /// Last, because it owns the directory.
     nodes: Nodes,
@@ -89,24 +90,22 @@ impl Cluster {
         let started = block_on(Nodes::start(program, directory, &settings, |_, command| {
             attach(probe.as_ref(), command).map(|attached| counters.push(attached))
         }))?;
-        let server = |(process, counters): (&Process, _)| Server { pid: process.0.id(), counters };
-        let nodes = started.processes.iter().zip(counters).map(server).collect();
+        let server = |(pid, counters)| Server { pid, counters };
+        let nodes = started.pids().into_iter().zip(counters).map(server).collect();
         let table =
             Preloaded::create_as(&started.path("client.toml"), crate::items::TABLE, storage.partitions)?;
-        let mut launcher = Launcher { routers: Vec::new(), probe, nodes: started };
-        let (router, url) = launcher.start_router("router", "[authentication]\nmode = 'off'")?;
+        let mut servers = Servers { program: program.to_owned(), probe, nodes: started };
+        let (router, url) = servers.start_router("router", "")?;
         let plain_router = (router, url.trim_start_matches("http://").parse().phase(PHASE)?);
-        let secure_router = launcher.start_secure_router(&table)?;
-        Ok(Cluster { nodes, plain_router, secure_router, table, storage, launcher })
+        let secure_router = servers.start_secure_router(&table)?;
+        Ok(Cluster { nodes, plain_router, secure_router, table, storage, servers })
     }
 
     /// The [`EXPORTED`] totals of all nodes. Takes up to a second, because that is how often nodes publish metrics.
     pub async fn exported(&self) -> Sample {
-        let all = timeout(
-            TIMEOUT,
-            futures_util::future::join_all(self.launcher.nodes.ports.clone().map(Metrics::next)),
-        )
-        .await;
+        let all =
+            timeout(TIMEOUT, futures_util::future::join_all(self.servers.nodes.ports().map(Metrics::next)))
+                .await;
         let all: Option<Metrics> = all.ok().and_then(|pages| pages.into_iter().collect());
         EXPORTED
             .into_iter()
@@ -115,24 +114,15 @@ impl Cluster {
     }
 }
 
-impl Launcher {
+impl Servers {
     /// Starts a router with these further sections. Also returns its URL.
     fn start_router(&mut self, name: &str, sections: &str) -> Result<(Server, String), BenchError> {
-        let config = format!(
-            "[http]\nlisten = '{HOST}:0'\nworkers = 1\n[admin]\nlisten = '{HOST}:0'\n[admission]\nthrottle = false\n\
-             [cluster]\nid = '{}'\n{}\n{}{sections}",
-            self.nodes.cluster_id,
-            self.nodes.seeds(),
-            tls("router")
-        );
-        let mut counters = None;
-        let mut process = self.nodes.spawn("router", name, &config, |command| {
-            attach(self.probe.as_ref(), command).map(|attached| counters = attached)
-        })?;
-        let line = self.nodes.wait_until_ready(&mut process, name)?;
-        let router = Server { pid: process.0.id(), counters };
-        self.routers.push(process);
-        Ok((router, line.trim_start_matches("ready:").trim().to_owned()))
+        let config =
+            self.nodes.files.router(&format!("{name}.toml"), &["admission.throttle = false", sections])?;
+        let mut command = Command::new(&self.program);
+        let counters = attach(self.probe.as_ref(), &mut command).phase(PHASE)?;
+        let process = self.nodes.launcher.spawn(name, command, "router", &config)?;
+        Ok((Server { pid: process.id(), counters }, process.ready(READY_TIMEOUT)?))
     }
 
     fn start_secure_router(&mut self, table: &Preloaded) -> Result<(Server, Endpoint), BenchError> {
@@ -142,9 +132,15 @@ impl Launcher {
         })?;
         let ca = CertificateAuthority::create(Validity::Always).phase(PHASE)?;
         let identity = ca.issue(&Owner::Front(vec![HOST.to_string()]), Validity::Always).phase(PHASE)?;
-        let ca = self.nodes.write("certs/api-ca.pem", ca.certificates())?;
-        self.nodes.write("certs/api.pem", &identity.certificate)?;
-        self.nodes.write("certs/api.key", &identity.key)?;
+        let files = [
+            ("api-ca.pem", ca.certificates()),
+            ("api.pem", &identity.certificate),
+            ("api.key", &identity.key),
+        ];
+        for (name, text) in files {
+            std::fs::write(self.nodes.path("certs").join(name), text).phase(PHASE)?;
+        }
+        let ca = self.nodes.path("certs/api-ca.pem");
         let sections = "[authentication]\nmode = 'enforce'\nkey_file = 'users.key'\n\
                         [http.tls]\ncertificate = 'certs/api.pem'\nkey = 'certs/api.key'";
         let (router, url) = self.start_router("secure-router", sections)?;

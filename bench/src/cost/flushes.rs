@@ -238,7 +238,7 @@ impl System {
     async fn totals(&self) -> Result<Totals, BenchError> {
         match self {
             System::Node { nodes, operations, .. } => {
-                let (pid, background) = (nodes.processes[0].0.id(), nodes.background().await?);
+                let (pid, background) = (nodes.pids()[0], nodes.background().await?);
                 let cpu_us = cpu_us(pid).ok_or("the node has exited").phase(PHASE)?;
                 Ok(Totals { operations: *operations, cpu_us, io: Io::of(pid), background })
             }

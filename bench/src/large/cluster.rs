@@ -3,14 +3,15 @@
 use crate::error::{BenchError, InPhase};
 use crate::harness::temporary_directory;
 use crate::native;
-use crate::servers::{self, HOST, Metrics, POLL_INTERVAL, Process};
+use crate::servers::{Metrics, POLL_INTERVAL, measured_node};
 use evenkeel_client_core::{Client, ClientConfig, PartitionDescription, health};
-use evenkeel_local::{certificates, new_cluster_id};
+use evenkeel_local::launcher::{ClusterFiles, Launcher, NodeEntry, Process, loopback_nodes};
 use evenkeel_model::{MemberKind, NodeStatus};
 use futures_util::future::try_join_all;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
@@ -23,7 +24,6 @@ const ZONES: u16 = 3;
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 /// Dozens of shards may share two CPUs.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const LOG_LINES_SHOWN: usize = 5;
 
 /// The shape of a cluster and its nodes' settings. A node reads them when it starts.
 pub struct Settings {
@@ -56,11 +56,12 @@ impl Default for Settings {
 
 pub struct Cluster {
     pub settings: Settings,
-    running: BTreeMap<u16, Process>,
+    launcher: Launcher,
+    files: ClusterFiles,
+    /// The initial nodes, and then the replacement of the last one.
+    nodes: Vec<NodeEntry>,
     resident_bytes_max: u64,
     program: PathBuf,
-    id: String,
-    first_port: u16,
     /// Last, so that the directory is deleted after the nodes have exited.
     directory: TempDir,
 }
@@ -73,12 +74,13 @@ impl Cluster {
         settings: Settings,
     ) -> Result<(Cluster, Client), BenchError> {
         let directory = temporary_directory(Some(parent))?;
-        let with_replacement = settings.nodes + 1;
-        certificates::create(&directory.path().join("certs"), with_replacement.into())?;
-        let first_port = servers::free_ports(with_replacement * settings.shards)?.start;
-        let (running, program, id) = (BTreeMap::new(), program.to_owned(), new_cluster_id());
+        let count = usize::from(settings.nodes);
+        let mut nodes = loopback_nodes(settings.nodes + 1, settings.shards)?;
+        nodes[count].zone = nodes[count - 1].zone.clone();
+        let files = ClusterFiles::create(directory.path(), nodes[..count].to_vec(), nodes[count].id)?;
+        let (launcher, program) = (Launcher::logging_to(directory.path()), program.to_owned());
         let mut cluster =
-            Cluster { settings, running, resident_bytes_max: 0, program, id, first_port, directory };
+            Cluster { settings, launcher, files, nodes, resident_bytes_max: 0, program, directory };
         (1..=cluster.settings.nodes).try_for_each(|node| cluster.spawn(node))?;
         let config = cluster.client_config("admin")?;
         let connect = async |_: &Cluster| Client::connect(config.clone()).await.phase(PHASE);
@@ -92,20 +94,31 @@ impl Cluster {
 
     /// The configuration of a client with this role's certificate.
     pub fn client_config(&self, role: &str) -> Result<ClientConfig, BenchError> {
-        let seeds: Vec<_> = (1..=ZONES).map(|node| format!("{HOST}:{}", self.port(node))).collect();
-        let file = self.directory.path().join(format!("{role}.toml"));
-        servers::write(&file, &format!("seeds = {seeds:?}\n{}", servers::tls(role)))?;
-        let mut config = native::config(&file)?;
+        let mut config = native::config(&self.files.client(&format!("{role}.toml"), role)?)?;
+        config.seeds.truncate(ZONES.into());
         config.timeout = REQUEST_TIMEOUT;
         Ok(config)
     }
 
     /// Starts a node. The one after the initial nodes replaces the last of them.
     pub fn spawn(&mut self, node: u16) -> Result<(), BenchError> {
-        let file = self.data(node).with_extension("toml");
-        servers::write(&file, &self.config(node))?;
-        let child = servers::command(&self.program, "node", &file)?.spawn().phase(PHASE)?;
-        self.running.insert(node, Process(child));
+        let Settings { nodes, wal_bytes, .. } = self.settings;
+        self.files.nodes[usize::from(nodes - 1)] = self.nodes[usize::from(node.max(nodes) - 1)].clone();
+        self.files.is_formed = node > nodes;
+        let membership = if node > nodes {
+            format!("node.replaces = {nodes}")
+        } else {
+            format!("cluster.form = {}", !self.data(node).exists())
+        };
+        let settings = format!(
+            "[node]\nio_backend = 'auto'\n{}\n\
+             [storage]\nwal_segment_bytes = {SEGMENT_BYTES}\nwal_bytes_max = {wal_bytes}\n{}",
+            self.settings.node.join("\n"),
+            toml::to_string(&self.settings.storage).expect("the values are TOML")
+        );
+        let config =
+            self.files.node(node.into(), &[&measured_node(self.port(node)), &membership, &settings])?;
+        self.launcher.spawn(&name(node), Command::new(&self.program), "node", &config)?;
         Ok(())
     }
 
@@ -117,25 +130,24 @@ impl Cluster {
 
     /// Shuts a node down gracefully.
     pub async fn stop(&mut self, node: u16) -> Result<(), BenchError> {
-        let mut process = self.running.remove(&node).expect("the node runs");
-        drop(process.0.stdin.take());
+        let mut process = self.launcher.take(&name(node)).expect("the node runs");
+        process.close_input();
         let deadline = Instant::now() + self.settings.timeout;
-        while Instant::now() < deadline {
+        let outcome = loop {
             self.resident_bytes_max = self.resident_bytes_max.max(peak_resident_bytes(&process));
-            match process.0.try_wait().phase(PHASE)? {
+            match process.try_wait() {
                 Some(status) if status.success() => return Ok(()),
-                Some(status) => {
-                    return Err(self.failure(&format!("node {node} stopped with {status}"), [node]));
-                }
+                Some(status) => break format!("stopped with {status}"),
+                None if Instant::now() > deadline => break "did not stop".to_owned(),
                 None => sleep(POLL_INTERVAL).await,
             }
-        }
-        Err(self.failure(&format!("node {node} did not stop"), [node]))
+        };
+        Err(format!("node {node} {outcome}{}", process.log_tail())).phase(PHASE)
     }
 
     pub fn kill(&mut self, node: u16) {
         self.resident_bytes_max = self.resident_bytes_max();
-        self.running.remove(&node);
+        self.launcher.kill(&name(node));
     }
 
     /// Kills the last node, deletes its data and starts its replacement, whose id it returns.
@@ -166,7 +178,7 @@ impl Cluster {
                 Ok(value) => return Ok(value),
                 Err(error) if Instant::now() > deadline => {
                     let reason = format!("waited {:?} for {event}: {error}", self.settings.timeout);
-                    return Err(self.failure(&reason, self.running.keys().copied()));
+                    return Err(self.failure(&reason, self.running()));
                 }
                 Err(_) => sleep(POLL_INTERVAL).await,
             }
@@ -175,25 +187,25 @@ impl Cluster {
 
     /// Fails with its log if a node has exited by itself.
     pub fn check_running(&mut self) -> Result<(), BenchError> {
-        let exited =
-            self.running.iter_mut().find_map(|(node, process)| Some((*node, process.0.try_wait().ok()??)));
-        exited.map_or(Ok(()), |(node, status)| {
-            Err(self.failure(&format!("node {node} ended with {status}"), [node]))
-        })
+        self.running()
+            .into_iter()
+            .find_map(|node| self.launcher.reap(&name(node)))
+            .map_or(Ok(()), Err)
+            .phase(PHASE)
     }
 
     pub async fn check_health(&self, client: &Client) -> Result<(), BenchError> {
         let health = health::describe(client).await.phase("health")?;
         let up = health.state.nodes.iter().filter(|node| node.life == NodeStatus::Up).count();
         let partitions = health.state.partitions;
-        if up != self.running.len()
+        if up != self.running().len()
             || !matches!(partitions, [0, 0, 0, _])
             || health.problems.replica_count > 0
         {
             return Err(format!("{up} nodes are up; partitions with 0 to 3 replicas: {partitions:?}"))
                 .phase("health");
         }
-        for &node in self.running.keys() {
+        for node in self.running() {
             if self.latest_metrics(node).await?.sum("ready")? < 1.0 {
                 return Err(format!("node {node} is not ready")).phase("health");
             }
@@ -228,7 +240,7 @@ impl Cluster {
 
     /// The peak resident memory of any node process so far.
     pub fn resident_bytes_max(&self) -> u64 {
-        self.running.values().map(peak_resident_bytes).fold(self.resident_bytes_max, u64::max)
+        self.launcher.processes().map(peak_resident_bytes).fold(self.resident_bytes_max, u64::max)
     }
 
     /// The length of the page file of a node's first shard.
@@ -238,51 +250,27 @@ impl Cluster {
     }
 
     fn data(&self, node: u16) -> PathBuf {
-        self.directory.path().join(certificates::node(node.into()))
+        self.directory.path().join(name(node)).join("data")
     }
 
     /// UDP for the node's first shard, and TCP for its admin endpoint.
     fn port(&self, node: u16) -> u16 {
-        self.first_port + (node - 1) * self.settings.shards
+        self.nodes[usize::from(node - 1)].port
     }
 
-    fn config(&self, node: u16) -> String {
-        let Settings { nodes, shards, wal_bytes, .. } = self.settings;
-        let member = |id: u16| {
-            let (zone, port) = (id.min(nodes) % ZONES, self.port(id));
-            format!("{{ id = {id}, zone = 'z{zone}', host = '{HOST}', port = {port}, shards = {shards} }},")
-        };
-        let members: String = (1..nodes).chain([node.max(nodes)]).map(member).collect();
-        let (replaces, bootstrap) = if node > nodes {
-            (format!("replaces = {nodes}"), String::new())
-        } else {
-            (String::new(), format!("catalogue_nodes = [1, 2, 3]\nform = {}", !self.data(node).exists()))
-        };
-        let name = certificates::node(node.into());
-        format!(
-            "[node]\nid = {node}\ndata = '{name}'\npin = false\nio_backend = 'auto'\n{replaces}\n{}\n\
-             [cluster]\nid = '{}'\nnodes = [{members}]\n{bootstrap}\n\
-             [admin]\nlisten = '{HOST}:{}'\n{}\
-             [admission]\nthrottle = false\npartition_units = 1000000\n\
-             [storage]\nwal_segment_bytes = {SEGMENT_BYTES}\nwal_bytes_max = {wal_bytes}\n{}",
-            self.settings.node.join("\n"),
-            self.id,
-            self.port(node),
-            servers::tls(&name),
-            toml::to_string(&self.settings.storage).expect("the values are TOML")
-        )
+    fn running(&self) -> Vec<u16> {
+        (1..=self.settings.nodes + 1).filter(|&node| self.launcher.get(&name(node)).is_some()).collect()
     }
 
     /// An error with the end of these nodes' logs, which are deleted with the cluster.
     fn failure(&self, reason: &str, nodes: impl IntoIterator<Item = u16>) -> BenchError {
-        let mut reason = reason.to_owned();
-        for node in nodes {
-            let log = fs::read_to_string(self.data(node).with_extension("log")).unwrap_or_default();
-            let last = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES_SHOWN));
-            reason.extend(last.map(|line| format!("\n  node {node}: {line}")));
-        }
-        BenchError::Phase { phase: PHASE, reason }
+        let logs = nodes.into_iter().filter_map(|node| self.launcher.get(&name(node))).map(Process::log_tail);
+        BenchError::Phase { phase: PHASE, reason: format!("{reason}{}", logs.collect::<String>()) }
     }
+}
+
+fn name(node: u16) -> String {
+    format!("node-{node}")
 }
 
 /// Whether three full replicas have everything that any replica had applied before.
@@ -297,5 +285,5 @@ fn has_caught_up(before: &PartitionDescription, after: &PartitionDescription) ->
 
 /// The kernel's high-water mark; 0 once the process has exited.
 fn peak_resident_bytes(process: &Process) -> u64 {
-    crate::machine::proc_bytes(&format!("{}/status", process.0.id()), "VmHWM").unwrap_or(0)
+    crate::machine::proc_bytes(&format!("{}/status", process.id()), "VmHWM").unwrap_or(0)
 }

@@ -7,14 +7,14 @@ use super::process::MANIFEST;
 use crate::arguments::ReplicatedArguments;
 use crate::error::{BenchError, InPhase};
 use crate::harness::{check_seconds, temporary_directory, until_interrupted, write_report};
-use crate::servers::{NodeSettings, Nodes, POLL_INTERVAL, Process};
+use crate::servers::{NodeSettings, Nodes};
 use clap::{Args, value_parser};
 use evenkeel_load::cgroup::{Cgroup, OwnedCgroup};
 use evenkeel_load::steady::{Background, IN_FLIGHT, Measurement, OpenLoop, Plan, Window};
 use evenkeel_load::{Dataset, Shape};
+use evenkeel_local::launcher::Process;
 use serde::Serialize;
 use std::fmt;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -176,13 +176,9 @@ async fn measure_peer(
     let mut command = Command::new(program);
     command.args(["steady", system]).arg(directory.path()).arg(serde_json::to_string(plan).phase(PHASE)?);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut process = Process(command.spawn().phase(PHASE)?);
-    // It prints one short line, so the pipes cannot fill.
-    while process.0.try_wait().phase(PHASE)?.is_none() {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    let (output, errors) = process.0.stdout.take().zip(process.0.stderr.take()).expect("both are piped");
-    let text = io::read_to_string(output.chain(errors)).phase(PHASE)?;
+    let mut process = Process::spawn(&mut command)?;
+    process.wait_async(std::time::Duration::MAX).await?;
+    let text = process.logged();
     serde_json::from_str(&text).map_err(|_| text.trim()).phase(PHASE)
 }
 
