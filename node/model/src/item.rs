@@ -17,7 +17,6 @@
 //!
 //! System rows ([`crate::system_rows`]) have the same header and their own body format.
 
-mod builder;
 #[doc(hidden)]
 pub mod packed;
 
@@ -31,8 +30,6 @@ use rkyv::validation::archive::ArchiveValidator;
 use rkyv::validation::shared::SharedValidator;
 use rkyv::vec::ArchivedVec;
 use rkyv::{Archive, Serialize, rancor};
-
-pub use builder::{Container, ItemBuilder};
 
 /// Bytes of the header of a stored item.
 pub const HEADER_BYTES: usize = 32;

@@ -13,7 +13,6 @@
 //! are encoded by [`Number::encode_key`]. The whole encoding is part of the disk format and frozen.
 
 use crate::compact::{Decoded, Item};
-use crate::item::ItemView;
 use crate::limits::{PARTITION_KEY_BYTES_MAX, SORT_KEY_BYTES_MAX};
 use crate::number::Number;
 use crate::value::{AttributeValue, Attributes};
@@ -160,12 +159,6 @@ impl KeySchema {
     }
 
     /// Replaces `key` with the encoded key of an encoded item; `None` where [`KeySchema::key_of`] fails.
-    #[doc(hidden)]
-    pub fn write_key(&self, item: &ItemView<'_>, key: &mut Vec<u8>) -> Option<()> {
-        self.write_item_key(&item.into(), key)
-    }
-
-    /// The same for a compact item.
     #[doc(hidden)]
     pub fn write_item_key(&self, item: &Item<'_>, key: &mut Vec<u8>) -> Option<()> {
         key.clear();

@@ -32,7 +32,7 @@ use evenkeel_caller::{
 use std::fmt;
 use std::path::Path;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
@@ -114,8 +114,6 @@ pub(crate) struct Inner {
     pub(crate) counts: FanOutCache<(u64, u64)>,
     /// The samples behind the counts of local indexes.
     pub(crate) index_samples: FanOutCache<IndexSample>,
-    /// For [`Client::catalogue_version`].
-    pub(crate) tables_as_of: AtomicU64,
     pub(crate) user_cache: UserCache,
     pub(crate) scope: ScopeCache,
     pub(crate) state: CallerState,
@@ -335,7 +333,6 @@ impl Inner {
             shards: FanOutCache::default(),
             counts: FanOutCache::default(),
             index_samples: FanOutCache::default(),
-            tables_as_of: AtomicU64::new(0),
             user_cache: UserCache::new(),
             scope: ScopeCache::default(),
             state: CallerState {

@@ -3,12 +3,15 @@
 //! Applications use `evenkeel-client`, which re-exports a part of this crate. The rest serves Evenkeel's own router and
 //! tools, and may change in any release. On a re-exported type, that rest is `#[doc(hidden)]`.
 
-mod admin;
+// Rustdoc lists the methods of `Client` in the order of their modules.
+mod client;
+
 mod api;
+
+mod admin;
 pub mod audit;
 #[cfg(feature = "blocking")]
 pub mod blocking;
-mod client;
 mod config;
 pub mod control_tokens;
 mod detailed;

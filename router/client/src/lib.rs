@@ -78,6 +78,7 @@ pub mod tls {
     pub use evenkeel_client_core::tls::{TlsError, client_config};
 }
 
+#[doc(no_inline)]
 pub use admin::Admin;
 
 // Connections.

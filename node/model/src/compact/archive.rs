@@ -1,7 +1,15 @@
-//! Writes a compact item in version 1, whose layout `item::builder` describes.
+//! Writes a compact item in version 1, byte for byte as [`encode_item`](crate::encode_item) would.
 //!
-//! That builder takes names in any order, for which it keeps 72 bytes per open entry: 29 MB for the longest list. A
-//! compact item is sorted already, so its records can be written in their final form.
+//! A map, list or set is the out-of-line data of all its entries, followed by one fixed-size record per entry:
+//!
+//! | bytes | field |
+//! |---|---|
+//! | 8 | the name or set member; not in lists |
+//! | 1 | the index of the [`AttributeValue`](crate::AttributeValue) variant; not in sets |
+//! | 8 | the value; not in sets |
+//!
+//! Pointers are relative and nothing is aligned. A compact item is sorted already, so its records can be written in their
+//! final form.
 
 use super::value::text;
 use super::{Decoded, Format, Item, Kind, Value};

@@ -10,7 +10,6 @@ use evenkeel_model::limits::SORT_KEY_BYTES_MAX;
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{ChangeSecurity, SecurityChanged};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::watch;
 
 #[doc(hidden)]
@@ -62,11 +61,6 @@ impl Client {
     /// Subscribes to the cached settings.
     pub fn watch_security(&self) -> watch::Receiver<Arc<SecurityRows>> {
         self.inner().user_cache.security_changes.subscribe()
-    }
-
-    /// The time since a catalogue replica last confirmed the cache.
-    pub fn security_age(&self) -> Option<Duration> {
-        self.inner().user_cache.age()
     }
 }
 

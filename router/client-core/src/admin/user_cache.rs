@@ -42,8 +42,6 @@ struct UserRows {
     map: Map,
     /// The catalogue slot that they reflect.
     slot: Slot,
-    /// When the last response was applied.
-    confirmed: Option<Instant>,
     /// Whether the map has changes that are not published.
     has_changed: bool,
 }
@@ -77,10 +75,6 @@ impl UserCache {
         self.users.load()
     }
 
-    pub(super) fn age(&self) -> Option<Duration> {
-        lock(&self.cached).confirmed.map(|confirmed| confirmed.elapsed())
-    }
-
     /// Waits for a comparison that begins after this call.
     async fn refresh(&self) -> Result<(), Error> {
         let number = self.begun.load(Ordering::SeqCst).saturating_add(1);
@@ -111,7 +105,6 @@ impl UserCache {
             return;
         }
         cached.slot = answer.slot;
-        cached.confirmed = Some(Instant::now());
         cached.has_changed |= comparison.take(&mut cached.map, answer) > 0;
     }
 

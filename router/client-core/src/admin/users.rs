@@ -131,11 +131,6 @@ impl Client {
         users.by_key.iter().next().map(|(id, key)| (id.clone(), key.clone()))
     }
 
-    /// Whether a user exists. A miss refreshes the cache, as in [`access_key`](Client::access_key).
-    pub async fn is_user(&self, name: &str) -> Result<bool, Error> {
-        Ok(self.user(name).await?.is_some())
-    }
-
     /// Finds a user by name. A miss refreshes the cache, as in [`access_key`](Client::access_key).
     pub async fn user(&self, name: &str) -> Result<Option<KnownUser>, Error> {
         if let Some(known) = self.known_user(name) {

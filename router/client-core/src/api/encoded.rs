@@ -13,7 +13,6 @@ pub use evenkeel_wire::hint::AttemptHint;
 pub use evenkeel_wire::message::{Attempt, WriteOptions};
 use evenkeel_wire::message::{LookupTarget, Range, RangeOfIndex};
 use evenkeel_wire::{DecodeError, Frame};
-use std::ops::Deref;
 use std::pin::pin;
 
 /// A read of an encoded key range, with limits.
@@ -50,34 +49,22 @@ impl Client {
     }
 
     /// Like [`Client::get_encoded`], with an encoded `Selection` that nodes may ignore. For routers.
-    pub fn get_selected(
+    pub async fn get_selected(
         &self,
         table: &TableRow,
         key: &[u8],
         consistency: Consistency,
         selection: &[u8],
-    ) -> impl Future<Output = Result<Option<StoredItem>, Error>> {
-        self.get_as(table, key, consistency, selection)
-    }
-
-    /// Like [`Client::get_selected`]. The future owns the row and converts the error, so that the released client needs
-    /// no larger future around it.
-    pub async fn get_as<E: From<Error>>(
-        &self,
-        table: impl Deref<Target = TableRow>,
-        key: &[u8],
-        consistency: Consistency,
-        selection: &[u8],
-    ) -> Result<Option<StoredItem>, E> {
+    ) -> Result<Option<StoredItem>, Error> {
         let _begun = self.inner().in_flight.begin()?;
-        let timed = self.inner().timing.begin(Operation::Get, &table);
+        let timed = self.inner().timing.begin(Operation::Get, table);
         let options = self.options_at(Some(timed.began));
         let found = timed
-            .scope(pin!(self.caller().get(GetItem { table: &table, key, consistency, selection }, options)))
+            .scope(pin!(self.caller().get(GetItem { table, key, consistency, selection }, options)))
             .await;
         timed.end(&found);
-        self.inner().count(&table, READS, &found);
-        Ok(found?)
+        self.inner().count(table, READS, &found);
+        found
     }
 
     /// Puts an item encoded by [`encode_item`](crate::encode_item), and returns the old one if `return_old`. The write
@@ -113,47 +100,36 @@ impl Client {
         change: Change<'_>,
         options: WriteOptions<'_>,
     ) -> impl Future<Output = Result<Written, Error>> {
-        self.write_as(table, key, change, options)
-    }
-
-    /// Like [`Client::write_encoded`], in the form of [`Client::get_as`].
-    pub fn write_as<E: From<Error>>(
-        &self,
-        table: impl Deref<Target = TableRow>,
-        key: &[u8],
-        change: Change<'_>,
-        options: WriteOptions<'_>,
-    ) -> impl Future<Output = Result<Written, E>> {
         self.write_attempt(table, key, change, options, None)
     }
 
-    /// Like [`Client::write_as`], for a write that may be an attempt of an SDK's call. For routers.
-    pub async fn write_attempt<E: From<Error>>(
+    /// Like [`Client::write_encoded`], for a write that may be an attempt of an SDK's call. For routers.
+    pub async fn write_attempt(
         &self,
-        table: impl Deref<Target = TableRow>,
+        table: &TableRow,
         key: &[u8],
         change: Change<'_>,
         options: WriteOptions<'_>,
         hint: Option<AttemptHint>,
-    ) -> Result<Written, E> {
+    ) -> Result<Written, Error> {
         let _begun = self.inner().in_flight.begin()?;
         let operation = match change {
             Change::Put(_) => Operation::Put,
             Change::Delete => Operation::Delete,
             Change::Update { .. } => Operation::Update,
         };
-        let timed = self.inner().timing.begin(operation, &table);
+        let timed = self.inner().timing.begin(operation, table);
         let call = self.options_at(Some(timed.began));
         let written = timed
-            .scope(pin!(self.caller().write(WriteItem { table: &table, key, change, options, hint }, call)))
+            .scope(pin!(self.caller().write(WriteItem { table, key, change, options, hint }, call)))
             .await;
         timed.end(&written);
         match written {
             // The cluster has served the request.
-            Err(Error::ConditionFailed { .. }) => self.inner().count(&table, WRITES, &Ok(())),
-            _ => self.inner().count(&table, WRITES, &written),
+            Err(Error::ConditionFailed { .. }) => self.inner().count(table, WRITES, &Ok(())),
+            _ => self.inner().count(table, WRITES, &written),
         }
-        Ok(written?)
+        written
     }
 
     /// Returns the result of the write with this key and these options if any attempt of it was applied. After `None`, no

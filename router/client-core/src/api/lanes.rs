@@ -39,8 +39,6 @@ pub struct Lanes<T> {
 #[error("write cancelled: the caller has gone")]
 pub struct Ended;
 
-type Report<T, E> = fn(T, Result<(), Error>) -> E;
-
 struct Job<T> {
     name: T,
     key: Vec<u8>,
@@ -65,22 +63,11 @@ impl<T: Send + 'static> Lanes<T> {
     where
         E: From<(T, Result<(), Error>)> + Send + 'static,
     {
-        Lanes::start_with(client, table, lanes, ended, |name, written| (name, written).into())
-    }
-
-    /// Like [`Lanes::start`], with a function that makes the message of each result.
-    pub fn start_with<E: Send + 'static>(
-        client: Client,
-        table: Arc<TableRow>,
-        lanes: u16,
-        ended: mpsc::Sender<E>,
-        report: Report<T, E>,
-    ) -> Lanes<T> {
         let started = Instant::now();
         let writer = Arc::new(Writer { client, table, started, last_acknowledged_ms: AtomicU64::new(0) });
         let lane = |_| {
             let (sender, jobs) = mpsc::channel(LANE_ITEMS_MAX);
-            tokio::spawn(writer.clone().run_lane(jobs, ended.clone(), report));
+            tokio::spawn(writer.clone().run_lane(jobs, ended.clone()));
             sender
         };
         let (lanes, memory) = ((0..lanes).map(lane).collect(), Arc::new(Semaphore::new(MEMORY_KIB_MAX)));
@@ -102,17 +89,16 @@ impl<T: Send + 'static> Lanes<T> {
 }
 
 impl Writer {
-    async fn run_lane<T, E>(
+    async fn run_lane<T, E: From<(T, Result<(), Error>)>>(
         self: Arc<Self>,
         mut jobs: mpsc::Receiver<Job<T>>,
         ended: mpsc::Sender<E>,
-        report: Report<T, E>,
     ) {
         while let Some(Job { name, key, item, memory }) = jobs.recv().await {
             let written = self.write(&key, item.as_deref()).await;
             let is_last = !matches!(written, Ok(()) | Err(Error::Invalid { .. } | Error::IndexKey { .. }));
             drop((key, item, memory));
-            if ended.send(report(name, written)).await.is_err() || is_last {
+            if ended.send((name, written).into()).await.is_err() || is_last {
                 return;
             }
         }

@@ -26,7 +26,6 @@ impl ItemPage {
     }
 
     /// Like [`ItemPage::rows`], but each item is in the format that the node sent, and is never converted.
-    #[doc(hidden)]
     pub fn received_rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.parts.iter().flat_map(Part::rows)
     }

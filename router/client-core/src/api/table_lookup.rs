@@ -3,14 +3,11 @@
 
 use crate::client::Client;
 use crate::erased::BoxFuture;
-use crate::limits::CONFIRM_TIMEOUT;
 use crate::scope::is_arn;
-use evenkeel_caller::{Error, LookupMode, lock};
+use evenkeel_caller::{Error, lock};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_wire::message::{Lookup, LookupTarget};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use tokio::time::{Instant, timeout_at};
 
 /// What is known of a request's key before the table's schema is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,40 +98,5 @@ impl Client {
     #[doc(hidden)]
     pub fn cache_routes(&self, most: usize) {
         lock(&self.inner().lookups.cache).set_max(most);
-    }
-
-    /// The catalogue version at which the cached tables were last known to be current.
-    #[doc(hidden)]
-    pub fn catalogue_version(&self) -> u64 {
-        self.inner().tables_as_of.load(Ordering::Relaxed)
-    }
-
-    /// Whether the catalogue has changed since this [`Client::catalogue_version`]; if so, the table cache is cleared.
-    /// Call this before rejecting a request for a table's properties, since the table may have been recreated.
-    /// [`Client::are_current`] checks single tables more cheaply. Returns false if there is no prompt response.
-    #[doc(hidden)]
-    pub async fn has_changed_since(&self, version: u64) -> bool {
-        let soon = self.deadline().min(Instant::now() + CONFIRM_TIMEOUT);
-        timeout_at(soon, self.refresh_tables(version, soon)).await.unwrap_or(false)
-    }
-
-    /// Clears the table cache if the catalogue has changed since `version`, once the metadata server has caught up.
-    fn refresh_tables(&self, version: u64, deadline: Instant) -> BoxFuture<'_, bool> {
-        Box::pin(async move {
-            let (inner, lookups) = (self.inner(), &self.inner().lookups);
-            let latest = match inner.find_leader(deadline).await {
-                Ok(applied) if applied.0 > version => applied.0,
-                _ => return false,
-            };
-            // No table has an empty name. The server responds once it has caught up with all tables.
-            let nothing = Lookup { table: "", sought: LookupTarget::Nothing, key: b"" };
-            lookups.servers.pin();
-            if lookups.ask(LookupMode::Consistent, nothing, deadline).answer(deadline).await.is_err() {
-                return false;
-            }
-            lock(&lookups.cache).clear_tables();
-            inner.tables_as_of.fetch_max(latest, Ordering::Relaxed);
-            true
-        })
     }
 }

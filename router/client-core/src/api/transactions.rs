@@ -47,16 +47,6 @@ impl Client {
 
     /// Like [`transact`](Self::transact), for a caller that makes several attempts of one call, possibly through
     /// different clients, with the same `name`. If a retry is cancelled or invalid, no attempt of the call has committed or ever will.
-    pub async fn transact_attempt(
-        &self,
-        actions: &[Transact],
-        name: Option<TransactName>,
-        call: TransactCall,
-    ) -> Result<TransactOutcome, Error> {
-        self.transact_shared(actions.into(), name, call).await
-    }
-
-    /// Like [`transact_attempt`](Self::transact_attempt), without copying the actions. For routers.
     pub fn transact_shared(
         &self,
         actions: Arc<[Transact]>,

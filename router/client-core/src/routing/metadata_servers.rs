@@ -19,12 +19,10 @@ use evenkeel_wire::node_times::is_stale;
 use evenkeel_wire::{Kind, decode};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long [`Servers::pin`] lasts. It covers the confirmation and the propagation of a change to all servers.
-const PINNED_US: u64 = 2_000_000;
 /// How often a new client refreshes the list early, because its cluster may have just started too.
 const EARLY_REFRESHES: u32 = 5;
 /// Up to this size, a cluster's servers are known from its start: they hold the catalogue.
@@ -39,8 +37,6 @@ pub(crate) struct Servers {
     refresh: Notify,
     /// Signals each new list, which also says whether the cluster is stretched.
     pub(crate) refreshed: Notify,
-    /// By the dialer's clock.
-    pinned_until_us: AtomicU64,
 }
 
 /// The servers in this client's order.
@@ -83,14 +79,7 @@ impl KnownServers {
 impl Servers {
     pub(crate) fn new(links: Arc<Links>, random: u64) -> Servers {
         let (known, refresh) = (ArcSwap::default(), Notify::new());
-        Servers {
-            links,
-            random,
-            known,
-            refresh,
-            refreshed: Notify::new(),
-            pinned_until_us: AtomicU64::new(0),
-        }
+        Servers { links, random, known, refresh, refreshed: Notify::new() }
     }
 
     /// The link to the server to use.
@@ -103,7 +92,6 @@ impl Servers {
                 .pick(preferred.filter(|at| *at < known.near_count), |at| !known.servers[at].is_failed())
         };
         let server = match mode {
-            LookupMode::Usual | LookupMode::Consistent if self.is_pinned() => own,
             LookupMode::Usual | LookupMode::Consistent => {
                 let first = known.servers.iter().position(|server| !server.is_failed());
                 balanced(first).map_or(own, |at| &known.servers[at])
@@ -122,15 +110,6 @@ impl Servers {
             }
         };
         Some(server.link.clone())
-    }
-
-    /// Sends all awaited look-ups to one server for a while, so that they see what it has confirmed.
-    pub(crate) fn pin(&self) {
-        self.pinned_until_us.store(self.links.dialer().clock_us() + PINNED_US, Ordering::Relaxed);
-    }
-
-    fn is_pinned(&self) -> bool {
-        self.links.dialer().clock_us() < self.pinned_until_us.load(Ordering::Relaxed)
     }
 
     /// Whether more nodes may be about to serve.

@@ -67,14 +67,13 @@ async fn a_recreated_table_uses_its_new_definition() {
 #[tokio::test]
 async fn a_client_detects_table_changes_and_refreshes() {
     let (cluster, client) = plain().await;
-    assert!(client.has_changed_since(0).await);
-    let version = client.catalogue_version();
-    assert!(!client.has_changed_since(version).await, "nothing has");
+    let known = [client.table("plain").await.unwrap()];
+    assert!(client.are_current(&known).await);
     client.put("plain", item("a", 1)).await.unwrap();
     cluster.remove_table("plain");
     cluster.add_table(&table_row(7, "plain", None), 1);
     assert_eq!(client.table("plain").await.unwrap().id, TableId(5), "it is remembered");
-    assert!(client.has_changed_since(version).await && client.catalogue_version() > version);
+    assert!(!client.are_current(&known).await);
     assert_eq!(client.table("plain").await.unwrap().id, TableId(7));
 }
 
@@ -158,7 +157,7 @@ async fn only_subscribers_get_users_without_reading_the_catalogue() {
     let client = client_with(&cluster, |config| config.follow_users = true).await;
     assert!(client.known_user("ann").is_some());
     add_user("bob");
-    assert!(client.is_user("bob").await.unwrap() && !client.is_user("cid").await.unwrap());
+    assert!(client.user("bob").await.unwrap().is_some() && client.user("cid").await.unwrap().is_none());
     let key = client.access_key("key of bob").await.unwrap().unwrap();
     assert_eq!(&*key.user, "bob");
 }

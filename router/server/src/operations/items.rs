@@ -244,7 +244,7 @@ pub(super) async fn send_write(
     if let Some(rejection) = call.subject.injected.get().and_then(|fault| fault.write_error(table)) {
         return Box::pin(call.reject_retry(client, table, key, options, rejection)).await;
     }
-    let writing = pin!(client.write_attempt(&**table, key, change, options, call.attempt_hint()));
+    let writing = pin!(client.write_attempt(table, key, change, options, call.attempt_hint()));
     match call.throughput.write(table, call.began, new_bytes, call.is_retry(), writing).await {
         Err(error) if call.is_retry() => {
             Box::pin(call.conclude_retry(client, table, key, options, error)).await

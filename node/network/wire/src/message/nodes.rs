@@ -131,7 +131,7 @@ pub enum NodeChange {
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct DescribeCluster {}
 
-/// The response to [`DescribeCluster`].
+/// The state of a cluster's nodes, replicas and repairs.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 #[warn(missing_docs)]
 pub struct ClusterState {

@@ -73,7 +73,7 @@ pub enum RecoveryChange {
     On(Option<u16>),
 }
 
-/// The response to [`ChangeRecovery`].
+/// The state of a table's point-in-time recovery.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 #[warn(missing_docs)]
 pub struct Recovery {

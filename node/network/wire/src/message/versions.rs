@@ -7,7 +7,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct AskVersions {}
 
-/// The response to [`AskVersions`].
+/// A node's release and the formats that it supports.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 #[warn(missing_docs)]
 pub struct Versions {
