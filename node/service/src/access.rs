@@ -31,8 +31,6 @@ use users::User;
 
 /// How long a request waits for a refresh before the known permissions decide.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
-/// A cluster cannot enforce before it has adopted this WAL version.
-const ENFORCEMENT_FROM: u16 = 5;
 
 /// Whether a request may run without a task. If not, [`authorize`] decides.
 #[inline]
@@ -201,10 +199,8 @@ fn decide_without_user<D: Disk, R: Runtime>(
     if locks_itself_out || !admits(kind, Principal { is_admin: true, ..Principal::default() }) {
         return Err(Denial::Role);
     }
-    match context.directory.get() {
-        Some(snapshot) if snapshot.is_enforced => return Err(Denial::Role),
-        None if context.shard.log_version() >= ENFORCEMENT_FROM => return Err(Denial::Unknown),
-        _ => {}
+    if context.directory.get().ok_or(Denial::Unknown)?.is_enforced {
+        return Err(Denial::Role);
     }
     context.counts.unenforced.update(|count| count + 1);
     record_unenforced(context, session, kind);

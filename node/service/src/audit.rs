@@ -31,9 +31,6 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The catalogue stores events once its leader has adopted this WAL version. Until then they wait in the queues.
-pub(crate) const AUDIT_FROM: u16 = 5;
-
 fn identity(session: &Session) -> Identity {
     let sender = session.user().map_or_else(|| Identity::certificate(&session.caller()), Identity::user);
     Identity { principal_id: session.fingerprint.map(|key| Hex(&key).to_string()), ..sender }
@@ -179,7 +176,7 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
         frame: &Frame,
     ) -> (Response, Option<Event>) {
         let request = Box::pin(self.context.dispatch(session, frame));
-        match self.audit_control() {
+        match self.control.get() {
             Ok(control) => control.audited(event, request).await,
             Err(_) => (request.await, Some(event)),
         }

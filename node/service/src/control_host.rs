@@ -1,6 +1,5 @@
 //! Runs the control plane on a shard that holds the catalogue.
 
-use crate::audit::AUDIT_FROM;
 use crate::context::ShardContext;
 use crate::identity::CATALOGUE_GENERATION;
 use crate::response::Rejection;
@@ -83,11 +82,9 @@ impl<D: Disk, R: Runtime> ControlHost<D, R> {
             replace_after: Box::new(move || live.replace_after()),
         };
 
-        let (live, shard) = (self.context.node.settings.clone(), self.context.shard.clone());
-        // A removal is stored together with its audit event.
-        let remove_after = move || live.remove_after().filter(|_| shard.log_version() >= AUDIT_FROM);
+        let live = self.context.node.settings.clone();
         let control = Control::new(parts, partition).with_regions(self.regions.clone());
-        let control = Rc::new(control.with_retirement(Box::new(remove_after)));
+        let control = Rc::new(control.with_retirement(Box::new(move || live.remove_after())));
         self.context.runtime.spawn(control.clone().run());
         self.current.replace(Some(control));
     }

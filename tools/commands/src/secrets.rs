@@ -17,7 +17,7 @@ use crate::machines::members;
 use crate::output::{Output, eprint};
 use crate::signals::waiting_runtime;
 use clap::{Args, Subcommand};
-use evenkeel_client_core::{Client, ClientConfig, NodeVersions};
+use evenkeel_client_core::{Client, ClientConfig};
 use evenkeel_local::bundles::BundleError;
 use evenkeel_machines::{Action, Fleet, Machine, quoted};
 use evenkeel_trust::Credentials;
@@ -33,8 +33,6 @@ pub const CA_REPLACEMENT: &str = "ca-replacement";
 pub const CA_WARNING: &str =
     "warning: the old CA is still trusted; run `evenkeel certs replace-ca --finish`\n";
 
-/// The first format version whose nodes know these commands.
-const SINCE_VERSION: u16 = 5;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -175,16 +173,8 @@ impl Delivery {
         Ok(())
     }
 
-    /// Checks, before any file changes, that the cluster supports these commands and the caller may use them.
+    /// Checks, before any file changes, that the caller may use these commands.
     async fn prepare(&self, client: &Client) -> Result<Option<Fleet>, CommandError> {
-        let is_old =
-            |node: &&NodeVersions| node.versions.as_ref().is_ok_and(|versions| versions.log < SINCE_VERSION);
-        if let Some(NodeVersions { node, .. }) = client.admin().node_versions().await?.iter().find(is_old) {
-            return Err(failure!(
-                "node {node} still uses an earlier release's formats; complete the upgrade with `evenkeel \
-                 rollout --finish`"
-            ));
-        }
         // Only an administrator may read these.
         client.loaded_credentials().await?;
         let Some(file) = &self.machines else { return Ok(None) };

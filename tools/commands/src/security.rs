@@ -13,9 +13,6 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The first WAL version that excludes a rollback to nodes without permission checks.
-const CHECKED_FROM: u16 = 5;
-
 /// What `status` says while enforcement is off.
 pub const WARNING: &str = "warning: security enforcement is off: every certificate without a user is an administrator, \
     and users without bucket permissions can use the routers' buckets; see `evenkeel security enforce --help`\n";
@@ -49,9 +46,6 @@ pub fn run(SecurityArguments { command }: &SecurityArguments) -> Result<(), Comm
     };
     cluster.ask(async |client| {
         if let Some(enforces) = enforces {
-            if enforces {
-                require_upgraded(client).await?;
-            }
             client.change_security(ENFORCEMENT, enforces.then(Vec::new), None).await?;
         }
         let is_enforced = client.security_rows().await?.is_enforced();
@@ -142,17 +136,4 @@ pub fn as_json(is_enforced: bool) -> Value {
         "enforcement": if is_enforced { "enforce" } else { "warn" },
         "warning": (!is_enforced).then(|| WARNING.trim_start_matches("warning: ").trim_end()),
     })
-}
-
-/// Fails with [`Error::Invalid`] if a node runs, or can return to, a release that checks no permissions.
-pub async fn require_upgraded(client: &Client) -> Result<(), Error> {
-    let nodes = client.admin().node_versions().await?;
-    match nodes.iter().find(|node| node.versions.as_ref().is_ok_and(|versions| versions.log < CHECKED_FROM)) {
-        Some(old) => Err(Error::invalid(format!(
-            "the upgrade of node {} is not finished, and earlier releases give every certificate full access; \
-                 upgrade all nodes, then run `evenkeel rollout --finish`",
-            old.node
-        ))),
-        None => Ok(()),
-    }
 }

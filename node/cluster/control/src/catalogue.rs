@@ -34,7 +34,6 @@ use evenkeel_partition::{Change, RangeRequest, ReadError, WriteOptions};
 use evenkeel_policy::{DELETED_ROLE_PREFIX, ROLE_PREFIX};
 use evenkeel_trust::{MACHINE_PREFIX, REVOKED_PREFIX, split_machine_setting};
 use evenkeel_wire::message::DELETED_USER_PREFIX;
-use evenkeel_wire::phrase::DURING_UPGRADE;
 use locks::{CatalogueGuard, CatalogueLocks};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -376,9 +375,6 @@ impl Catalogue {
 
     /// Atomically deletes a user and its security settings, and ends its sessions.
     pub async fn delete_user(&self, tenure: Tenure, name: &str, now_ms: u64) -> Result<(), ControlError> {
-        if !self.partition.has_version_5() {
-            return self.delete(tenure, user_key(name)).await;
-        }
         let marker = format!("{DELETED_USER_PREFIX}{name}");
         let revision = self.security(&marker).await?.map_or(now_ms, |row| now_ms.max(row.revision + 1));
         let marker = SecurityRow { name: marker, revision, value: revision.to_string().into() };
@@ -408,17 +404,6 @@ impl Catalogue {
 
     pub async fn put_security(&self, tenure: Tenure, row: &SecurityRow) -> Result<(), ControlError> {
         self.put(tenure, &security_key(&row.name), &row.to_attributes()).await.map(drop)
-    }
-
-    /// Fails while the catalogue can be rolled back to a release that would ignore `what`.
-    pub fn require_version_5(&self, what: &str) -> Result<(), ControlError> {
-        self.tenure()?;
-        if self.partition.has_version_5() {
-            return Ok(());
-        }
-        Err(ControlError::UpgradeUnfinished(format!(
-            "{what}: {DURING_UPGRADE}; upgrade all nodes, then run `evenkeel rollout --finish`"
-        )))
     }
 
     async fn put(

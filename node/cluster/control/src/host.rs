@@ -36,9 +36,6 @@ pub(crate) trait CatalogueReplica {
     fn take_writes(&self) -> Option<Vec<AppliedWrite>>;
     /// Succeeds if the applied state may be read consistently.
     fn confirm_lease(&self) -> Fallible<'_, (), ReadError>;
-    fn reads_features(&self) -> bool;
-    fn reads_splits(&self) -> bool;
-    fn has_version_5(&self) -> bool;
     fn until_leading(&self, leads: bool) -> BoxFuture<'_, bool>;
     fn get<'a>(&'a self, key: &'a [u8]) -> Fallible<'a, Option<Rc<[u8]>>, ReadError>;
     fn range<'a>(&'a self, request: RangeRequest<'a>) -> Fallible<'a, Page, ReadError>;
@@ -119,18 +116,6 @@ impl<D: Disk, R: Runtime> CatalogueReplica for Partition<D, R> {
         Box::pin(async {
             if self.serves() { self.confirm_lease().await } else { self.get(&sequence_key()).await.map(drop) }
         })
-    }
-
-    fn reads_features(&self) -> bool {
-        self.changelog().reads_features()
-    }
-
-    fn has_version_5(&self) -> bool {
-        self.changelog().has_version_5()
-    }
-
-    fn reads_splits(&self) -> bool {
-        self.splitter().reads_splits()
     }
 
     fn until_leading(&self, leads: bool) -> BoxFuture<'_, bool> {

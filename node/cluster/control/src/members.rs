@@ -121,11 +121,6 @@ pub trait Members {
     /// Makes this node start an archive that starts on demand.
     fn start_archive(&self) {}
 
-    /// Queries the WAL version of a shard on another node.
-    fn query_log_version(&self, at: ShardAddr) -> Reply<'_, u16> {
-        Box::pin(ready(Err(CallError::Unknown { place: at })))
-    }
-
     /// Surveys a shard's archiver.
     fn survey_archive<'a>(&'a self, at: ShardAddr, request: &'a SurveyArchive) -> Reply<'a, ArchiveProgress> {
         let _ = request;

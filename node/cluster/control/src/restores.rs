@@ -119,10 +119,6 @@ impl RestoreController<'_> {
         query: &ArchivedRestoreTable,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        if command.index_settings.is_some() {
-            // Earlier releases would load the rows of local indexes that were left out.
-            self.catalogue.require_version_5("a restore that changes indexes")?;
-        }
         let (began_ns, capacity) = (self.runtime.now_ns(), &IndexCapacity::of(command));
         let mut table = self.control.tables().requested_table(&query.table, command.settings)?;
         table.settings.restored = Some((&query.restored).into());
@@ -138,9 +134,6 @@ impl RestoreController<'_> {
         if !tile(&parts) {
             let text = "the key ranges of a restored table must be ordered and cover every key once";
             return Err(ControlError::Invalid(text.to_owned()));
-        }
-        if !table.features.is_none() {
-            self.control.tables().await_feature_support(max_wait).await?;
         }
         let hosts = self.archive_nodes(max_wait).await?;
         let parts = subdivide(&parts, partitions_for_throughput(&table, shard_count(&hosts)));

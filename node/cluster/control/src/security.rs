@@ -60,7 +60,6 @@ impl SecurityController<'_> {
             self.catalogue.delete(lock.tenure, security_key(name)).await?;
             return Ok(SecurityChanged { is_applied: true, revision: 0 });
         };
-        self.catalogue.require_version_5("security settings")?;
         // A restore stores a user's policies before the user. Only it expects them to be absent.
         let expects_absent = request.expected_revision.is_some() && present.is_none();
         if !expects_absent || split_user_security_name(name).is_none() {
@@ -84,10 +83,7 @@ impl SecurityController<'_> {
 
     async fn set_if_new(self, name: &str) -> Result<(), ControlError> {
         let lock = self.catalogue.lock().await?;
-        if self.catalogue.security(name).await?.is_none()
-            && self.catalogue.nodes().await?.is_empty()
-            && self.catalogue.partition().has_version_5()
-        {
+        if self.catalogue.security(name).await?.is_none() && self.catalogue.nodes().await?.is_empty() {
             self.put(lock.tenure, name, &[], 0).await?;
         }
         Ok(())

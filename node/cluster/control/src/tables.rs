@@ -112,9 +112,6 @@ impl TableController<'_> {
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let began_ns = self.runtime.now_ns();
-        if table.features.vectors().next().is_some() {
-            self.require_vector_support().await?;
-        }
         let lock = self.catalogue.lock_table(&table.name).await?;
         let tenure = lock.tenure;
         // A backup may come from a cluster with other zones.

@@ -6,7 +6,6 @@ use evenkeel_driver::CoreRuntime;
 use evenkeel_host::Runtime;
 use evenkeel_link::chunks::Incoming;
 use evenkeel_link::message::{Chunk, ChunksTaken};
-use evenkeel_link::record::RECORDS_FROM;
 use evenkeel_link::{Batcher, Offer, Part, Scheduler, decode_frame, encode_group, encode_support};
 use evenkeel_model::TableId;
 use evenkeel_partition::{CoreMessage, GroupMessage};
@@ -25,7 +24,6 @@ pub struct ActiveLink {
     counts: Rc<LinkCounts>,
     lane: Lane,
     bulk: Lane,
-    reads_records: bool,
     batcher: Batcher,
     /// When the timer for waiting records fires, or last fired.
     timer_ns: u64,
@@ -37,12 +35,7 @@ pub struct ActiveLink {
 }
 
 impl ActiveLink {
-    pub fn new(
-        runtime: CoreRuntime,
-        counts: Rc<LinkCounts>,
-        lane: Lane,
-        log_version: u16,
-    ) -> Result<Self, Closed> {
+    pub fn new(runtime: CoreRuntime, counts: Rc<LinkCounts>, lane: Lane) -> Result<Self, Closed> {
         let connection = lane.connection();
         let bulk = connection.open_lane()?;
         let mut scheduler = Scheduler::default();
@@ -53,7 +46,6 @@ impl ActiveLink {
             counts,
             lane,
             bulk,
-            reads_records: log_version >= RECORDS_FROM,
             batcher: Batcher::default(),
             timer_ns: 0,
             scheduler,
@@ -128,7 +120,7 @@ impl ActiveLink {
             return add(&self.counts.dropped);
         }
         self.connection.request_flush();
-        if self.reads_records && self.batcher.push(message) {
+        if self.batcher.push(message) {
             add(&self.counts.records);
             if self.batcher.is_full() {
                 self.send_records(self.runtime.now_ns());

@@ -25,15 +25,13 @@ use active::{ActiveLink, add};
 use evenkeel_control::{CallError, ControlError, Nodes};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
-use evenkeel_link::message::{self, Join, Joined};
+use evenkeel_link::message::{Join, Joined};
 use evenkeel_link::{encode_disk_space, encode_wal_report};
 use evenkeel_model::{PartitionId, ShardAddr, Slot, TableId};
 use evenkeel_node_service::transport::{encoder, refusal_text};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
 use evenkeel_quic::{ANY_NODE, CloseCode, Connection, ConnectionId, Lane, Role};
-use evenkeel_storage::{
-    COMPACT_ITEMS_FROM, DISK_SPACE_FROM, FEATURES_FROM, LOG_VERSION_MIN, PACKED_ROWS_FROM, SPLITS_FROM,
-};
+use evenkeel_storage::LOG_VERSION_MIN;
 use evenkeel_wire::message::NodeAddress;
 use evenkeel_wire::{Cause, Frame, Kind, Refusal, decode};
 use limits::{
@@ -241,7 +239,7 @@ impl Links {
 
     fn install(&self, link: &Rc<Link>, lane: Lane, log_version: u16) -> Result<(), String> {
         let connection = lane.connection();
-        let up = ActiveLink::new(self.core.runtime(), self.counts.clone(), lane, log_version)
+        let up = ActiveLink::new(self.core.runtime(), self.counts.clone(), lane)
             .map_err(|error| error.to_string())?;
         tracing::debug!(peer = %link.to, log_version, "link established");
         self.joined.borrow_mut().insert(connection.id(), link.clone());
@@ -356,17 +354,6 @@ impl Links {
     fn inspect<T: Default>(&self, to: ShardAddr, read: impl FnOnce(&ActiveLink) -> T) -> T {
         self.links.borrow().get(&to).and_then(|link| link.up.borrow().as_ref().map(read)).unwrap_or_default()
     }
-
-    /// Whether a core's WAL is known to use at least this version.
-    fn reads(&self, to: ShardAddr, log_version: u16) -> bool {
-        self.links.borrow().get(&to).is_some_and(|link| link.log_version.get() >= log_version)
-    }
-
-    /// The same for any core of its node. They all run one binary, and this core may never have linked to that one.
-    fn node_reads(&self, to: ShardAddr, log_version: u16) -> bool {
-        let reads = |link: &Rc<Link>| link.to.node == to.node && link.log_version.get() >= log_version;
-        self.reads(to, log_version) || self.links.borrow().values().any(reads)
-    }
 }
 
 impl Link {
@@ -397,39 +384,6 @@ impl Outbox for Links {
 
     fn has_delayed(&self, to: ShardAddr, partition: PartitionId, slot: Slot, since_ns: u64) -> bool {
         self.inspect(to, |up| up.scheduler.has_delayed(partition, slot, since_ns))
-    }
-
-    fn reads_splits(&self, to: ShardAddr) -> bool {
-        self.reads(to, SPLITS_FROM)
-    }
-
-    fn reads_deltas(&self, to: ShardAddr) -> bool {
-        self.reads(to, message::DELTAS_FROM)
-    }
-
-    fn reads_room(&self, to: ShardAddr) -> bool {
-        self.reads(to, message::ROOM_FROM)
-    }
-
-    fn reads_disk_space(&self, to: ShardAddr) -> bool {
-        self.reads(to, DISK_SPACE_FROM)
-    }
-
-    fn lacks_packed_rows(&self, to: ShardAddr) -> bool {
-        self.reads(to, SPLITS_FROM) && !self.reads(to, PACKED_ROWS_FROM)
-    }
-
-    fn reads_features(&self, to: ShardAddr) -> bool {
-        self.node_reads(to, FEATURES_FROM)
-    }
-
-    fn reads_compact_items(&self, to: ShardAddr) -> bool {
-        self.log_version.get() >= COMPACT_ITEMS_FROM
-            && (to.node == self.own.node || self.node_reads(to, COMPACT_ITEMS_FROM))
-    }
-
-    fn lacks_compact_items(&self, to: ShardAddr) -> bool {
-        !self.reads_compact_items(to) && self.node_reads(to, LOG_VERSION_MIN)
     }
 
     fn repeat(&self, to: ShardAddr, outline: &GroupMessage) -> bool {

@@ -241,7 +241,6 @@ fn records_that_get_no_vote_still_arrive_in_shared_frames() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
-        [&one, &two].iter().for_each(|side| side.links.set_log_version(LOG_VERSION));
         one.add_peer(&two);
         joined(&core, &one, &two).await;
         let before = one.links.counts().sent.get();
@@ -256,14 +255,9 @@ fn records_that_get_no_vote_still_arrive_in_shared_frames() {
 
 #[test]
 fn messages_of_every_size_arrive_both_ways_over_one_connection() {
-    [LOG_VERSION_MIN, LOG_VERSION].into_iter().for_each(exchange_all_sizes);
-}
-
-fn exchange_all_sizes(log_version: u16) {
-    on_a_core(move |core| async move {
+    on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
-        [&one, &two].iter().for_each(|side| side.links.set_log_version(log_version));
         one.add_peer(&two);
         joined(&core, &one, &two).await;
         for (from, to) in [(&one, &two), (&two, &one)] {
@@ -509,7 +503,7 @@ fn joins_with_a_wrong_target_or_log_version_are_rejected() {
         let cases = [
             (join(5, latest, latest), "this is shard 0 of node 2, not shard 0 of node 5".to_owned()),
             (join(2, next, next), format!("node 1 of versions {next} to {next}; upgrade node 2")),
-            (join(2, 1, 1), "node 1 of versions 1 to 1; upgrade node 1".to_owned()),
+            (join(2, 1, earliest - 1), "which migrates their data".to_owned()),
             (join(2, latest, next), "run `evenkeel rollout --finish` before you upgrade further".to_owned()),
         ];
         for (join, expected) in cases {
@@ -528,20 +522,7 @@ fn joins_with_a_wrong_target_or_log_version_are_rejected() {
             assert_eq!(named.ok(), Some(common), "{lowest} to {written}");
             let link = two.links.link(one.place);
             assert_eq!(link.log_version.get(), common);
-            assert_eq!(two.links.reads_features(one.place), common >= FEATURES_FROM);
-            assert_eq!(two.links.reads_compact_items(one.place), common >= COMPACT_ITEMS_FROM);
-            assert_eq!(two.links.lacks_compact_items(one.place), common < COMPACT_ITEMS_FROM);
         }
-        two.links.link(one.place).up.replace(None);
-        assert!(
-            two.links.reads_features(one.place) && two.links.reads_splits(one.place),
-            "logs never go back"
-        );
-        let neighbour = ShardAddr { shard: ShardId(one.place.shard.0 + 1), ..one.place };
-        assert!(two.links.reads_features(neighbour), "it runs the same program");
-        assert!(!two.links.reads_splits(neighbour), "but its log may be in an earlier version");
-        assert!(two.links.reads_compact_items(neighbour) && two.links.reads_compact_items(two.place));
-        assert!(!two.links.reads_compact_items(place(5)) && !two.links.lacks_compact_items(place(5)));
     });
 }
 
@@ -560,15 +541,14 @@ fn peers_learn_of_a_log_version_upgrade() {
         one.add_peer(&two);
         joined(&core, &one, &two).await;
         let action = || (one.send(&two, support()), two.send(&one, support())).0;
-        for (changed, expected) in [(&one, false), (&two, true)] {
+        for (changed, expected) in [(&one, LOG_VERSION_MIN), (&two, LOG_VERSION)] {
             let opened = two.links.counts().opened.get();
             changed.links.set_log_version(LOG_VERSION);
             repeat(&core, action, || two.links.counts().opened.get() > opened && two.links.up_count() > 0)
                 .await;
             joined(&core, &one, &two).await;
-            let known = [one.links.reads_splits(two.place), two.links.reads_splits(one.place)];
-            assert_eq!(known, [expected; 2], "both logs must be in that version");
-            assert_eq!(one.links.reads_compact_items(two.place), expected);
+            let known = [one.links.link(two.place), two.links.link(one.place)];
+            assert_eq!(known.map(|link| link.log_version.get()), [expected; 2], "the lower version counts");
         }
     });
 }

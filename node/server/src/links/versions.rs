@@ -35,16 +35,23 @@ impl Links {
     pub(super) fn common_version(&self, other: NodeId, lowest: u16, written: u16) -> Result<u16, String> {
         let (own, present) = (self.own.node, self.log_version.get());
         common_version(lowest, written, present).ok_or_else(|| {
+            if written < LOG_VERSION_MIN {
+                return format!(
+                    "node {other} has WAL version {written}, but node {own} replicates only with version \
+                     {LOG_VERSION_MIN} or newer; stop all nodes of earlier releases, then start them with {}, which \
+                     migrates their data",
+                    env!("CARGO_PKG_VERSION")
+                );
+            }
             if common_version(lowest, written, LOG_VERSION).is_some() {
                 return format!(
                     "node {other} requires log format {lowest} or newer, but node {own} still writes format \
                      {present}; run `evenkeel rollout --finish` before you upgrade further"
                 );
             }
-            let older = if written < LOG_VERSION { other } else { own };
             format!(
                 "node {own} reads log entries of versions {LOG_VERSION_MIN} to {LOG_VERSION}, and node {other} of versions \
-                 {lowest} to {written}; upgrade node {older}"
+                 {lowest} to {written}; upgrade node {own}"
             )
         })
     }

@@ -1,7 +1,7 @@
 //! Moves events from a shard's queue to the catalogue, and from there to the archive and to readers.
 
-use super::{AUDIT_FROM, Auditor, decode_event, invalid, reporter};
-use crate::response::{Rejection, Response, reply};
+use super::{Auditor, decode_event, invalid, reporter};
+use crate::response::{Response, reply};
 use crate::session::Session;
 use evenkeel_archive::StoreProxy;
 use evenkeel_audit::{BATCH_BYTES_MAX, BATCH_EVENTS_MAX, Event, ObjectName, Source, Trail};
@@ -57,19 +57,8 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
         Some(decode::<AuditAck>(&response?).ok()?.backlog_ms.into())
     }
 
-    /// The control plane, if it may store events.
-    pub(super) fn audit_control(&self) -> Result<Rc<Control>, Rejection> {
-        let control = self.control.get()?;
-        if self.context.shard.log_version() < AUDIT_FROM {
-            return Err(invalid(
-                "the audit log starts once the upgrade is complete; run `evenkeel rollout --finish`",
-            ));
-        }
-        Ok(control)
-    }
-
     pub(crate) async fn append_audit(self: &Rc<Self>, session: &Session, frame: &Frame) -> Response {
-        let (lines, control) = (&decode::<AppendAudit>(frame)?.events, self.audit_control()?);
+        let (lines, control) = (&decode::<AppendAudit>(frame)?.events, self.control.get()?);
         if lines.len() > BATCH_EVENTS_MAX
             || lines.iter().map(|line| line.len()).sum::<usize>() > BATCH_BYTES_MAX
         {
@@ -129,7 +118,7 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
     }
 
     pub(crate) async fn read_audit(&self, frame: &Frame) -> Response {
-        let (request, control) = (decode::<ReadAudit>(frame)?, self.audit_control()?);
+        let (request, control) = (decode::<ReadAudit>(frame)?, self.control.get()?);
         let trail =
             *Trail::ALL.get(usize::from(request.trail)).ok_or_else(|| invalid("unknown audit trail"))?;
         let (folder, store) =
@@ -170,8 +159,7 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
         loop {
             self.context.runtime.until_round(interval.min(UPLOAD_INTERVAL_MAX)).await;
             let mut result = Ok(());
-            if let Some((control, store)) = self.audit_control().ok().zip(self.context.archive.store_proxy())
-            {
+            if let Some((control, store)) = self.control.get().ok().zip(self.context.archive.store_proxy()) {
                 for trail in Trail::ALL {
                     result = result.and(self.upload_trail(&control, &store, trail).await);
                 }

@@ -17,8 +17,6 @@ use std::time::Duration;
 /// Half the time that an applicant waits for its seed.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCAL_READ_TIMEOUT: Duration = Duration::from_millis(200);
-/// Earlier releases know neither names nor shared certificates.
-const NAMES_FROM_LOG_VERSION: u16 = 7;
 
 pub(crate) async fn describe<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
     check_cluster(context.identity.cluster, decode::<AskMembership>(frame)?.cluster.0.into())?;
@@ -51,13 +49,8 @@ pub(crate) async fn enroll<D: Disk, R: Runtime>(host: &ControlHost<D, R>, frame:
     let request = decode::<Enroll>(frame)?;
     check_cluster(context.identity.cluster, request.cluster.0.into())?;
     let node = NamedNode::from(&request.node);
-    let response = if context.shard.log_version() < NAMES_FROM_LOG_VERSION {
-        Enrolled::Wait("the cluster is being upgraded; run `evenkeel rollout --finish`".to_owned())
-    } else if request.forward {
-        forward(context, node).await
-    } else {
-        host.get()?.enroll(&node).await?
-    };
+    let response =
+        if request.forward { forward(context, node).await } else { host.get()?.enroll(&node).await? };
     Ok(reply(&frame.header, &response))
 }
 

@@ -12,10 +12,10 @@ use evenkeel_model::{Backup, PartitionId, ShardAddr};
 use evenkeel_partition::Shard;
 use evenkeel_paxos::MemberId;
 use evenkeel_wire::message::{
-    ArchiveProgress, ArchiveState, ArchiveUpTo, AskArchive, AskFeed, AskVersions, BeginWithContent,
-    CreatePartition, DropPartition, FeedState, Get, GetResponse, GrowGroup, PartitionCounts, PartitionState,
+    ArchiveProgress, ArchiveState, ArchiveUpTo, AskArchive, AskFeed, BeginWithContent, CreatePartition,
+    DropPartition, FeedState, Get, GetResponse, GrowGroup, PartitionCounts, PartitionState,
     PartitionStatistics, PassLead, RenewDuties, RenewSettings, ReplaceMember, ReplicaState, SplitPartition,
-    SplitResponse, SurveyArchive, TakeBack, Versions,
+    SplitResponse, SurveyArchive, TakeBack,
 };
 use evenkeel_wire::{DecodeError, Frame, Kind, Message, Refusal, RefusalCode, decode};
 use std::rc::Rc;
@@ -197,14 +197,6 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
 
     fn start_archive(&self) {
         self.archive.request_start();
-    }
-
-    fn query_log_version(&self, at: ShardAddr) -> Reply<'_, u16> {
-        Box::pin(async move {
-            let reply = self.transport.call(at, &AskVersions {}, Kind::Versions).await?;
-            let malformed = |error: DecodeError| CallError::Refused { place: at, message: error.to_string() };
-            decode::<Versions>(&reply).map(|versions| versions.log.into()).map_err(malformed)
-        })
     }
 
     fn survey_archive<'a>(&'a self, at: ShardAddr, request: &'a SurveyArchive) -> Reply<'a, ArchiveProgress> {

@@ -4,7 +4,6 @@ use super::{CertificateOptions, add};
 use crate::cluster::{FILE, ask_if_reachable, file_of_ca};
 use crate::error::{CommandError, Context, failure};
 use crate::output::eprint;
-use crate::security::require_upgraded;
 use evenkeel_client_core::{ClientFile, Error, TlsFiles, sessions};
 use evenkeel_local::bundles::{BundleError, Bundles};
 use evenkeel_local::ca::{CERTIFICATE_DAYS, Owner, Validity};
@@ -72,11 +71,10 @@ pub fn add_client(
             }
             generation
         }
-        Some(Err(Error::Invalid { message, .. })) => return Err(message.into()),
         Some(Err(_)) | None => {
             eprint(format_args!(
                 "warning: the cluster was not checked (--cluster), so the certificate is rejected if a user {user} was \
-                 ever deleted. Nodes of 0.1.1 give it full access, so finish such an upgrade before you hand it out"
+                 ever deleted"
             ));
             None
         }
@@ -107,11 +105,10 @@ fn application_file(cluster: &Path) -> Option<String> {
     toml::to_string(&ClientFile { key_file: None, report_as: None, tls, ..file }).ok()
 }
 
-/// Whether an upgraded cluster has this user, and the generation that it has or will get; `None` if the cluster cannot be
+/// Whether the cluster has this user, and the generation that it has or will get; `None` if the cluster cannot be
 /// reached.
 fn find_user(cluster: &Path, user: &str) -> Option<Result<(bool, Option<String>), Error>> {
     ask_if_reachable(cluster, async |client| {
-        require_upgraded(client).await?;
         let exists = client.admin().users().await?.iter().any(|known| known.name == user);
         let setting = if exists { generation_setting(user) } else { sessions::setting(user) };
         let row = client.security_row(&setting).await?.filter(|row| !row.value.is_empty());

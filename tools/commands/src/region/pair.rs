@@ -6,7 +6,6 @@ mod gateways;
 use crate::cluster::ClusterArguments;
 use crate::error::CommandError;
 use crate::output::{Output, eprint, print, print_json};
-use crate::security::require_upgraded;
 use clap::{ArgGroup, Args};
 use evenkeel_client_core::{Client, ClientFile, Error};
 use evenkeel_model::catalogue::pairing::{LocalRegion, Pairings, PeerRegion, check_region_name};
@@ -61,12 +60,6 @@ fn invalid(message: impl Into<String>) -> CommandError {
 pub fn run(arguments: &PairArguments) -> Result<(), CommandError> {
     let peer = arguments.file.as_deref().map(file::read).transpose().map_err(invalid)?;
     arguments.cluster.ask(async |client| {
-        require_upgraded(client).await.map_err(|error| match error {
-            Error::Invalid { .. } => invalid(
-                "cannot pair during an upgrade; upgrade all nodes, then run `evenkeel rollout --finish`",
-            ),
-            error => error.into(),
-        })?;
         let pairings = client.pairings().await?;
         let own = arguments.local_region(client, &pairings).await?;
         let exported = arguments.describe(&own)?;

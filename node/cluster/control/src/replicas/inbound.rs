@@ -1,6 +1,6 @@
 //! Calls from the control planes of other regions. The gateway has authenticated their region and table.
 
-use super::ordering::{VECTOR_PROBE, unpaired};
+use super::ordering::unpaired;
 use super::reconciler::CALL_INTERVALS;
 use super::template::{self, not_a_member};
 use super::{ReplicaController, membership};
@@ -9,6 +9,9 @@ use crate::table_spec::validation::table_name;
 use evenkeel_model::catalogue::TableStatus;
 use evenkeel_model::catalogue::global::{Descriptor, GlobalTableRow, Member, MemberState};
 use evenkeel_wire::message::{ReplicaCall, ReplicaReply, ReplicaRequest};
+
+/// A region on 0.4.0 sends this in place of a descriptor, to ask whether this one supports vector indexes.
+const VECTOR_PROBE: &[u8] = b"vector indexes";
 
 impl ReplicaController<'_> {
     /// See [`crate::Control::replica_call`].
@@ -35,9 +38,7 @@ impl ReplicaController<'_> {
             template::validate(&descriptor, name).map(|()| descriptor)
         };
         match (&call.request, self.catalogue.global_table(name).await?) {
-            (ReplicaRequest::Check(item), _) if item == VECTOR_PROBE => {
-                self.control.tables().require_vector_support().await.map(|()| None)
-            }
+            (ReplicaRequest::Check(item), _) if item == VECTOR_PROBE => Ok(None),
             (ReplicaRequest::Check(item), _) => {
                 let next = decode(item)?;
                 self.check_descriptor(&next).await?;
@@ -111,7 +112,7 @@ impl ReplicaController<'_> {
                 other => other,
             });
         }
-        self.catalogue.require_version_5(&format!("global tables in region {region}"))?;
+        self.catalogue.tenure()?;
         for peer in next.members.iter().filter(|member| member.id != local.id) {
             self.regions()?.check_pairing(&peer.region, name).await.map_err(unpaired)?;
         }

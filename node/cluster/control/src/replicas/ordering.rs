@@ -21,10 +21,6 @@ const CALL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The pause between a request's attempts or polls.
 const POLL_PAUSE: Duration = Duration::from_millis(25);
 
-/// Sent in place of a descriptor to ask whether a region supports vector indexes. Release 0.2.0 rejects it as malformed,
-/// whereas it would accept a descriptor with vector indexes and drop them.
-pub(super) const VECTOR_PROBE: &[u8] = b"vector indexes";
-
 /// When a request must respond, in nanoseconds of the monotonic clock.
 #[derive(Clone, Copy)]
 pub(super) struct Deadline(u64);
@@ -124,37 +120,6 @@ impl ReplicaController<'_> {
             self.check_region(&member.region, table, self.encode_check(&next, false), deadline).await
         };
         all(next.members.iter().filter(|member| includes(member)).map(check)).await.into_iter().collect()
-    }
-
-    /// Fails if a descriptor has vector indexes, unless all other regions support them.
-    pub(super) async fn check_vector_support(
-        self,
-        next: &Descriptor,
-        deadline: Deadline,
-    ) -> Result<(), ControlError> {
-        if next.template.features.vectors().next().is_none() {
-            return Ok(());
-        }
-        let (regions, table) = (self.regions()?, &next.template.name);
-        let probe = async |Member { region, .. }: &Member| {
-            let request = ReplicaRequest::Check(VECTOR_PROBE.to_vec());
-            match regions.call(region, table, request, self.call_timeout(deadline)).await {
-                Ok(ReplicaReply::Row(_)) => Ok(()),
-                Ok(ReplicaReply::Rejected(_)) => Err(ControlError::Invalid(format!(
-                    "vector indexes: not available in region {region}; upgrade its nodes, then run `evenkeel rollout \
-                     --finish` there"
-                ))),
-                Err(RegionError::Denied(message)) => Err(ControlError::Invalid(message)),
-                Err(error) => Err(unavailable(
-                    table,
-                    region,
-                    &Fault { kind: FaultKind::Unreachable, message: error.to_string() },
-                )),
-            }
-        };
-        let local = regions.local_region();
-        let others = next.members.iter().filter(|member| local.as_ref() != Some(&member.region));
-        all(others.map(probe)).await.into_iter().collect()
     }
 
     pub(super) async fn check_region(

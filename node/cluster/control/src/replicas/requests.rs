@@ -54,7 +54,6 @@ impl ReplicaController<'_> {
                 let edit = async |row: &GlobalTableRow, next: &mut Descriptor| {
                     check_none_lost(row)?;
                     add_member(next, region, overrides)?;
-                    self.check_vector_support(next, deadline).await?;
                     self.check_members(next, |_| true, deadline).await
                 };
                 match row {
@@ -225,10 +224,6 @@ impl ReplicaController<'_> {
             // An invalid request must change nothing.
             tables.change_regional(&mut table, change.table).await?;
             change.apply(row, table, next, self.control.now_ms())?;
-            // Later indexes need no check, because a region cannot return to an earlier WAL version.
-            if row.descriptor.template.features.vectors().next().is_none() {
-                self.check_vector_support(next, deadline).await?;
-            }
             Ok(())
         };
         let row = self.change_settings(name, deadline, edit).await?;

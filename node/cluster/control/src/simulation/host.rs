@@ -88,23 +88,12 @@ pub(crate) struct Host {
     pub writes: RefCell<Option<Vec<AppliedWrite>>>,
     writes_max: Cell<usize>,
     pub health: Rc<Health>,
-    pub log_version: Cell<u16>,
 }
 
 impl Host {
     pub fn new(clock: Clock, own: PartitionRow) -> Host {
         let (rows, applied, writes, writes_max) = Default::default();
-        let log_version = Cell::new(u16::MAX);
-        Host {
-            health: Health::new(clock.clone()),
-            clock,
-            own,
-            rows,
-            applied,
-            writes,
-            writes_max,
-            log_version,
-        }
+        Host { health: Health::new(clock.clone()), clock, own, rows, applied, writes, writes_max }
     }
 
     pub fn preload(&self, key: &[u8], row: &Attributes) {
@@ -153,18 +142,6 @@ impl CatalogueReplica for Host {
 
     fn confirm_lease(&self) -> Fallible<'_, (), ReadError> {
         Box::pin(ready(Ok(())))
-    }
-
-    fn has_version_5(&self) -> bool {
-        true
-    }
-
-    fn reads_features(&self) -> bool {
-        true
-    }
-
-    fn reads_splits(&self) -> bool {
-        true
     }
 
     fn until_leading(&self, leads: bool) -> BoxFuture<'_, bool> {
@@ -226,7 +203,7 @@ impl LocalShard for Host {
     }
 
     fn log_version(&self) -> u16 {
-        self.log_version.get()
+        u16::MAX
     }
 
     fn may_lack_replicas(&self) -> bool {

@@ -111,9 +111,7 @@ impl SplitController<'_> {
         let may_split = row.generation == split_request.generation
             && row.split.is_none()
             && row.unmade.is_empty()
-            && row.replicas.iter().all(is_there)
-            // A catalogue leader without split support would lose this plan.
-            && self.catalogue.partition().reads_splits();
+            && row.replicas.iter().all(is_there);
         let key = split_key(&split_request.key, !table.features.local.is_empty());
         // The right child's system rows have longer keys than its lower bound.
         let is_possible = row.may_part_at(&key) && key.len() <= INDEX_KEY_BYTES_MAX;

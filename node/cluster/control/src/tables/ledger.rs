@@ -12,7 +12,6 @@ use std::time::Duration;
 impl TableController<'_> {
     /// See [`crate::Control::make_ledger`].
     pub(crate) async fn make_ledger(self, max_wait: Duration) -> Result<Vec<u8>, ControlError> {
-        self.await_feature_support(max_wait).await?;
         let expiry = Some(Expiry { attribute: ledger::GONE_AT.to_owned() });
         let features =
             TableFeatures { version: FIRST_VERSION, role: Role::Ledger, expiry, ..TableFeatures::default() };

@@ -83,7 +83,7 @@ impl StreamController<'_> {
         previous: &TableFeatures,
     ) -> Result<(), ControlError> {
         let retired = rows.last().and_then(|table| retired_by(table, previous, self.control.now_ms()));
-        let Some(retired) = retired.filter(|_| self.catalogue.partition().has_version_5()) else {
+        let Some(retired) = retired else {
             return self.catalogue.put_tables(tenure, rows).await;
         };
         let RetiredStream { table, stream, .. } = &retired;

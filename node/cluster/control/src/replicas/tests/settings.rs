@@ -95,7 +95,7 @@ fn a_region_catches_up_with_all_changes_that_it_missed() {
 }
 
 #[test]
-fn a_vector_index_is_shared_once_every_region_supports_it() {
+fn a_vector_index_is_shared_by_all_regions() {
     let (world, vector) = (World::new(&["b"]), VectorIndex::new("near", "v", 3, Distance::Cosine));
     let create = IndexChange::Create(GlobalIndex::from(vector.clone()).encode());
     let add = || world.update("a", |update| update.index = Some(create.clone()));
@@ -105,15 +105,7 @@ fn a_vector_index_is_shared_once_every_region_supports_it() {
         let hidden = |at| world.run(world.control(at).catalogue.table("orders:near")).unwrap();
         ["a", "b", "c"].map(|at| hidden(at).map(|row| row.stored_vector_index().unwrap()))
     };
-    for (old, expected) in [("a", "during an upgrade"), ("b", "not available in region b")] {
-        world.set_log_version(old, 7);
-        fails(add(), expected);
-        world.set_log_version(old, 8);
-    }
     add().unwrap();
-    world.set_log_version("c", 7);
-    fails(world.add("a", "c"), "not available in region c");
-    world.set_log_version("c", 8);
     world.add("a", "c").unwrap();
     world.start("a", world.snapshot("a"));
     assert_eq!(definitions(), [(); 3].map(|()| Some(vector.clone())));

@@ -127,10 +127,6 @@ impl World {
         Snapshot { rows: region.host.rows.borrow().clone(), configs: region.configs.borrow().clone() }
     }
 
-    pub fn set_log_version(&self, name: &str, version: u16) {
-        self.regions.borrow()[name].1.host.log_version.set(version);
-    }
-
     pub fn control(&self, name: &str) -> Rc<Control> {
         self.regions.borrow()[name].0.clone()
     }
