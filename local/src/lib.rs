@@ -57,7 +57,7 @@ use evenkeel_driver::IoBackend;
 use evenkeel_driver::diagnostics::{self, Finding};
 use evenkeel_keys::EncryptionSection;
 use evenkeel_node::config::{NodeEntry, StorageSection};
-use evenkeel_node::memory_bytes;
+use evenkeel_node::{NodeConfig, NodeError, memory_bytes};
 use evenkeel_process::MetricsRenderer;
 use evenkeel_router::config::{AuthenticationMode, WebOrigin};
 use evenkeel_router::injection::Injector;
@@ -220,6 +220,7 @@ impl LocalCluster {
         layout::check_flags(&config)?;
         layout::reject_foreign(&config.data)?;
         let lock = layout::lock(&config.data)?;
+        check_migration(&config)?;
         evenkeel_driver::make_private(&config.data);
         let saved = layout::prepare(&config)?;
         layout::check_zone(config.zone.as_deref(), saved.zone_count())?;
@@ -359,6 +360,17 @@ fn start_processes(
             Err(error)
         }
     }
+}
+
+/// Makes the nodes' check of their peers early if one was started by hand. Afterwards their files have new ports, on which
+/// they would not find it.
+fn check_migration(config: &LocalConfig) -> Result<(), NodeError> {
+    let files = (1..).map(|id| node_file(&config.data, id)).take_while(|file| file.exists());
+    let files: Vec<PathBuf> = files.collect();
+    if !files.iter().any(|file| evenkeel_node::is_in_use(&file.with_file_name("data"))) {
+        return Ok(());
+    }
+    files.iter().try_for_each(|file| evenkeel_node::check_migration(&NodeConfig::load(file)?, &config.cancel))
 }
 
 /// The processes of a cluster: first its nodes, then its metadata servers, and the routers last.

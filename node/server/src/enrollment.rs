@@ -125,7 +125,7 @@ pub fn bootstrap(
 }
 
 /// The endpoint of a temporary core.
-struct Port {
+pub(crate) struct Port {
     cluster: ClusterId,
     owner: Owner,
     tls: TlsSection,
@@ -134,13 +134,13 @@ struct Port {
 }
 
 impl Port {
-    fn of(config: &NodeConfig, port: u16, seeds: Vec<String>) -> Result<Port, NodeError> {
+    pub(crate) fn of(config: &NodeConfig, port: u16, seeds: Vec<String>) -> Result<Port, NodeError> {
         let (owner, listen) = (Owner::Node(NodeId(config.node.id)), SocketAddr::new(config.listen(), port));
         Ok(Port { cluster: config.cluster_id()?, owner, tls: config.tls.clone(), listen, seeds })
     }
 
     /// Runs `work` on a new core. With `own`, it meanwhile serves requests as that empty node.
-    fn run<T: Send + 'static>(
+    pub(crate) fn run<T: Send + 'static>(
         self,
         own: Option<NamedNode>,
         cancel: &AtomicBool,

@@ -5,6 +5,7 @@
 //! - A shard (`shard.rs`) is one core's thread: disk, engine, partitions, endpoint.
 //! - `transport.rs` connects `evenkeel-node-service`, which handles all requests, to QUIC. `links` carries replication,
 //!   and `peers.rs` RPCs to other shards. `gateway.rs` connects regions.
+//! - `migration.rs` keeps old data from being migrated while a node of an earlier release runs.
 //! - `archive.rs` is the thread that accesses the archive's object store.
 //! - [`metadata`] runs a dedicated metadata server.
 //!
@@ -33,6 +34,7 @@ mod links;
 mod map_metrics;
 pub mod metadata;
 mod metric_table;
+mod migration;
 mod panics;
 mod peers;
 mod process;
@@ -52,6 +54,7 @@ pub use evenkeel_driver::{is_memory_backed, memory_bytes};
 pub use evenkeel_node_service::enrollment::check_zones;
 pub use keys::KEYS;
 pub use metric_table::metrics;
+pub use migration::{MIGRATION_STEPS, check_migration};
 pub use panics::{exit_on_core_panic, release_quarantine};
 pub use process::{NodeError, NodeHandle, REMOVED_STATUS, check_identity, start};
-pub use store::{StoreError, check_drives, omitted_drives, read_keys};
+pub use store::{StoreError, check_drives, is_in_use, omitted_drives, read_keys};

@@ -189,6 +189,18 @@ impl Peers {
         self.exchange(&lane, request).await
     }
 
+    /// Connects to whichever node is at an address. `None` if nothing responds in time.
+    pub async fn connect_address(
+        &self,
+        address: SocketAddr,
+        timeout: Duration,
+    ) -> Option<Result<Lane, String>> {
+        Some(match self.core.runtime().within(timeout, self.endpoint.connect(address, SERVER_NAME)).await? {
+            Ok(connection) => connection.open_lane().map_err(|_| lost(&connection)),
+            Err(error) => Err(error.to_string()),
+        })
+    }
+
     /// Records the address from which a node has connected.
     pub fn observe(&self, host: &str, address: IpAddr) {
         self.names.observe(host, address);

@@ -9,6 +9,7 @@ use crate::encryption::NodeKeys;
 use crate::enrollment::Record;
 use crate::health::Health;
 use crate::identity::{Identity, IdentityError, Owner};
+use crate::migration::{MIGRATION_STEPS, check_migration};
 use crate::requirements::warn_of_shortage;
 use crate::revocations::LIST_FILE;
 use crate::sampler::Measurements;
@@ -65,6 +66,12 @@ pub enum NodeError {
     /// The core that contacts the seeds has failed.
     #[error("{0}")]
     Enrollment(String),
+    #[error(
+        "node {node} has changed nothing: its WAL has version {version}, which cannot be migrated while a node runs an \
+         earlier release.\n  {}\n{MIGRATION_STEPS}",
+        obstacles.join("\n  ")
+    )]
+    Migration { node: u32, version: u16, obstacles: Vec<String> },
     #[error("{} was stopped during startup", named(*.node, None))]
     Stopped { node: u32 },
     #[error("{}: {source}", named(*.node, Some(*.shard)))]
@@ -119,6 +126,7 @@ pub struct NodeHandle {
 pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, NodeError> {
     config.check()?;
     assert!(config.node.id > 0, "a node enrolls before it starts");
+    check_migration(&config, cancel)?;
     let trust = Trust::new(config.node.data.first().map(|data| data.join(LIST_FILE)));
     let (identity, renewal) = Identity::follow(Owner::Node(NodeId(config.node.id)), &config.tls, &trust)?;
     let (store, keyring) = Store::open(&config)?;

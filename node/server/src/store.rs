@@ -17,6 +17,7 @@ mod plan;
 mod rebuild;
 #[cfg(test)]
 mod tests;
+mod wal_version;
 
 use crate::config::{NodeConfig, NodeSection};
 pub use error::StoreError;
@@ -33,6 +34,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+pub use wal_version::outdated_wal_version;
 
 /// The file that a running shard keeps locked.
 const LOCK: &str = "LOCK";
@@ -90,6 +92,13 @@ pub fn check_empty(data: &[PathBuf]) -> Result<(), StoreError> {
         }
     }
     Ok(())
+}
+
+/// Whether a process has one of the shards in this data directory open.
+pub fn is_in_use(data: &Path) -> bool {
+    let is_locked =
+        |shard| matches!(lock(&shard_directory(data, shard).join(LOCK)), Err(StoreError::InUse { .. }));
+    label::shards_in(data).is_ok_and(|shards| shards.into_iter().any(is_locked))
 }
 
 /// The drives that hold other shards of the same nodes as these directories, each described by its node and last path.

@@ -81,6 +81,21 @@ impl Cluster {
         (certificate.pem(), key.serialize_pem())
     }
 
+    /// The endpoint of a mock node on a free port.
+    pub fn node_endpoint(&self) -> EndpointConfig {
+        let (certificate, key) = self.sign(&[SERVER_NAME]);
+        let (authority, certificate, key) =
+            (self.authority.as_bytes(), certificate.as_bytes(), key.as_bytes());
+        EndpointConfig {
+            addr: (Ipv4Addr::LOCALHOST, 0).into(),
+            server_tls: Some(evenkeel_quic::server_tls(authority, certificate, key).unwrap()),
+            client_tls: client_tls(authority, certificate, key).unwrap(),
+            reset_key: None,
+            spin: Duration::ZERO,
+            limits: EndpointLimits::default(),
+        }
+    }
+
     /// Writes a configuration file, and the identity that it names.
     pub fn write(&self, file: &str, names: &[&str], text: &str) -> PathBuf {
         let (certificate, key) = self.sign(names);
