@@ -176,8 +176,8 @@ def shard_counts() -> list[int]:
     return [node["shards"] for _, node in sorted(nodes().items())]
 
 
-def check_console(is_restricted: bool = True) -> None:
-    """Every panel has data. Nodes of 0.3.0, and the routers' certificate, do not restrict the console."""
+def check_console() -> None:
+    """Every panel has data, and the console may read neither items nor users."""
     run("kubectl rollout status deploy/db-console --timeout 3m")
     shell = "kubectl exec deploy/db-console -- bash -c"
     fetch = r"exec 3<>/dev/tcp/127.0.0.1/8080; printf 'GET %s HTTP/1.1\r\nHost: localhost\r\n\r\n' $0 >&3; cat <&3"
@@ -189,7 +189,7 @@ def check_console(is_restricted: bool = True) -> None:
             assert response.startswith("HTTP/1.1 200") and "access denied" not in response, f"{panel}: {response}"
 
     eventually(check)
-    for line in ["scan orders", "user list"] if is_restricted else []:
+    for line in ["scan orders", "user list"]:
         contains(run(shell, f"evenkeel {line}", fails=True), "access denied for console")
 
 
@@ -532,54 +532,45 @@ def lose_quorum():
 
 
 def install_release() -> None:
-    """The chart and the image of 0.3.0. Its nodes get two shards, and new ones would derive one."""
+    """The chart and the image of 0.4.0, with two shards per node where one would be derived."""
     prepare()
     values = f"image={IMAGE}:released,serviceAccountAnnotations.role=archive,admin.enabled=true"
-    helm_install(f"--set {values},console.tableBrowser=true", released_chart(DESK))
+    helm_install(f"--set {values},console.tableBrowser=true,node.shards=2", released_chart(DESK))
     start_load()
     equal(shard_counts(), [2] * 3)
     contains(helm_upgrade(f"image={IMAGE}:new", fails=True), PLAIN_ADMIN)
 
 
-def raise_shards_too_early() -> None:
-    before = containers(), images()
-    values = f"image={IMAGE}:new,{PLAIN_ADMIN},node.shards=3"
-    contains(helm_upgrade(values, timeout="2m", fails=True), "pre-upgrade")
-    contains(run("kubectl logs job/db-drain"), "can roll back to 0.3.0")
-    equal((containers(), images()), before)
-
-
 def automatic_rollback_to_release() -> None:
-    """The console keeps its new certificate, which the nodes do not know."""
     helm_upgrade(f"image={IMAGE}:broken,{PLAIN_ADMIN}", fails=True)
     contains(run("kubectl logs job/db-rollout"), "injected crash", f"were rolled back to {IMAGE}:released")
     equal((images(), shard_counts()), ({f"{IMAGE}:released"}, [2] * 3))
-    check_console(is_restricted=False)
+    check_console()
 
 
 def upgrade_release() -> None:
     account = objects("serviceaccounts")["db"]["metadata"]["uid"]
     helm_upgrade(f"image={IMAGE}:new,{PLAIN_ADMIN}")
+    contains(run("kubectl logs job/db-drain"), "can be upgraded node by node")
     equal((images(), shard_counts()), ({f"{IMAGE}:new"}, [2] * 3))
     equal(objects("serviceaccounts")["db"]["metadata"]["uid"], account)
     check_console()
     eventually(check_separation)
     backup()
-    raise_shards_too_early()
 
 
 def helm_rollback_to_release() -> None:
     run("helm rollback db 1 --timeout 15m")
     equal((images(), shard_counts()), ({f"{IMAGE}:released"}, [2] * 3))
-    check_console(is_restricted=False)
+    check_console()
 
 
 def upgrade_chart_then_image() -> None:
     """--reuse-values also hides the defaults of values that the released chart lacked."""
-    for flags, is_restricted in [("", False), (f"--set image={IMAGE}:new", True)]:
+    for flags in ["", f"--set image={IMAGE}:new"]:
         run(f"helm upgrade db --reuse-values --timeout 15m --set {PLAIN_ADMIN} {flags}", CHART)
         equal(shard_counts(), [2] * 3)
-        check_console(is_restricted)
+        check_console()
     eventually(check_separation)
 
 
@@ -689,7 +680,6 @@ STEPS = [
     lose_quorum,
     uninstall,
     install_release,
-    raise_shards_too_early,
     automatic_rollback_to_release,
     upgrade_release,
     helm_rollback_to_release,

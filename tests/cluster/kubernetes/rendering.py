@@ -69,14 +69,28 @@ def sizes_follow_the_cpus() -> None:
     equal((variables(found["node"]).get("EVENKEEL_CPUS"), setting(found["router"], "workers")), (None, None))
 
 
-def a_set_shard_count_is_checked_before_the_upgrade() -> None:
+def an_old_cluster_stops_both_jobs_before_they_change_anything() -> None:
+    """The stub fails the check, and reports every other command that needs the cluster."""
+    stub = """CLUSTER_ID=1; cat() { :; }
+    evenkeel() {
+        case $* in
+            --version) ;;
+            "rollout --help") echo --check-versions ;;
+            "rollout --check-versions") echo "too old" >&2; return 1 ;;
+            *) echo "ran $*" >&2 ;;
+        esac
+    }
+    """
+    found = pods(render())
+    for job in ("drain", "rollout"):
+        script = found[job]["spec"]["containers"][0]["command"][2]
+        with tempfile.TemporaryDirectory() as name:
+            equal(run("sh -eu", stdin=f"cd {name}\n{stub}{script}", fails=True), "too old\n")
+
+
+def the_shard_count_is_a_number_or_auto() -> None:
     for node, count in [({}, None), ({"shards": 3}, "3"), ({"shards": 3, "settings": {"node": {"shards": 5}}}, "5")]:
-        found = pods(render(node=node))
-        equal(setting(found["node"], "shards"), count)
-        for job in ("drain", "rollout"):
-            script = found[job]["spec"]["containers"][0]["command"][2]
-            run("sh -n", stdin=script)
-            equal(re.findall(r"--check-shards (\d+)", script), [count] if count else [])
+        equal(setting(pods(render(node=node))["node"], "shards"), count)
     for value in ("0", "many"):
         contains(run(f"helm template db --set image=x,node.shards={value}", CHART, fails=True), "schema")
 
@@ -231,14 +245,14 @@ def the_released_defaults_give_the_released_configuration() -> None:
         run("cp --recursive", CHART, mixed)
         (mixed / "values.yaml").write_text(run("helm show values", old))
         before, after = pods(render(old)), pods(render(mixed, adminPorts={"tls": False}))
-    equal(setting(after["node"], "shards"), "2")
     for component in ("node", "router", "canary"):
         equal(after[component]["metadata"], before[component]["metadata"])
 
 
 CHECKS = [
     sizes_follow_the_cpus,
-    a_set_shard_count_is_checked_before_the_upgrade,
+    an_old_cluster_stops_both_jobs_before_they_change_anything,
+    the_shard_count_is_a_number_or_auto,
     the_console_has_only_its_own_certificate,
     plain_http_needs_a_choice,
     certificates_have_a_normalized_duration,

@@ -2,14 +2,13 @@
 
 mod commands;
 mod driver;
-
+mod eligibility;
 mod events;
 mod executor;
 mod finish;
 mod health_check;
 mod kubernetes;
 pub mod plain_http;
-mod shards;
 mod shell;
 mod steps;
 
@@ -20,9 +19,8 @@ use crate::signals::{StopSignals, waiting_runtime};
 use clap::Args;
 use driver::Driver;
 use evenkeel_canary::{CanaryConfig, CanaryHandle};
-use evenkeel_client_core::{Client, ClientConfig, ClientFile};
+use evenkeel_client_core::{Client, ClientFile};
 use executor::Executor;
-use shards::FixedCounts;
 use shell::Shell;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,13 +36,13 @@ const CANARY_PER_SECOND: u32 = 10;
 pub struct RolloutArguments {
     /// Debian package of the new version.
     #[arg(value_name = "NEW.deb", requires = "former")]
-    #[arg(required_unless_present_any = ["finish", "kubernetes", "check_shards"])]
+    #[arg(required_unless_present_any = ["finish", "kubernetes", "check_versions"])]
     next: Option<PathBuf>,
     /// Debian package of the current version, reinstalled if the new one causes client-visible errors.
     #[arg(
         long = "rollback-to",
         value_name = "OLD.deb",
-        required_unless_present_any = ["finish", "kubernetes", "check_shards"]
+        required_unless_present_any = ["finish", "kubernetes", "check_versions"]
     )]
     former: Option<PathBuf>,
     #[command(flatten)]
@@ -61,12 +59,12 @@ pub struct RolloutArguments {
     /// With --kubernetes: first remove drained nodes that were scaled away, and delete their volume claims.
     #[arg(long, requires = "kubernetes")]
     prune: bool,
-    /// Only check that `node.shards = N` adds no shard to a node that could still roll back to 0.3.0.
+    /// Only check that no node is too old for a rolling upgrade. An unreachable cluster passes.
     ///
     /// The Helm chart runs this before each upgrade.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long)]
     #[arg(conflicts_with_all = ["next", "former", "from", "dry_run", "finish", "kubernetes"])]
-    check_shards: Option<u16>,
+    check_versions: bool,
     /// Number of machines in a zone to upgrade in parallel.
     #[arg(long = "parallel")]
     #[arg(value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
@@ -112,8 +110,8 @@ impl Packages {
 
 pub fn run(arguments: &RolloutArguments) -> Result<(), CommandError> {
     waiting_runtime().context(SETUP)?.block_on(async {
-        if let Some(count) = arguments.check_shards {
-            return shards::run(&arguments.machines.cluster, count).await;
+        if arguments.check_versions {
+            return eligibility::run(&arguments.machines.cluster).await;
         }
         if let (Some(selector), Some(token_file)) = (&arguments.kubernetes, &arguments.admin_token_file) {
             return kubernetes::run(arguments, selector, token_file).await;
@@ -129,8 +127,7 @@ async fn upgrade(arguments: &RolloutArguments, packages: Packages) -> Result<(),
     if let Some(missing) = [&packages.next, &packages.former].into_iter().find(|package| !package.is_file()) {
         return Err(refused(format!("{} is not a file", missing.display())));
     }
-    let client =
-        Client::connect(ClientConfig::from_file(&arguments.machines.cluster)?.for_operator()).await?;
+    let client = eligibility::connect(&arguments.machines.cluster).await?;
     let fleet = arguments.machines.fleet(&client.admin().cluster_state().await?)?;
     let (from, at_once) = (arguments.from.as_deref(), usize::from(arguments.at_once));
     let steps = Steps::new(fleet.machines(), from, at_once, arguments.watch);
@@ -142,7 +139,6 @@ async fn upgrade(arguments: &RolloutArguments, packages: Packages) -> Result<(),
     }
     let endpoints = arguments.machines.endpoints(&fleet);
     let shell = Shell { fleet, packages };
-    shell.check_shards(&FixedCounts::read(&client).await?).await.map_err(refused)?;
     shell.check_plain_http().await.map_err(refused)?;
     execute(arguments, shell, steps, client, endpoints).await
 }

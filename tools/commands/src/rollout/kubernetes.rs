@@ -12,11 +12,11 @@ mod prune;
 use super::driver::{Driver, until};
 use super::executor::Stopped;
 use super::steps::{Package, Steps};
-use super::{RolloutArguments, execute, refused};
+use super::{RolloutArguments, eligibility, execute, refused};
 use crate::error::{CommandError, failure};
 use crate::output::announce;
 use api::{Api, Kind};
-use evenkeel_client_core::{Client, ClientConfig, ClientFile};
+use evenkeel_client_core::ClientFile;
 use evenkeel_machines::Machine;
 use objects::{Pod, StatefulSet};
 use serde_json::{Value, json};
@@ -37,8 +37,7 @@ pub async fn run(
     }
     // First, because a full disk can fail the later steps.
     expand::run(&api).await?;
-    let client =
-        Client::connect(ClientConfig::from_file(&arguments.machines.cluster)?.for_operator()).await?;
+    let client = eligibility::connect(&arguments.machines.cluster).await?;
     if arguments.prune {
         prune::run(&api, &client).await?;
     }

@@ -1,7 +1,6 @@
 //! The driver for fixed servers: installs packages with the commands of `machines.toml`.
 
 use super::driver::{Driver, until};
-use super::shards::{self, FixedCounts};
 use super::steps::Package;
 use super::{Packages, commands, plain_http};
 use crate::error::CommandError;
@@ -81,28 +80,6 @@ impl Driver for Shell {
 }
 
 impl Shell {
-    /// Checks that no restart changes a fixed shard count.
-    pub async fn check_shards(&self, fixed: &FixedCounts) -> Result<(), String> {
-        if fixed.is_empty() {
-            return Ok(());
-        }
-        for machine in self.machines().iter().filter(|machine| machine.node.is_some()) {
-            let shown =
-                self.on_all(std::slice::from_ref(machine), Action::NodeConfig, None, QUERY_TIMEOUT).await;
-            match shown.ok().and_then(|shown| shards::configured(&shown.first()?.1)) {
-                Some((node, count)) => {
-                    fixed.check_file(node, count).map_err(|reason| format!("{}: {reason}", machine.host))?;
-                }
-                // A site with its own commands has none for this yet, and must still be able to upgrade.
-                None => announce(format_args!(
-                    "{}: the shard count is not checked, because the command `node_config` of the machine list failed",
-                    machine.host
-                )),
-            }
-        }
-        Ok(())
-    }
-
     /// Checks that no service would refuse to start for lack of TLS. Reports all such services at once.
     pub async fn check_plain_http(&self) -> Result<(), String> {
         let mut faults = Vec::new();

@@ -55,11 +55,9 @@ evenkeel recover --config /etc/evenkeel/archive.toml
     {{- range .Values.recover.args }} {{ include "evenkeel.shellQuote" . }}{{ end }}
 {{- end }}
 
-{{/* An image of 0.3.0 lacks the check. */}}
-{{- define "evenkeel.checkShards.sh" -}}
-{{- with include "evenkeel.shards" . }}
-case $(evenkeel rollout --help) in *--check-shards*) evenkeel rollout --check-shards {{ . }} ;; esac
-{{- end }}
+{{/* An image of 0.4.0 lacks the check, and needs none. */}}
+{{- define "evenkeel.checkVersions.sh" -}}
+case $(evenkeel rollout --help) in *--check-versions*) evenkeel rollout --check-versions ;; esac
 {{- end }}
 
 {{/* Does the check of evenkeel.keepArchive where the rendering cannot see the release, as in Argo CD. */}}
@@ -86,6 +84,8 @@ has_no_cluster() {
     ! grep -qvxFf staying running && ! evenkeel status --json 2>/dev/null | grep -qE '"catalogue": *true'
 }
 evenkeel --version
+# First, because nodes that are too old to respond would pass for no cluster.
+{{ include "evenkeel.checkVersions.sh" . }}
 if ! evenkeel node list --output json >nodes.json; then
     if has_no_cluster; then
         echo "no cluster is running, so there is nothing to drain"
@@ -96,7 +96,6 @@ if ! evenkeel node list --output json >nodes.json; then
 fi
 {{ include "evenkeel.clientFile.sh" . }} >client.toml
 evenkeel node list --cluster client.toml >/dev/null || { echo "check that clusterId is the running cluster's id"; exit 1; }
-{{- include "evenkeel.checkShards.sh" . }}
 {{- include "evenkeel.checkArchive.sh" . }}
 leaving=
 for node in $(grep -oE '"name": *"{{ .Release.Name }}-node-[^"]+' nodes.json | cut -d '"' -f 4); do
@@ -115,9 +114,9 @@ done
 
 {{- define "evenkeel.rollout.sh" -}}
 {{ include "evenkeel.clientFile.sh" . }} >client.toml
+# The checks run again, because `kubectl apply` does not wait for the drain Job.
+{{ include "evenkeel.checkVersions.sh" . }}
 {{ include "evenkeel.bootstrapCommand" . }} --cluster client.toml --no-form --wait {{ ternary "30m" .Values.rollout.timeout .Release.IsInstall }}
-{{- /* Again, because `kubectl apply` does not wait for the drain Job. */}}
-{{- include "evenkeel.checkShards.sh" . }}
 {{- include "evenkeel.checkArchive.sh" . }}
 evenkeel rollout --kubernetes app.kubernetes.io/name=evenkeel,app.kubernetes.io/instance={{ .Release.Name }} --prune \
     --endpoint {{ include "evenkeel.endpoint" . }}{{ with include "evenkeel.apiCa" . }} --ca {{ . }}{{ end }} \
