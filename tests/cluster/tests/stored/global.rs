@@ -31,13 +31,10 @@ async fn assert_holds(region: &Region, orders: &BTreeSet<String>) {
 async fn mix_formats(dev: &Dev, orders: &BTreeSet<String>) {
     let (http, client) = (&mut dev.http().await, native::connect(&dev.client_file()).await);
     let (items, _) = http.pages("Scan", json!({ "TableName": TABLE })).await;
-    // Leaders learn of the adoption when their peers have reconnected.
-    until!({
-        http.put_all(TABLE, items.iter().step_by(40).cloned()).await;
-        let stored = client.items(TABLE).scan().await.expect("the table is readable");
-        let has = |format| stored.iter().any(|item| Format::of(item.received()) == format);
-        has(Format::Archive) && has(Format::Compact)
-    });
+    http.put_all(TABLE, items.iter().step_by(40).cloned()).await;
+    let stored = client.items(TABLE).scan().await.expect("the table is readable");
+    let has = |format| stored.iter().any(|item| Format::of(item.received()) == format);
+    assert!(has(Format::Archive) && has(Format::Compact));
     let backup = http.call("CreateBackup", json!({ "TableName": TABLE, "BackupName": "mixed" })).await;
     restore_backup(http, &backup["BackupDetails"]["BackupArn"], "restored").await;
     assert_same(&items_of(http, "restored", TABLE).await, orders, "in the backup");
@@ -60,7 +57,11 @@ async fn a_table_of_564a2dec_becomes_global_and_a_rebuilt_region_rejoins_as_a_ne
     let mut orders = expected(COMMIT);
     orders.retain(|line| line.parse::<Value>().unwrap()["table"] == TABLE);
     let dev = Dev::start(&data);
+    // The migration starts the audit log, but locks no application out.
+    assert_eq!(dev.json_of(&["security", "status"])["enforcement"], "warn");
+    dev.text_of(&["audit", "show"]);
     let finished = dev.text_of(&["rollout", "--finish"]);
+    assert_eq!(dev.json_of(&["security", "status"])["enforcement"], "enforce");
     assert!(finished.starts_with(concat!("version ", env!("CARGO_PKG_VERSION"))), "{finished}");
     mix_formats(&dev, &orders).await;
     let all_orders = orders.clone();

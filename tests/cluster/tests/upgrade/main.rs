@@ -4,12 +4,15 @@
 //! `EVENKEEL_FORMER` names the old binary; `cargo xtask long upgrade` builds it. `EVENKEEL_MINUTES` sets how long the
 //! cycle repeats; it runs at least once.
 
-use evenkeel_client_core::{Distance, Error, KeyType, TableDefinition, VectorIndex};
+mod migration;
+#[path = "../stored/sample.rs"]
+mod sample;
+
+use evenkeel_client_core::{Distance, KeyType, TableDefinition, VectorIndex};
 use evenkeel_cluster_tests::applications::{Applications, TABLE};
 use evenkeel_cluster_tests::cluster::{change_file, console_file, node_file};
 use evenkeel_cluster_tests::processes::ChildGuard;
 use evenkeel_cluster_tests::{Cluster, archive, binary, data_directory, free_port, native, until};
-use evenkeel_model::compact::Format;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -21,9 +24,8 @@ use tokio::time::timeout;
 
 /// A table that is idle during the upgrade.
 const STOCK: &str = "stock";
-/// A table with a vector index, which needs this WAL version.
+/// A table with a vector index.
 const CHARTS: &str = "charts";
-const VECTORS_SINCE: u16 = 8;
 const CLIENTS: usize = 6;
 /// Acknowledged requests between two processes that are exchanged.
 const REQUESTS: u64 = 200;
@@ -86,21 +88,15 @@ impl Upgraded {
             if at == 0 {
                 self.finish_too_early().await;
             }
-            if self.log_version().await < VECTORS_SINCE {
-                self.reject_vector_indexes().await;
-            }
         }
         applications.more(REQUESTS).await;
         self.sums = applications.stop(&mut self.cluster.http().await).await;
         self.check().await;
-        if self.log_version().await >= VECTORS_SINCE {
-            // Each release must read the table's row as the other one has written it.
-            self.use_vector_index().await;
-        }
+        // Each release must read the table's row as the other one has written it.
+        self.use_vector_index().await;
     }
 
-    /// Runs the router of another release, and rewrites half of the stock through it. That table then has the item formats
-    /// of both releases.
+    /// Runs the router of another release, and rewrites half of the stock through it.
     async fn serve_through(&mut self, program: &Path) {
         let router = self.cluster.process_count() - 1;
         self.cluster.stop(router).await;
@@ -113,28 +109,12 @@ impl Upgraded {
         applications.more(REQUESTS).await;
         self.sums = applications.stop(&mut http).await;
         self.check().await;
-        let stored = self.cluster.client.items(STOCK).scan().await.expect("the table is readable");
-        assert!(stored.iter().any(|item| Format::of(item.received()) == Format::Compact));
     }
 
-    /// A catalogue leader of either release must create nothing.
-    async fn reject_vector_indexes(&self) {
-        let client = self.cluster.client.within(TIMEOUT);
-        let added = client.create_vector_index(STOCK, vector_index()).await.map(drop);
-        for result in [added, client.ensure_table(charts()).await] {
-            assert!(
-                matches!(&result, Err(Error::Invalid { message, .. }) if message.contains("upgrade")),
-                "{result:?}"
-            );
-        }
-        assert!(matches!(client.describe_table(CHARTS).await, Err(Error::TableNotFound { .. })));
-        assert_eq!(client.describe_table(STOCK).await.expect("it exists").features.global, []);
-    }
-
-    /// Nodes validate and index the writes of a router that may not know vector indexes.
+    /// Writes to a vector index through the router, and searches it.
     async fn use_vector_index(&self) {
         let (client, mut http) = (self.cluster.client.within(TIMEOUT), self.cluster.http().await);
-        client.ensure_table(charts()).await.expect("the formats are adopted");
+        client.ensure_table(charts()).await.expect("it is valid");
         let item = |position| json!({ "name": { "S": "Hull" }, "position": { "L": position } });
         http.put(CHARTS, &item(json!([{ "N": "3" }, { "N": "4" }]))).await;
         let (error, _) =
@@ -208,7 +188,7 @@ impl Upgraded {
         let ended = output(program, &["node".as_ref(), "--config".as_ref(), config.as_ref()]).await;
         let logged = String::from_utf8_lossy(&ended.stderr);
         assert!(!ended.status.success() && logged.contains("format version"), "{}: {logged}", ended.status);
-        // Release 564a2dec writes its process id into the lock file before it reads any format.
+        // A node writes its process id into the lock file before it reads the WAL.
         let differing = output(
             "diff".as_ref(),
             &["-rq".as_ref(), "--exclude=LOCK".as_ref(), own.as_ref(), copy.as_ref()],
