@@ -1,9 +1,8 @@
 //! Timestamps of writes: a hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014).
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rkyv::{Archive, Deserialize, Serialize};
-use time::OffsetDateTime;
 
 /// Nanoseconds since the Unix epoch, made strictly increasing within a partition.
 #[derive(
@@ -67,14 +66,10 @@ impl LogTime {
     }
 }
 
-/// Formats Unix milliseconds like `2026-01-02T03:04:05.678Z`.
+/// Formats Unix milliseconds like `2026-01-02T03:04:05.678Z`. RFC 3339 ends with the year 9999, and so does the result.
 pub fn time_text(ms: u64) -> String {
-    // `time` ends at the year 9999, and the calendar repeats every 400 years.
-    const CYCLE_MS: u64 = 146_097 * 86_400_000;
-    let at = OffsetDateTime::UNIX_EPOCH + Duration::from_millis(ms % CYCLE_MS);
-    let year = u64::from(at.year().unsigned_abs()) + ms / CYCLE_MS * 400;
-    let (month, day, (hour, minute, second)) = (u8::from(at.month()), at.day(), at.to_hms());
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", ms % 1000)
+    const LAST_MS: u64 = 253_402_300_799_999;
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms.min(LAST_MS))).to_string()
 }
 
 #[cfg(test)]
@@ -82,9 +77,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_beyond_the_year_9999_are_formatted() {
+    fn times_beyond_the_year_9999_are_shown_as_its_end() {
         assert_eq!(time_text(253_402_300_799_999), "9999-12-31T23:59:59.999Z");
-        assert_eq!(time_text(u64::MAX), "584556019-04-03T14:25:51.615Z");
+        assert_eq!(time_text(u64::MAX), "9999-12-31T23:59:59.999Z");
     }
 
     #[test]

@@ -1,37 +1,42 @@
-//! Moments as people type and read them: `2026-08-01T12:00:00Z`, in UTC.
+//! Dates and times in the W3C profile of ISO 8601, such as `2026-08-01T12:00:00Z`. Output is in UTC.
 
 use crate::Timestamp;
 use crate::time::time_text;
-use time::{Date, Month, PrimitiveDateTime, Time};
+use std::num::NonZeroU8;
+use std::sync::LazyLock;
+use std::time::{Duration, UNIX_EPOCH};
+use time::format_description::{OwnedFormatItem, parse_owned};
+use time::parsing::Parsed;
+use time::{Month, OffsetDateTime};
 
 const NS_PER_SECOND: u64 = 1_000_000_000;
 
-/// Reads a moment.
+/// <https://www.w3.org/TR/NOTE-datetime>. Leading zeros are optional, because stored policies may lack them.
+static W3C: LazyLock<OwnedFormatItem> = LazyLock::new(|| {
+    let format = "[year][optional [-[month padding:none][optional [-[day padding:none][optional [\
+        T[hour padding:none]:[minute padding:none][optional [:[second padding:none][optional [.[subsecond]]]]]\
+        [first [Z] [[offset_hour sign:mandatory]:[offset_minute]]]]]]]]]";
+    parse_owned::<2>(format).expect("the format is valid")
+});
+
+/// Parses a date with a time of day and a zone.
 ///
 /// # Errors
 /// What it should look like.
 pub fn parse(text: &str) -> Result<Timestamp, String> {
-    read(text).ok_or_else(|| "expected a UTC time such as 2026-08-01T12:00:00Z".to_owned())
+    let time = parse_w3c(text).filter(|_| text.contains(':'));
+    time.and_then(|time| time.unix_timestamp_nanos().try_into().ok())
+        .map(Timestamp)
+        .ok_or_else(|| "expected a time such as 2026-08-01T12:00:00Z or 2026-08-01T14:00:00+02:00".to_owned())
 }
 
-fn read(text: &str) -> Option<Timestamp> {
-    let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
-    let (time, fraction) = time.split_once('.').unwrap_or((time, "0"));
-    let is_fraction = (1..=9).contains(&fraction.len()) && fraction.bytes().all(|byte| byte.is_ascii_digit());
-    let fraction_ns: u64 = format!("{fraction:0<9}").parse().ok().filter(|_| is_fraction)?;
-    let ([year, month, day], [hour, minute, second]) = (numbers(date, '-')?, numbers(time, ':')?);
-    let byte = |number: u16| u8::try_from(number).ok();
-    let month = Month::try_from(byte(month)?).ok()?;
-    let date = Date::from_calendar_date(year.into(), month, byte(day)?).ok()?;
-    let time = Time::from_hms(byte(hour)?, byte(minute)?, byte(second)?).ok()?;
-    let seconds = PrimitiveDateTime::new(date, time).assume_utc().unix_timestamp();
-    u64::try_from(seconds).ok()?.checked_mul(NS_PER_SECOND)?.checked_add(fraction_ns).map(Timestamp)
-}
-
-fn numbers(text: &str, between: char) -> Option<[u16; 3]> {
-    let number = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit()).then(|| part.parse().ok())?;
-    let numbers: Option<Vec<u16>> = text.split(between).map(number).collect();
-    numbers?.try_into().ok()
+/// Parses any W3C form, in either letter case. A year, month or day stands for its start in UTC.
+pub fn parse_w3c(text: &str) -> Option<OffsetDateTime> {
+    let midnight = Parsed::new().with_hour_24(0)?.with_offset_hour(0)?;
+    let mut parsed = midnight.with_month(Month::January)?.with_day(NonZeroU8::MIN)?;
+    let is_complete = parsed.parse_item(text.to_ascii_uppercase().as_bytes(), &*W3C).ok()?.is_empty();
+    let time = OffsetDateTime::try_from(parsed).ok()?;
+    (is_complete && !text.starts_with(['+', '-']) && time.offset().whole_hours().abs() < 24).then_some(time)
 }
 
 /// Formats seconds since the Unix epoch: `2026-08-01T12:00:00Z`.
@@ -51,7 +56,7 @@ pub fn shown(time: Timestamp) -> String {
 
 /// Writes a moment, to the microsecond.
 pub fn exact(time: Timestamp) -> String {
-    format!("{}.{:06}Z", shown(time).trim_end_matches('Z'), time.0 % NS_PER_SECOND / 1000)
+    humantime::format_rfc3339_micros(UNIX_EPOCH + Duration::from_nanos(time.0)).to_string()
 }
 
 #[cfg(test)]
@@ -72,6 +77,19 @@ mod tests {
     }
 
     #[test]
+    fn seconds_are_optional_and_offsets_apply() {
+        for text in [
+            "2030-03-04T00:00Z",
+            "2030-03-04t00:00:00.0000000001z",
+            "2030-03-04T05:30+05:30",
+            "2030-03-03T23:30:00-00:30",
+            "2030-3-4T0:0:0Z",
+        ] {
+            assert_eq!(parse(text).map(shown).as_deref(), Ok("2030-03-04T00:00:00Z"), "{text}");
+        }
+    }
+
+    #[test]
     fn timestamps_round_trip_and_invalid_ones_are_rejected() {
         for (text, seconds) in [("1970-01-01T00:00:00Z", 0), ("2024-02-29T23:59:59Z", 1_709_251_199)] {
             let time = Timestamp(seconds * NS_PER_SECOND);
@@ -81,7 +99,10 @@ mod tests {
         for text in [
             "1970-01-01T00:00:01.Z",
             "1970-01-01T00:00:01.+5Z",
-            "1970-01-01T00:00:01.0123456789Z",
+            "2024-02-29",
+            "2024-02-29T00Z",
+            "+2024-02-29T00:00Z",
+            "2024-02-29T00:00+24:00",
             "",
             "now",
             "2024-02-30T00:00:00Z",

@@ -1,29 +1,23 @@
-//! Durations: `10s`, `500ms`, `5m`, `2h`, `7d`.
+//! Durations: `10s`, `500ms`, `1.5h`, `1h30m`, `7d`.
 
 use std::time::Duration;
 
-/// Units and their microseconds. Those that end like another one stand before it.
-const UNITS: [(&str, f64); 6] =
-    [("us", 1.0), ("ms", 1e3), ("s", 1e6), ("m", 60e6), ("h", 3600e6), ("d", 24.0 * 3600e6)];
-/// Longest span that makes sense anywhere: a year.
-const MICROSECONDS_MAX: f64 = 365.0 * 24.0 * 3600e6;
+const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Reads a span, which is longer than nothing. A number alone is in seconds.
+/// Parses a positive duration of at most a year. A number alone is in seconds.
 ///
 /// # Errors
 /// What is wrong with it, in words.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let found = UNITS.iter().find_map(|(unit, us)| Some((text.strip_suffix(*unit)?, *us)));
-    let (number, unit_us) = found.unwrap_or((text, 1e6));
-    let number: f64 = number
-        .trim_end()
-        .parse()
-        .map_err(|_| format!("{text:?} is not a duration; write it like 10s or 500ms"))?;
-    let us = number * unit_us;
-    if !(1.0..=MICROSECONDS_MAX).contains(&us) {
+    let unit = if text.parse::<f64>().is_ok() { "s" } else { "" };
+    // The library reads `5M` as five months, which is too easily typed for five minutes.
+    let duration = humantime::parse_duration(&format!("{text}{unit}")).ok().filter(|_| !text.contains('M'));
+    let duration =
+        duration.ok_or_else(|| format!("{text:?} is not a duration; write it like 10s or 500ms"))?;
+    if !(Duration::from_micros(1)..=YEAR).contains(&duration) {
         return Err(format!("{text:?} is not between 1us and a year"));
     }
-    Ok(Duration::from_micros(us.round() as u64))
+    Ok(duration)
 }
 
 /// A time span in its largest unit.
@@ -64,12 +58,15 @@ mod tests {
             ("2h", 7_200_000),
             ("30 d", 2_592_000_000),
             ("3", 3_000),
+            ("0.25", 250),
+            ("1h30m", 5_400_000),
+            ("2 min", 120_000),
         ];
         for (text, ms) in cases {
             assert_eq!(parse(text), Ok(Duration::from_millis(ms)), "{text}");
         }
         assert_eq!(parse("50us"), Ok(Duration::from_micros(50)));
-        for text in ["", "s", "ten", "0s", "-1s", "NaN", "inf", "1e99h", "366d", "10 w"] {
+        for text in ["", "s", "ten", "0s", "-1s", "NaN", "inf", "1e99h", "366d", "10 x", "5M", "1,5s"] {
             assert!(parse(text).is_err(), "{text}");
         }
     }

@@ -1,8 +1,8 @@
 //! The JSON of security rows that hold documents.
 //!
-//! Release 0.3.0 treats a policy that it cannot compile as a Deny of everything, and ignores such a role. It may share a
-//! cluster with this release, or return in a rollback. So a row holds a form with the same meaning that it does compile. If
-//! the given form differs, it is in the member `original`, which that release ignores.
+//! The previous release treats a policy that it cannot compile as a Deny of everything, and ignores such a role. It may
+//! share a cluster with this release, or return in a rollback. So a row holds a form with the same meaning that it does
+//! compile. If the given form differs, it is in the member `original`.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

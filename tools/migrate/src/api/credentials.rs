@@ -120,8 +120,8 @@ fn from_json(json: &str, source: &str) -> Result<Credentials> {
     let found = from_keys([json["AccessKeyId"].as_str(), json["SecretAccessKey"].as_str(), token], source);
     let mut credentials = found.ok_or_else(|| failed(source, "expected JSON with an AccessKeyId"))??;
     if let Some(time) = json["Expiration"].as_str() {
-        // With a time in another zone, the endpoint reports the expiry.
-        let time = evenkeel_model::text::date::parse(&time.replace("+00:00", "Z"));
+        // If the time is malformed, the endpoint reports the expiry.
+        let time = evenkeel_model::text::date::parse(time);
         credentials.expires_ms = time.map_or(u64::MAX, |time| time.0 / 1_000_000);
     }
     Ok(credentials)
