@@ -10,7 +10,7 @@ use crate::convert::cells::{self, CellType, Column};
 use crate::convert::decimal_mark::DecimalMark;
 use crate::convert::{self, Format, LineError};
 use crate::input::Text;
-use csv::{AmbiguousHeader, Header, Rows, Suffixes};
+use csv::{AmbiguousHeader, Header, Rows, Suffixes, UnclearHeader};
 use evenkeel_model::{KeyAttribute, KeySchema};
 use ion::{BinaryStream, TextStream, begins_ion};
 use json::Values;
@@ -59,6 +59,8 @@ enum NotationError {
     PrintedByAws,
     #[error(transparent)]
     Ambiguous(#[from] AmbiguousHeader),
+    #[error(transparent)]
+    Unclear(UnclearHeader),
     #[error("column {0:?} appears twice in the header")]
     DuplicateColumn(String),
     #[error("--column {0}: the header has no such column")]
@@ -303,9 +305,12 @@ fn invalid<T>(error: NotationError) -> io::Result<T> {
 
 fn known_header(text: &mut Text, form: &CsvDialect, keys: &[&str]) -> io::Result<Header> {
     let is_last = read_first_lines(text)?;
-    let found =
-        Header::find(text.buffered(), is_last, keys, Some(form.delimiter)).filter(|_| form.header.is_none());
-    match found.map(Ok).or_else(|| Header::known(text.buffered(), is_last, form)) {
+    if form.header.is_none()
+        && let Some(found) = Header::find(text.buffered(), is_last, keys, Some(form.delimiter))
+    {
+        return found.or_else(|error| invalid(NotationError::Unclear(error)));
+    }
+    match Header::known(text.buffered(), is_last, form) {
         Some(Ok(header)) => Ok(header),
         Some(Err(Unreadable::NotUtf8(_))) => invalid(NotationError::HeaderNotUtf8),
         Some(Err(reason)) => invalid(NotationError::Header(reason)),
@@ -336,10 +341,10 @@ fn find_header(text: &mut Text, is_csv: bool, keys: &[&str]) -> io::Result<Optio
             return invalid(other);
         }
         if Header::find(buffered, is_last, keys, None).is_some() {
-            // A later line may show that this one is a title.
+            // A later line may name the keys too.
             is_last = is_last || read_first_lines(text)?;
-            if let Some(header) = Header::find(text.buffered(), is_last, keys, None) {
-                return Ok(Some(header));
+            if let Some(found) = Header::find(text.buffered(), is_last, keys, None) {
+                return found.map(Some).or_else(|error| invalid(NotationError::Unclear(error)));
             }
             continue;
         }

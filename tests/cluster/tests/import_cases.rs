@@ -35,7 +35,7 @@ const CASES: &[Case<'_>] = &[
     (&[("a.csv", "id,v\n")], [""; 2], Err("the key p")),
     (&[("a.csv", "id,v\n1,x\n2,p\n3,y\n")], [""; 2], Err("key")),
     (&[("a.csv", "P,v\na,p\np,2\n")], ["ap"; 2], Ok("letter case")),
-    (&[("a.csv", "Sorted by,p\np,v\na,1\n")], ["a"; 2], Ok("")),
+    (&[("a.csv", "Sorted by,p\np,v\na,1\n")], [""; 2], Err("lines 1 and 2 both name the key")),
     (&[("a.json", A), ("b.json", r#"{"P":"b","Items":[]}"#)], ["a", ""], Err("b.json:1")),
     (&[("a.json", r#"{"OWN":[PUT(a)],"other":[PUT(b)]}"#)], ["a", ""], Err("another table")),
     (&[("a.json", r#"{"other":[PUT(b) LARGE],"OWN":[PUT(a)]}"#)], ["a", ""], Err("another table")),

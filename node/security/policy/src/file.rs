@@ -9,13 +9,19 @@ const WRAPPERS: [&str; 6] =
     ["Role", "AssumeRolePolicyDocument", "PolicyVersion", "Document", "PolicyDocument", "Policy"];
 const WRAPPERS_MAX: usize = 8;
 
-/// The policy document in a UTF-8 or UTF-16 file. It may be quoted, URL-encoded or wrapped in an AWS response.
+/// The policy document in a file, which is UTF-8 or has a byte order mark. The document may be quoted, URL-encoded or
+/// wrapped in an AWS response.
 ///
 /// # Errors
 /// The file is not text, or only describes a policy.
 pub fn document_in_file(bytes: &[u8]) -> Result<String, PolicyError> {
     let invalid = |reason: &str| PolicyError::Document(reason.to_owned());
-    let mut text = decode(bytes).ok_or_else(|| invalid("the file is neither UTF-8 nor UTF-16"))?;
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    // JSON has no NUL, but ASCII in UTF-16 does.
+    if is_malformed || text.contains('\0') {
+        return Err(invalid("the file is neither UTF-8 nor UTF-16 with a byte order mark; save it as UTF-8"));
+    }
+    let mut text = text.into_owned();
     for _ in 0..WRAPPERS_MAX {
         let Some(inner) = unwrap(text.trim()) else { break };
         text = inner;
@@ -27,19 +33,6 @@ pub fn document_in_file(bytes: &[u8]) -> Result<String, PolicyError> {
     // The AWS CLI's indentation can triple the size. JSON strings contain no line breaks.
     let is_padded = text.len() > DOCUMENT_BYTES_MAX && Object::parse(text).is_ok();
     Ok(if is_padded { text.lines().map(str::trim).collect() } else { text.to_owned() })
-}
-
-fn decode(bytes: &[u8]) -> Option<String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, []) = bytes.as_chunks() else { return None };
-        char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>().ok()
-    };
-    let text = match bytes {
-        [0xFF, 0xFE, ..] | [_, 0, ..] => utf16(u16::from_le_bytes)?,
-        [0xFE, 0xFF, ..] | [0, ..] => utf16(u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes.to_vec()).ok()?,
-    };
-    Some(text.trim_start_matches('\u{FEFF}').to_owned())
 }
 
 /// Removes one layer, if there is one.

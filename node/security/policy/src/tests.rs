@@ -318,6 +318,8 @@ fn documents_are_found_in_files_and_in_aws_output() {
         {
             assert_eq!(document_in_file(bytes).unwrap(), plain);
         }
+        let unmarked = document_in_file(&utf16(u16::to_le_bytes)[2..]).unwrap_err().to_string();
+        assert!(unmarked.contains("UTF-16 with a byte order mark"), "{unmarked}");
     }
     assert!(document_in_file(br#"{"Policy": {"DefaultVersionId": "v1"}}"#).is_err());
 }

@@ -7,7 +7,7 @@ mod suffixes;
 use super::json::VALUE_BYTES_MAX;
 use super::record::Unreadable;
 use crate::input::Text;
-pub use header::Header;
+pub use header::{Header, UnclearHeader};
 use splitter::{Split, Splitter, is_line_break};
 use std::io;
 pub use suffixes::{AmbiguousHeader, Suffixes};

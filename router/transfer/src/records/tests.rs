@@ -49,8 +49,7 @@ fn csv_is_read_as_people_and_spreadsheets_save_it() {
         "\"pk\",\"n\",\"v\"\n\"a\",\"1\",\"x\"\n\"b\",\"2\",\"y\"\n",
         "sep=;\npk;n;v\na;1;x\nb;2;y\n",
         "Export of today;;\n\npk;n;v\n\na;1;x\n;;\nb;2;y\n;;\n",
-        "Sorted by,pk,n\npk,n,v\na,1,x\nb,2,y\n",
-        "pk,n\n\npk,n,v\na,1,x\nb,2,y\n",
+        "Exported:,today,noon\nBy:,ann,bob\npk,n,v\na,1,x\nb,2,y\n",
         "PK (S),N,v\na,1,x\nb,2,y\n",
         "pk, n, v\na, 1, x\n \nb, 2, \"y\"\n",
         "\"pk\", \"n\", \"v\"\na, 1, x\nb, 2, y\n",
@@ -63,6 +62,22 @@ fn csv_is_read_as_people_and_spreadsheets_save_it() {
     for case in cases {
         assert_eq!(items(case, &[]), expected, "{case}");
     }
+}
+
+#[test]
+fn a_file_whose_header_is_in_doubt_is_rejected_with_the_lines() {
+    let comma = Notation::CsvAs(CsvDialect { delimiter: b',', header: None });
+    for (text, expected) in [
+        ("Sorted by,pk,n\npk,n,v\na,1,x\n", "lines 1 and 2 both name the key"),
+        ("pk,n\n\npk,n,v\na,1,x\n", "lines 1 and 3 both name the key"),
+        ("Made by,ann,bob\nMade on,1,May\npk,n,v\na,1,x\n", "line 3 names the key, but the lines above it"),
+    ] {
+        for notation in [None, Some(comma.clone())] {
+            let error = read(text, notation, &[]).err().unwrap_or_default();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+    assert_eq!(items("pk,n,v\nPK,1,N\n", &[]), [item("PK", 1, &[("v", Value::S("N".into()))])]);
 }
 
 #[test]

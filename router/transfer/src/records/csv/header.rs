@@ -1,7 +1,7 @@
 //! Finds the header of a CSV file.
 //!
-//! It is the first row that names the table's key attributes, unless that is a title such as `Sorted by,id`. It
-//! determines the delimiter, and the lines above it are skipped.
+//! It is the first row that names the table's key attributes. It determines the delimiter, and the lines above it are
+//! skipped. A file in which that row may be a title or data is rejected, because a wrong header would corrupt every item.
 
 use super::splitter::{Separator, Split, Splitter};
 use crate::convert::cells::CellType;
@@ -11,8 +11,21 @@ use crate::records::record::Unreadable;
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// Leading lines searched for the header.
 const LINES_MAX: usize = 20;
-/// How the label of a title line ends.
-const LABEL_ENDINGS: [&str; 5] = [":", " by", " on", " key", " order"];
+
+/// Why the first row that names the keys may not be the header. Lines count from 1.
+#[derive(Debug, thiserror::Error)]
+pub enum UnclearHeader {
+    #[error(
+        "lines {0} and {1} both name the key, so either may be the header; if line {0} is a title, remove it, or else \
+         make a key its first column"
+    )]
+    Twice(usize, usize),
+    #[error(
+        "line {0} names the key, but the lines above it look like rows; if it is the header, remove them, or else add a \
+         header"
+    )]
+    BelowRows(usize),
+}
 
 pub struct Header {
     /// The names of the columns; one without a name is empty.
@@ -21,8 +34,6 @@ pub struct Header {
     pub follows_row: bool,
     pub(super) separator: Separator,
     pub(super) end: usize,
-    /// Its cells, including empty ones at the end.
-    cell_count: usize,
 }
 
 struct Lines<'a> {
@@ -54,16 +65,6 @@ impl Lines<'_> {
             self.row(line, Separator { delimiter, spaced }).filter(|row| row.has_keys(keys))
         })
     }
-
-    /// Whether `first` is a title above the candidate on a later line, which is otherwise a row of data.
-    fn is_title(&self, first: &Header, (line, later): &(usize, Header), keys: &[&str]) -> bool {
-        let (width, later_width) = (first.names.len(), later.names.len());
-        let fits_only_later = self.row(line + 1, later.separator).is_some_and(|row| {
-            (width < row.names.len() && row.names.len() <= later_width)
-                || (!row.names.is_empty() && row.cell_count == later_width && later_width < width)
-        });
-        first.names != later.names && (fits_only_later || (first.has_label() && width == keys.len() + 1))
-    }
 }
 
 impl Header {
@@ -73,37 +74,46 @@ impl Header {
     }
 
     /// The header among the first lines, with any common delimiter unless one is given.
-    pub fn find(text: &[u8], is_last: bool, keys: &[&str], delimiter: Option<u8>) -> Option<Header> {
+    pub fn find(
+        text: &[u8],
+        is_last: bool,
+        keys: &[&str],
+        delimiter: Option<u8>,
+    ) -> Option<Result<Header, UnclearHeader>> {
         let breaks = text.iter().enumerate().filter(|(_, byte)| **byte == b'\n').map(|(at, _)| at + 1);
         let lines =
             Lines { text, is_last, starts: std::iter::once(0).chain(breaks).take(LINES_MAX + 1).collect() };
-        let candidates =
+        let mut candidates =
             (0..LINES_MAX).filter_map(|line| Some((line, lines.candidate(line, keys, delimiter)?)));
-        let (line, header) = candidates
-            .reduce(|first, later| if lines.is_title(&first.1, &later, keys) { later } else { first })?;
+        let (line, header) = candidates.next()?;
+        // A cell may equal a key's name, as the state `ID` does. A title such as `Sorted by,id` begins with no key.
+        let is_data = |row: &Header| {
+            row.names == header.names
+                || (header.begins_with_key(keys) && row.names.len() <= header.names.len())
+        };
+        if let Some((later, _)) = candidates.find(|(_, row)| !is_data(row)) {
+            return Some(Err(UnclearHeader::Twice(line + 1, later + 1)));
+        }
         let is_row = |line: &usize| {
-            let row = lines.row(*line, header.separator);
-            row.is_some_and(|row| {
-                row.names.len() == header.names.len() && !row.has_label() && !row.names[0].starts_with("sep=")
+            lines.row(*line, header.separator).is_some_and(|row| {
+                row.names.len() == header.names.len()
+                    && !row.names[0].ends_with(':')
+                    && !row.names[0].starts_with("sep=")
             })
         };
-        // Below other rows, it is more likely data that happens to contain the key's name.
         let rows_above = (0..line).rev().take_while(is_row).count();
         let tolerated = usize::from(delimiter.is_none() && !text[header.end..].trim_ascii().is_empty());
-        (rows_above <= tolerated).then_some(Header { follows_row: rows_above > 0, ..header })
+        if rows_above > tolerated {
+            return Some(Err(UnclearHeader::BelowRows(line + 1)));
+        }
+        Some(Ok(Header { follows_row: rows_above > 0, ..header }))
     }
 
     /// The header in a given dialect: the supplied names, or else the first row. `None` if that row is incomplete.
     pub fn known(text: &[u8], is_last: bool, form: &CsvDialect) -> Option<Result<Header, Unreadable>> {
         let separator = Separator { delimiter: form.delimiter, spaced: false };
         let Some(names) = &form.header else { return Header::at(text, 0, is_last, separator) };
-        Some(Ok(Header {
-            names: names.to_vec(),
-            follows_row: false,
-            separator,
-            end: 0,
-            cell_count: names.len(),
-        }))
+        Some(Ok(Header { names: names.to_vec(), follows_row: false, separator, end: 0 }))
     }
 
     fn at(
@@ -120,9 +130,8 @@ impl Header {
         };
         Some(splitter.cells().map(|cells| {
             let mut names: Vec<String> = cells.map(|name| name.trim().to_owned()).collect();
-            let cell_count = names.len();
             names.truncate(names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1));
-            Header { names, follows_row: false, separator, end, cell_count }
+            Header { names, follows_row: false, separator, end }
         }))
     }
 
@@ -130,9 +139,9 @@ impl Header {
         self.separator.delimiter.into()
     }
 
-    fn has_label(&self) -> bool {
-        let first = self.names.first().map(|name| name.to_lowercase()).unwrap_or_default();
-        LABEL_ENDINGS.iter().any(|ending| first.ends_with(ending))
+    fn begins_with_key(&self, keys: &[&str]) -> bool {
+        let first = self.names.iter().position(|name| !name.is_empty());
+        keys.iter().any(|key| self.column_of(key).map(|(at, _)| at) == first)
     }
 
     pub fn has_keys(&self, keys: &[&str]) -> bool {
