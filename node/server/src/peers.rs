@@ -2,7 +2,7 @@
 //! request and one response frame, matched by request id.
 
 use crate::dns::{self, DnsCache};
-use evenkeel_control::{CallError, DropGuard, Nodes};
+use evenkeel_control::{CallError, Nodes};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
 use evenkeel_model::{ClusterId, NodeId, ShardAddr, ShardId};
@@ -185,7 +185,8 @@ impl Peers {
     /// Sends one request to whichever node is at an address, on a connection of its own.
     pub async fn call_address(&self, address: SocketAddr, request: Encoder<'_>) -> Result<Frame, String> {
         let lane = self.dial(async { Ok(address.ip()) }, address.port(), SERVER_NAME, SEED_TIMEOUT).await?;
-        let _end = DropGuard(|| lane.connection().close(CloseCode::Unwanted, "the call has ended"));
+        let _end =
+            scopeguard::guard((), |()| lane.connection().close(CloseCode::Unwanted, "the call has ended"));
         self.exchange(&lane, request).await
     }
 
@@ -249,7 +250,7 @@ impl Peers {
             };
             let lane = self.dial(address, port, &node_name(place.node), timeout).await?;
             let failure = RefCell::new(Some("the connection is no longer needed".to_owned()));
-            let _end = DropGuard(|| {
+            let _end = scopeguard::guard((), |()| {
                 failure.take().iter().for_each(|reason| lane.connection().close(CloseCode::Unwanted, reason))
             });
             let greeted = self.handshake(&lane, place).await;
@@ -346,7 +347,7 @@ impl Peers {
         let (sender, receiver) = oneshot::channel();
         self.waiting.borrow_mut().insert(request_id, (lane.id().connection, sender));
         // The caller may cancel.
-        let _end = DropGuard(|| {
+        let _end = scopeguard::guard((), |()| {
             self.waiting.borrow_mut().remove(&request_id);
         });
         let sent = lane.send(request(request_id));

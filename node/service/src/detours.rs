@@ -9,7 +9,6 @@ use crate::mutants::DETOUR_DECLINED;
 use crate::response::{Rejection, Response, reply};
 use crate::session::{Principal, Session};
 use crate::transport::seal;
-use evenkeel_control::DropGuard;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{NodeId, ShardAddr};
 use evenkeel_partition::Job;
@@ -68,7 +67,7 @@ impl<D: Disk, R: Runtime> Detours<D, R> {
             return Err(declined(format!("too many requests are being passed on to {to}")));
         }
         in_flight.update(|total| total + bytes);
-        let _end = DropGuard(|| in_flight.update(|total| total - bytes));
+        let _end = scopeguard::guard((), |()| in_flight.update(|total| total - bytes));
         let Principal { is_router, is_admin, is_client, .. } = session.principal;
         let detoured = Detoured {
             is_router,

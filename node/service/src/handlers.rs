@@ -45,7 +45,6 @@ use crate::response::{Rejection, Response, reply};
 use crate::service::Service;
 use crate::session::{Channel, Session, detach};
 use bytes::Bytes;
-use evenkeel_control::DropGuard;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_wire::kinds::{AuxiliaryKind, Class, ClusterKind, ItemKind, RoutingKind, StreamKind};
 use evenkeel_wire::message::{Done, LOOKUPS_BACKGROUND_US, Welcome};
@@ -145,7 +144,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     fn spawn_request(self: &Rc<Self>, channel: Rc<dyn Channel>, frame: Frame, began_ns: u64) {
         let (service, kind) = (Rc::clone(self), Kind::from_number(frame.header.kind));
         self.context.runtime.spawn_unboxed(async move {
-            let _end = DropGuard(|| service.context.end_request(channel.session()));
+            let _end = scopeguard::guard((), |()| service.context.end_request(channel.session()));
             let access = service.auditor.audited_access(channel.session(), &frame);
             // Boxed here, because spawning moves a future several times.
             let (context, session) = (&service.context, channel.session());

@@ -10,8 +10,8 @@ use crate::rpc::MapClient;
 use crate::session::{Channel, Session, detach};
 use crate::transport::Transport;
 use evenkeel_audit::Queue;
+use evenkeel_control::Nodes;
 use evenkeel_control::metadata::MapUpdater;
-use evenkeel_control::{DropGuard, Nodes};
 use evenkeel_host::{Disk, Histogram, Runtime};
 use evenkeel_model::catalogue::{SecurityRow, SecurityRows, security_prefix};
 use evenkeel_model::{ClusterId, ShardAddr, ShardId};
@@ -115,7 +115,7 @@ impl<R: Runtime> MetadataService<R> {
         self.tasks.set(self.tasks.get() + 1);
         let service = Rc::clone(self);
         self.runtime.spawn_unboxed(async move {
-            let _end = DropGuard(|| {
+            let _end = scopeguard::guard((), |()| {
                 channel.session().end();
                 service.tasks.set(service.tasks.get() - 1);
             });

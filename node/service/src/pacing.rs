@@ -13,7 +13,6 @@ use crate::item_request::leader_timeout;
 use crate::limits::TASK_BYTES;
 use crate::mutants::WRITES_NOT_PACED;
 use crate::response::Rejection;
-use evenkeel_control::DropGuard;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Units;
 use evenkeel_partition::{Partition, Wait, WriteDemand};
@@ -101,7 +100,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         } else {
             pacing.delayed.update(|count| count + u64::from(!waits_for_links));
             let queue = pacing.queues.borrow_mut().entry(row.id).or_default().clone();
-            let _leave = DropGuard(|| {
+            let _leave = scopeguard::guard((), |()| {
                 // Only the map and this write hold it.
                 if Rc::strong_count(&queue) == 2 {
                     pacing.queues.borrow_mut().remove(&row.id);

@@ -14,7 +14,7 @@ use crate::identity::Identity;
 use crate::limits::PEER_CALL_TIMEOUT;
 use crate::node_state::NodeState;
 use crate::transport::{Encoder, Path, Transport, accept_welcome, encoder, hello, seal};
-use evenkeel_control::{CallError, DropGuard, Nodes, Reply};
+use evenkeel_control::{CallError, Nodes, Reply};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
 use evenkeel_model::ShardAddr;
@@ -93,7 +93,7 @@ impl<R: Runtime> Relay<R> {
             let proxy = self.proxy(to);
             let (inbox, (reply, mut result)) = (&self.inboxes[proxy], oneshot::channel());
             let id = inbox.push(Call { to, address: address.clone(), request: request.clone(), reply });
-            let _cancel = DropGuard(|| drop(inbox.lock().calls.remove(&id)));
+            let _cancel = scopeguard::guard((), |()| drop(inbox.lock().calls.remove(&id)));
             let is_local = to.node == self.own.node;
             let timeout = if is_local { PEER_CALL_TIMEOUT } else { PICKUP_TIMEOUT };
             let mut outcome = self.runtime.within(timeout, &mut result).await;

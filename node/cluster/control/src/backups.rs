@@ -11,7 +11,6 @@ mod survey;
 
 use crate::catalogue::Tenure;
 use crate::control::controller;
-use crate::drop_guard::DropGuard;
 use crate::error::{ControlError, StepError};
 use crate::limits::{ARCHIVE_TIMEOUT, GROUPS_AT_ONCE, RECOVERY_DAYS_MAX, RETRY_PAUSE};
 use crate::members::CallError;
@@ -173,7 +172,7 @@ impl BackupController<'_> {
             return;
         }
         let control = Rc::clone(self.control);
-        let end = DropGuard(move || {
+        let end = scopeguard::guard((), move |()| {
             control.backups().recoveries.starting.borrow_mut().remove(&(tenure, id));
         });
         let name = Rc::<str>::from(table.name.as_str());

@@ -2,7 +2,6 @@
 
 use crate::agent::reconfiguration::Reconfigurator;
 use crate::catalogue::{Catalogue, Tenure};
-use crate::drop_guard::DropGuard;
 use crate::host::{CatalogueReplica, DynRuntime, Local, LocalShard};
 use crate::limits::{MEMBERS_AT_ONCE, TABLES_AT_ONCE};
 use crate::members::Members;
@@ -168,9 +167,9 @@ impl Control {
     }
 
     /// Counts as work in the background until the returned guard is dropped.
-    pub(crate) fn begin_work(&self) -> DropGuard<impl FnMut()> {
+    pub(crate) fn begin_work(&self) -> scopeguard::ScopeGuard<(), impl FnOnce(())> {
         self.working.set(self.working.get() + 1);
-        DropGuard(|| self.working.set(self.working.get() - 1))
+        scopeguard::guard((), |()| self.working.set(self.working.get() - 1))
     }
 
     /// Milliseconds since the Unix epoch.

@@ -39,7 +39,7 @@
 //! | in-memory state | `state`, `metadata` |
 //! | stored state | `catalogue` |
 //! | rules, and work on any shard | `table_spec`, `placement`, `agent`, `commands`, `heartbeat`, `registration`, `host`, `slices` |
-//! | interfaces and basics | `error`, `members`, `regions`, `nodes`, `limits`, `mutants`, `drop_guard` |
+//! | interfaces and basics | `error`, `members`, `regions`, `nodes`, `limits`, `mutants` |
 //!
 //! Controllers are not layered. They call each other through [`Control`], as in `control.groups()`, and most are part of
 //! one cycle: for example, a restore creates a table, and finishing that table loads the restored data.
@@ -51,7 +51,6 @@ mod backups;
 mod catalogue;
 pub mod commands;
 mod control;
-mod drop_guard;
 mod error;
 mod groups;
 mod health;
@@ -87,7 +86,6 @@ pub use backups::earliest_ms;
 pub use catalogue::audit::TRAIL_BYTES_MAX;
 pub use catalogue::tokens::Once;
 pub use control::{Control, ControlParts};
-pub use drop_guard::DropGuard;
 pub use error::ControlError;
 pub use health::census::Overview;
 pub use health::{Monitor, Sample};

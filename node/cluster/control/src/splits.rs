@@ -15,7 +15,6 @@ pub(crate) mod requests;
 use crate::catalogue::Tenure;
 use crate::commands::{self, Command};
 use crate::control::controller;
-use crate::drop_guard::DropGuard;
 use crate::error::{ControlError, StepError, waiting};
 use crate::groups::reconfiguration::GroupGuard;
 use crate::limits::{COMMAND_BACKOFF, COMMAND_BACKOFF_MAX, SPLIT_BLOCKED_AFTER};
@@ -65,7 +64,7 @@ impl SplitController<'_> {
         assert!(split.left != split.right && !children.contains(&id), "children have ids of their own");
         self.splits.begin(children);
         self.runtime.spawn(async move {
-            let _end = (control.begin_work(), DropGuard(|| control.splits.end(children)));
+            let _end = (control.begin_work(), scopeguard::guard((), |()| control.splits.end(children)));
             control.splits().drive_split(tenure, &table, id, children, hold).await;
         });
     }

@@ -11,7 +11,6 @@ use crate::mutants::{THROTTLED_WRITE_APPLIED, WRITE_NOT_CHARGED};
 use crate::response::Rejection;
 use crate::session::Channel;
 use evenkeel_admission::AccessKind;
-use evenkeel_control::DropGuard;
 use evenkeel_expression::SelectionView;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
@@ -117,7 +116,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
     /// The task that responds to proposed writes, until the service is drained. Dropping it drops their records.
     pub(crate) fn complete_writes(self: Rc<Self>) -> impl Future<Output = ()> {
         let items = Rc::clone(&self);
-        let close = DropGuard(move || items.pending_writes.close());
+        let close = scopeguard::guard((), move |()| items.pending_writes.close());
         async move {
             self.pending_writes
                 .run(&self.context.runtime, |record, write| self.complete_write(record, write))

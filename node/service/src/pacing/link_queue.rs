@@ -4,7 +4,6 @@
 //! would fail, although the link could serve them all in time.
 
 use super::{lacks_bandwidth, tolerated_backlog};
-use evenkeel_control::DropGuard;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_partition::Partition;
 use evenkeel_wire::FrameHeader;
@@ -51,7 +50,7 @@ impl LinkQueue {
         }
         let (key, turn) = ((deadline_ns, self.count.replace(self.count.get() + 1)), Rc::new(Notify::new()));
         self.waiting.borrow_mut().insert(key, turn.clone());
-        let _leave = DropGuard(|| {
+        let _leave = scopeguard::guard((), |()| {
             let mut waiting = self.waiting.borrow_mut();
             waiting.remove(&key);
             waiting.values().take(1).for_each(|next| next.notify_one());

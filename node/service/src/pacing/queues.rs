@@ -2,7 +2,6 @@
 
 use super::link_queue::LinkQueue;
 use crate::limits::WAITING_WRITES_BYTES_MAX;
-use evenkeel_control::DropGuard;
 use evenkeel_model::{PartitionId, TableId};
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
@@ -53,7 +52,7 @@ impl Pacing {
         }
         share.waiting_bytes += bytes;
         self.waiting_bytes.update(|total| total + bytes);
-        Some(DropGuard(move || {
+        Some(scopeguard::guard((), move |()| {
             self.tables.borrow_mut().entry(table).or_default().waiting_bytes -= bytes;
             self.waiting_bytes.update(|total| total - bytes);
         }))

@@ -15,7 +15,6 @@
 
 pub(crate) mod readmission;
 
-use crate::drop_guard::DropGuard;
 use crate::limits::{
     CHANGE_BACKOFF, CHANGE_BACKOFF_MAX, JOIN_POLL_INTERVAL, JOIN_POLL_INTERVAL_MAX, JOIN_PROBE_INTERVAL,
     JOIN_SILENCE_MAX, LOG_REPLICA_JOIN_TIMEOUT, LOG_REPLICAS_AT_ONCE, NODE_AVOIDED_FOR,
@@ -346,7 +345,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
 
     async fn execute(self: Rc<Self>, partition: Rc<Partition<D, R>>, change: Change, number: u64) {
         self.working.set(self.working.get() + 1);
-        let _end = DropGuard(|| {
+        let _end = scopeguard::guard((), |()| {
             self.working.set(self.working.get() - 1);
             self.ended.notify_one();
         });

@@ -1,7 +1,6 @@
 //! The requests with a token that are running on this leader.
 
 use super::tenure::Tenure;
-use crate::drop_guard::DropGuard;
 use evenkeel_wire::control_token::StepToken;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -55,11 +54,11 @@ impl Attempts {
     }
 
     /// Excludes all other users of a token until the guard is dropped.
-    pub async fn lock(&self, token: u128) -> DropGuard<impl FnMut()> {
+    pub async fn lock(&self, token: u128) -> scopeguard::ScopeGuard<(), impl FnOnce(())> {
         while !self.try_lock(token) {
             self.unlocked.notified().await;
         }
-        DropGuard(move || {
+        scopeguard::guard((), move |()| {
             self.locked.borrow_mut().remove(&token);
             self.unlocked.notify_waiters();
         })

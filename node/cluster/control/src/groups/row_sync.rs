@@ -2,7 +2,6 @@
 
 use super::{GroupController, is_newer};
 use crate::catalogue::Tenure;
-use crate::drop_guard::DropGuard;
 use crate::error::{ControlError, StepError};
 use crate::limits::GROUPS_AT_ONCE;
 use crate::placement::NodeView;
@@ -40,7 +39,7 @@ impl GroupController<'_> {
     ) -> Result<(), StepError> {
         let (waiting, own) = (&self.row_updates.waiting, (tenure, row.generation, descriptors));
         waiting.borrow_mut().insert(row.id, own.clone());
-        let _dequeue = DropGuard(|| drop(waiting.borrow_mut().remove(&row.id)));
+        let _dequeue = scopeguard::guard((), |()| drop(waiting.borrow_mut().remove(&row.id)));
         let _writer = self.row_updates.writer.lock().await;
         self.runtime.yield_if_due().await;
         let _lock = self.catalogue.lock().await?;

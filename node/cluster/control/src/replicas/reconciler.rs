@@ -9,7 +9,6 @@ use super::ordering::check_orderer;
 use super::partitions::Responses;
 use super::{ReplicaController, progress};
 use crate::catalogue::Tenure;
-use crate::drop_guard::DropGuard;
 use crate::error::{ControlError, StepError};
 use crate::mutants;
 use crate::regions::Regions;
@@ -77,7 +76,7 @@ impl ReplicaController<'_> {
         let Ok(interval) = self.regions().map(Regions::interval) else { return };
         let (total, counted) = (&self.replicas.partition_count, Cell::new(0));
         let count = |partitions| total.set(total.get() + partitions - counted.replace(partitions));
-        let _uncount = DropGuard(|| count(0));
+        let _uncount = scopeguard::guard((), |()| count(0));
         let pause_min = interval / ROUNDS_PER_INTERVAL_MAX;
         let (retry, mut responses, mut pause) = (self.control.retry(), Responses::default(), pause_min);
         while !self.control.is_closing() && self.catalogue.check(tenure).is_ok() {

@@ -5,7 +5,6 @@
 use super::SplitController;
 use crate::catalogue::Tenure;
 use crate::catalogue::view::Subset;
-use crate::drop_guard::DropGuard;
 use crate::error::ControlError;
 use crate::limits::{SHARD_PARTITIONS_MAX, SHARDS_PER_SPLIT, SPLITS_AT_ONCE};
 use crate::placement::{initial_partitions, shard_count};
@@ -30,7 +29,8 @@ impl SplitController<'_> {
         }
         let (control, requests) = (Rc::clone(self.control), requests.requests.clone());
         self.runtime.spawn(async move {
-            let _end = (control.begin_work(), DropGuard(|| control.splits.is_choosing.set(false)));
+            let _end =
+                (control.begin_work(), scopeguard::guard((), |()| control.splits.is_choosing.set(false)));
             let planned = control.splits().choose(tenure, &requests).await;
             control.shard.health().record(Job::Split, None, &planned);
         });

@@ -13,7 +13,6 @@
 
 use crate::catalogue::Tenure;
 use crate::control::controller;
-use crate::drop_guard::DropGuard;
 use crate::error::{ControlError, StepError, waiting};
 use crate::limits::{COMMAND_BACKOFF, COMMAND_BACKOFF_MAX, GROUPS_AT_ONCE, RETRY_PAUSE};
 use crate::table_spec::index_capacity::IndexCapacity;
@@ -164,7 +163,7 @@ impl IndexController<'_> {
             return;
         }
         let control = Rc::clone(self.control);
-        let end = DropGuard(move || {
+        let end = scopeguard::guard((), move |()| {
             control.indexes().indexing.borrow_mut().remove(&(tenure, id));
         });
         let name = Rc::<str>::from(table.name.as_str());
