@@ -26,6 +26,13 @@ impl<T: Copy + Ord + Add<Output = T>> Backoff<T> {
         self.delay = (self.delay + self.delay).min(self.max);
     }
 
+    /// The delay after this many more doublings, for callers that count their failures.
+    pub fn delay_after(mut self, doublings: u32) -> T {
+        // Any delay has reached its limit by then.
+        (0..doublings.min(u128::BITS)).for_each(|_| self.grow());
+        self.delay.min(self.max)
+    }
+
     /// Returns the current delay, and doubles it for the next call.
     pub fn next_delay(&mut self) -> T {
         let delay = self.delay;
@@ -42,5 +49,9 @@ mod tests {
     fn the_delay_doubles_up_to_its_limit() {
         let mut backoff = Backoff::new(10, 50);
         assert_eq!([(); 5].map(|()| backoff.next_delay()), [10, 20, 40, 50, 50]);
+        assert_eq!(
+            [0, 2, 3, u32::MAX].map(|count| Backoff::new(10, 50).delay_after(count)),
+            [10, 40, 50, 50]
+        );
     }
 }

@@ -16,6 +16,7 @@ use crate::transport::{Encoder, encoder, refusal_text};
 use evenkeel_host::join::all;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ClusterId;
+use evenkeel_model::backoff::Backoff;
 use evenkeel_wire::message::{AskMembership, Membership, NodeAddress};
 use evenkeel_wire::{Frame, decode};
 use std::net::SocketAddr;
@@ -96,21 +97,20 @@ pub async fn discover<D: Disk, R: Runtime>(heartbeats: &Heartbeats<D, R>, seeds:
         }
     };
     // Without a quorum every shard does this. A node's rate of handshakes must not grow with its shards.
-    let (mut pause, pause_max) =
-        (RETRY_INTERVAL, RETRY_INTERVAL * 2 * heartbeats.context.node.inboxes.len() as u32);
+    let pause_max = RETRY_INTERVAL * 2 * heartbeats.context.node.inboxes.len() as u32;
+    let mut backoff = Backoff::new(RETRY_INTERVAL, pause_max);
     let jittered = |pause: Duration| Duration::from_micros(runtime.random() % pause.as_micros() as u64);
     loop {
         while is_lost() {
             all(sample(runtime, seeds).await.into_iter().map(call)).await;
-            runtime.sleep(jittered(pause)).await;
-            pause = pause_max.min(pause * 2);
+            runtime.sleep(jittered(backoff.next_delay())).await;
         }
         // A seed may have moved again before the map arrived.
         nodes.prefer_map(own);
         while !is_lost() {
             runtime.until_round(LOST_AFTER).await;
         }
-        pause = pause_max;
-        runtime.sleep(jittered(pause)).await;
+        backoff = Backoff::new(pause_max, pause_max);
+        runtime.sleep(jittered(pause_max)).await;
     }
 }

@@ -25,6 +25,7 @@
 //! that an election causes no retry storm. They also do if replicas keep redirecting to one that has lost the partition.
 
 use crate::budget::RetryBudget;
+use evenkeel_model::backoff::Backoff;
 use evenkeel_wire::RefusalCode;
 
 /// Whether a request has side effects.
@@ -247,9 +248,8 @@ impl Call {
             self.redirects += 1;
             0
         } else {
-            let doubled = NO_LEADER_FIRST_US << self.leaderless.min(16);
+            let half_us = Backoff::new(NO_LEADER_FIRST_US, NO_LEADER_MAX_US).delay_after(self.leaderless) / 2;
             self.leaderless += 1;
-            let half_us = doubled.min(NO_LEADER_MAX_US) / 2;
             half_us + random % (half_us + 1)
         };
         if after_us >= self.time_left_us(now_us) {
@@ -275,9 +275,8 @@ impl Call {
         now_us: u64,
         random: u64,
     ) -> Decision {
-        let doublings = self.attempts.saturating_sub(1).min(32);
-        let longest_us =
-            self.policy.backoff_first_us.saturating_mul(1 << doublings).min(self.policy.backoff_max_us);
+        let backoff = Backoff::new(self.policy.backoff_first_us, self.policy.backoff_max_us);
+        let longest_us = backoff.delay_after(self.attempts.saturating_sub(1));
         let after_us = random % (longest_us + 1);
         let in_time = after_us < self.time_left_us(now_us);
         if self.attempts >= self.policy.attempts_max || !in_time || !budget.withdraw(now_us, requests_total) {

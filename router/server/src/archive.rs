@@ -11,6 +11,7 @@ use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_host::join::{at_most, unless};
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_keys::RootKey;
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::{ClusterId, JobId, Part};
 use evenkeel_objects::{Marker, Protection, Store, StoreError, StoreSection, apart};
 use evenkeel_process::system::{now_ms, random};
@@ -111,13 +112,12 @@ impl Archive {
         let (store, mut stop) = (self.new_handle()?.store, self.shared.stop.clone());
         let thread = apart("archive-keys".to_owned(), move |_| async move {
             let watch = async {
-                let mut pause = Duration::from_secs(1);
+                let mut backoff = Backoff::new(Duration::from_secs(1), KEYS_INTERVAL_MAX);
                 loop {
                     if let Err(error) = store.load_keys().await {
                         tracing::warn!("cannot load the archive's keys: {error}");
                     }
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(KEYS_INTERVAL_MAX);
+                    tokio::time::sleep(backoff.next_delay()).await;
                 }
             };
             unless(async { drop(stop.wait_for(|stop| *stop).await) }, watch).await;

@@ -5,6 +5,7 @@ use crate::workload::{ClientKind, KEY, PADDING, Transport, padding};
 use evenkeel_history::{Outcome, Request};
 use evenkeel_http::{Answer, Connections, Endpoint, attempt_headers, is_throttled};
 use evenkeel_load::history::{Failure, Mix, dynamodb_outcome, dynamodb_request, unanswered};
+use evenkeel_model::backoff::Backoff;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -61,7 +62,7 @@ impl Transport for HttpTransport {
             body["Item"][PADDING] = json!({ "S": padding(value) });
         }
         let id = format!("{:016x}{:016x}", self.random.bits(), self.random.bits());
-        let (mut number, mut pause_max) = (1, PAUSE_MAX);
+        let (mut number, mut backoff) = (1, Backoff::new(PAUSE_MAX, 2 * PAUSE_MAX));
         loop {
             let result = match self.send(operation, &id, number, &body).await {
                 Ok(answer) => http_outcome(request, answer.status, &String::from_utf8_lossy(&answer.body)),
@@ -70,8 +71,8 @@ impl Transport for HttpTransport {
             if number == ATTEMPTS_MAX || !matches!(result, Err(Failure::Seen { .. })) {
                 return result;
             }
-            sleep(Duration::from_millis(self.random.below(pause_max.as_millis() as u64))).await;
-            (number, pause_max) = (number + 1, 2 * pause_max);
+            sleep(Duration::from_millis(self.random.below(backoff.next_delay().as_millis() as u64))).await;
+            number += 1;
         }
     }
 }

@@ -9,6 +9,7 @@ mod tests;
 
 use crate::api::{Api, elements, text};
 use crate::error::{Error, Result};
+use evenkeel_model::backoff::Backoff;
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
@@ -175,7 +176,8 @@ impl<'a> Reader<'a> {
 
     /// Lists shards repeatedly, and sends each unfinished one to `ready` once.
     async fn discover(&self, consumer: &impl Consumer, ready: mpsc::Sender<String>) -> Result {
-        let (mut started, mut interval, mut listed_ms) = (BTreeSet::new(), POLL_INTERVAL, 0);
+        const INTERVAL: Backoff = Backoff::new(POLL_INTERVAL, LIST_INTERVAL_MAX);
+        let (mut started, mut interval, mut listed_ms) = (BTreeSet::new(), INTERVAL, 0);
         loop {
             let finished = self.shards_where(|position| position.cursor == Cursor::Finished);
             let previous_ms =
@@ -198,10 +200,9 @@ impl<'a> Reader<'a> {
             }
             sleep(POLL_INTERVAL).await;
             // Children can be listed some time after their parent's end.
-            interval = match timeout(interval, self.shard_finished.notified()).await {
-                Ok(()) => POLL_INTERVAL,
-                Err(_) => (interval * 2).min(LIST_INTERVAL_MAX),
-            };
+            if timeout(interval.next_delay(), self.shard_finished.notified()).await.is_ok() {
+                interval = INTERVAL;
+            }
         }
     }
 

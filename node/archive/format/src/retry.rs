@@ -8,6 +8,7 @@ use crate::limits::{
 };
 use bytes::Bytes;
 use evenkeel_host::{ObjectError, ObjectListing, Objects, Runtime};
+use evenkeel_model::backoff::Backoff;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -142,12 +143,13 @@ impl<O: Objects, R: Runtime> RetryStore<O, R> {
     /// Retries until the request succeeds, the store rejects it, or [`RETRY_FOR`] elapses.
     async fn retried<T>(&self, call: impl AsyncFn() -> Result<T, ObjectError>) -> Result<T, ObjectError> {
         let begun_ns = self.runtime.now_ns();
-        let (mut pause, mut attempts) = (FIRST_PAUSE, 0);
+        let (mut backoff, mut attempts) = (Backoff::new(FIRST_PAUSE, PAUSE_MAX), 0);
         loop {
             attempts += 1;
             let result = call().await;
             self.gate.health.record(&result, self.runtime.wall_ns() / 1_000_000);
             let retried = Duration::from_nanos(self.runtime.now_ns() - begun_ns);
+            let pause = backoff.next_delay();
             let is_exhausted = attempts >= ATTEMPTS_MIN && retried + pause > RETRY_FOR;
             if !matches!(result, Err(ObjectError::Transient(_))) || is_exhausted {
                 return result;
@@ -155,7 +157,6 @@ impl<O: Objects, R: Runtime> RetryStore<O, R> {
             // Jitter, so that requests that failed together do not retry together.
             let more_ns = self.runtime.random() % (pause.as_nanos() as u64 / 2);
             self.runtime.sleep(pause / 2 + Duration::from_nanos(more_ns)).await;
-            pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 }

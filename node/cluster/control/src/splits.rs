@@ -22,6 +22,7 @@ use crate::members::CallError;
 use crate::state::splits::Splits;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableRow, TableStatus};
 use evenkeel_model::system_rows::split_key;
 use evenkeel_model::{NodeStatus, PartitionId, ReplicaDescriptor};
@@ -78,7 +79,7 @@ impl SplitController<'_> {
         children: [PartitionId; 2],
         mut hold: Option<GroupGuard>,
     ) {
-        let (mut failures, mut pause) = (0, COMMAND_BACKOFF);
+        let (mut failures, mut backoff) = (0, Backoff::new(COMMAND_BACKOFF, COMMAND_BACKOFF_MAX));
         let retry = self.control.shard.health().retry(Job::Split, id);
         while let Err(error) = self.try_split(tenure, table, id, hold.take()).await {
             if self.control.is_closing() || self.catalogue.check(tenure).is_err() {
@@ -90,8 +91,7 @@ impl SplitController<'_> {
                 tracing::warn!("partition {id} is not split yet: {error}");
                 self.splits.wait(children);
             }
-            self.catalogue.back_off(pause).await;
-            pause = (pause * 2).min(COMMAND_BACKOFF_MAX);
+            self.catalogue.back_off(backoff.next_delay()).await;
         }
     }
 

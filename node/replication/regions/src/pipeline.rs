@@ -7,6 +7,7 @@ use crate::budget::{Budget, Permit};
 use crate::remote::CallError;
 use bytes::Bytes;
 use evenkeel_host::Runtime;
+use evenkeel_model::backoff::Backoff;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use std::cell::{Cell, RefCell};
@@ -70,13 +71,18 @@ pub(crate) struct Pipeline<'a, S, R> {
 impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
     /// Sends for as long as it is polled.
     pub async fn run(self) {
-        let (mut window, mut backoff) = (Window::new(WINDOW_INITIAL), BACKOFF_MIN);
+        let first = Backoff::new(BACKOFF_MIN, self.backoff_max);
+        let (mut window, mut backoff) = (Window::new(WINDOW_INITIAL), first.clone());
         loop {
             let error = self.send_until_failure(&window).await;
             let is_repeated = self.error.replace(Some(error)).is_some();
-            backoff = if is_repeated { (2 * backoff).min(self.backoff_max) } else { BACKOFF_MIN };
+            if is_repeated {
+                backoff.grow();
+            } else {
+                backoff = first.clone();
+            }
             window = Window::new(1);
-            self.runtime.sleep(backoff).await;
+            self.runtime.sleep(backoff.delay()).await;
         }
     }
 
@@ -144,7 +150,7 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
     }
 
     async fn send_while_busy(&self, request: Bytes, window: &Window) -> Result<(), String> {
-        let (start_ns, mut backoff) = (self.runtime.now_ns(), BACKOFF_MIN);
+        let (start_ns, mut backoff) = (self.runtime.now_ns(), Backoff::new(BACKOFF_MIN, BUSY_DELAY_MAX));
         let elapsed = || Duration::from_nanos(self.runtime.now_ns() - start_ns);
         loop {
             match self.source.send(request.clone()).await {
@@ -152,13 +158,12 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
                 Err(CallError::Busy(_)) if elapsed() < BUSY_BACKOFFS * self.backoff_max => {}
                 Err(error) => return Err(error.to_string()),
             }
-            if backoff == BACKOFF_MIN {
+            if backoff.delay() == BACKOFF_MIN {
                 window.shrink();
             }
-            self.runtime.sleep(backoff).await;
-            backoff = (2 * backoff).min(BUSY_DELAY_MAX);
+            self.runtime.sleep(backoff.next_delay()).await;
         }
-        if backoff == BACKOFF_MIN {
+        if backoff.delay() == BACKOFF_MIN {
             window.observe(elapsed());
         }
         Ok(())

@@ -12,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use evenkeel_http::{FetchOptions, REDACTED, redact_url, url_credentials};
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::text::date::rfc3339;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use http::{Request, StatusCode};
@@ -178,8 +179,9 @@ impl Outbox {
 async fn send_retrying(
     text: &Bytes,
     settings: impl Fn() -> AlarmsSection,
-    mut pause: Duration,
+    pause: Duration,
 ) -> Result<(), String> {
+    let mut backoff = Backoff::new(pause, BACKOFF_MAX);
     for _ in 1..ATTEMPTS_MAX {
         match send(text, &settings()).await {
             Ok(()) => return Ok(()),
@@ -188,8 +190,7 @@ async fn send_retrying(
                 tracing::warn!("cannot deliver alarms to the webhook; will retry: {reason}")
             }
         }
-        sleep(pause).await;
-        pause = (2 * pause).min(BACKOFF_MAX);
+        sleep(backoff.next_delay()).await;
     }
     send(text, &settings()).await.map_err(|refusal| refusal.reason)
 }
@@ -451,11 +452,8 @@ mod tests {
         assert!(again.iter().all(|alerts_of| alerts_of == BEGINS), "{again:?}");
         assert_eq!(last, [ENDS]);
         assert_eq!(lost, 1.0);
-        let pauses = (1..ATTEMPTS_MAX).scan(PAUSE, |next, _| {
-            let pause = *next;
-            *next = (2 * pause).min(BACKOFF_MAX);
-            Some(pause)
-        });
+        let pauses =
+            (1..ATTEMPTS_MAX).scan(Backoff::new(PAUSE, BACKOFF_MAX), |backoff, _| Some(backoff.next_delay()));
         assert_eq!(pauses.sum::<Duration>().as_secs() / 60, 58);
     }
 

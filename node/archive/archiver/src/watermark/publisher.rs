@@ -9,6 +9,7 @@ use crate::counts::add;
 use crate::limits::{PARTITIONS_AT_ONCE, SAMPLE_TIMEOUT, WATERMARK_RETENTION};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, ObjectError, Runtime};
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::{Generation, PartitionId, ShardAddr, Timestamp};
 use evenkeel_partition::{FUTURE_AFTER_NS, Partition};
 use std::collections::{BTreeMap, BTreeSet};
@@ -166,17 +167,17 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
 
     /// Waits until the archive holds all samples, or until the deadline.
     async fn upload(&mut self, deadline_ns: u64) {
-        let mut pause_ns = POLL_NS_MIN;
+        let mut backoff = Backoff::new(POLL_NS_MIN, u64::MAX / 2);
         self.collect_uploaded();
         while !self.pending.is_empty() {
             self.archiver.waiters.request_uploads(self.pending.keys().copied()).await;
+            let pause_ns = backoff.next_delay();
             let left_ns = deadline_ns.saturating_sub(self.archiver.context.runtime.now_ns());
             self.archiver.context.runtime.sleep(Duration::from_nanos(pause_ns.min(left_ns))).await;
             self.collect_uploaded();
             if left_ns <= pause_ns {
                 return;
             }
-            pause_ns *= 2;
         }
     }
 

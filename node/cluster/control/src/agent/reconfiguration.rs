@@ -22,6 +22,7 @@ use crate::limits::{
 use crate::members::{CallError, Members};
 use crate::nodes::Nodes;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::{
     Generation, MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, Slot,
     encode_item,
@@ -362,9 +363,8 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         match done {
             Err(failure) if self.is_local(&partition) => {
                 tracing::debug!(partition = id.0, ?change, "membership change failed: {failure}");
-                let pause = CHANGE_BACKOFF.saturating_mul(1 << present.failures.min(16));
-                let pause_ns = pause.min(CHANGE_BACKOFF_MAX).as_nanos() as u64;
-                present.retry_at_ns = self.runtime.now_ns() + pause_ns;
+                let pause = Backoff::new(CHANGE_BACKOFF, CHANGE_BACKOFF_MAX).delay_after(present.failures);
+                present.retry_at_ns = self.runtime.now_ns() + pause.as_nanos() as u64;
                 present.failures += 1;
                 present.failure = Some(failure);
             }
@@ -532,7 +532,8 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         tenure: Option<u64>,
         number: u64,
     ) -> Result<(), String> {
-        let (mut pause, mut seen_ns) = (JOIN_POLL_INTERVAL, self.runtime.now_ns());
+        let mut backoff = Backoff::new(JOIN_POLL_INTERVAL, JOIN_POLL_INTERVAL_MAX);
+        let mut seen_ns = self.runtime.now_ns();
         let (began_ns, mut probed_ns) = (seen_ns, seen_ns);
         let is_log = descriptors.iter().any(|descriptor| descriptor.kind == MemberKind::Log);
         loop {
@@ -565,11 +566,10 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             if is_log {
                 // Other changes are queued behind this one. The member is admitted once the group applies the
                 // membership entry.
-                partition.changed(applied, pause).await;
+                partition.changed(applied, backoff.next_delay()).await;
             } else {
-                self.runtime.sleep(pause).await;
+                self.runtime.sleep(backoff.next_delay()).await;
             }
-            pause = (pause * 2).min(JOIN_POLL_INTERVAL_MAX);
         }
     }
 

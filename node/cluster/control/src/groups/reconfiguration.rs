@@ -15,6 +15,7 @@ use crate::members::{CallError, MemberState};
 use crate::placement::Step;
 use crate::state::changes::GroupActivity;
 use evenkeel_host::Runtime;
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_partition::Membership;
@@ -70,7 +71,7 @@ impl GroupController<'_> {
         hold: &GroupGuard,
     ) -> Result<(), StepError> {
         assert_eq!(hold.id, row.id, "a command holds the lock of its own group");
-        let (mut failures, mut pause) = (0, COMMAND_BACKOFF);
+        let (mut failures, mut backoff) = (0, Backoff::new(COMMAND_BACKOFF, COMMAND_BACKOFF_MAX));
         loop {
             let error = match self.send_command(row, command).await {
                 Ok(None) => return Ok(()),
@@ -89,8 +90,7 @@ impl GroupController<'_> {
             {
                 return Err(error);
             }
-            self.catalogue.back_off(pause).await;
-            pause = (pause * 2).min(COMMAND_BACKOFF_MAX);
+            self.catalogue.back_off(backoff.next_delay()).await;
         }
     }
 

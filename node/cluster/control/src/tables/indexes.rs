@@ -19,6 +19,7 @@ use crate::table_spec::index_capacity::IndexCapacity;
 use crate::table_spec::{has_index_in_flight, new_table};
 use crate::tables::full_shards::FullShards;
 use evenkeel_host::join::all;
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, Role, index_table};
 use evenkeel_model::catalogue::{FIRST_VERSION, PartitionRow, TableFeatures, TableRow, TableStatus};
 use evenkeel_model::{KeySchema, PartitionId, ShardAddr, TableId};
@@ -27,7 +28,6 @@ use evenkeel_wire::message::AskFeed;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::time::Duration;
 
 /// The action required before an index can advance.
 enum Action {
@@ -49,7 +49,8 @@ struct BackfillProgress {
     done: BTreeSet<PartitionId>,
     /// Partitions still to be polled.
     left: Vec<PartitionRow>,
-    pause: Duration,
+    /// How often it has paused between polls.
+    pauses: u32,
 }
 
 controller! {
@@ -250,7 +251,7 @@ impl IndexController<'_> {
         backfill: &mut BackfillProgress,
     ) -> Result<bool, ControlError> {
         if backfill.index != index {
-            *backfill = BackfillProgress { index, pause: COMMAND_BACKOFF, ..BackfillProgress::default() };
+            *backfill = BackfillProgress { index, ..BackfillProgress::default() };
         }
         if backfill.left.is_empty() {
             backfill.left = self.catalogue.partitions_of(table).await?;
@@ -284,8 +285,9 @@ impl IndexController<'_> {
         if self.control.is_closing() {
             return Err(StepError::Waiting("the next catalogue leader resumes polling".to_owned()));
         }
-        self.catalogue.sleep_while_leading(backfill.pause).await;
-        backfill.pause = (backfill.pause * 2).min(COMMAND_BACKOFF_MAX);
+        let pause = Backoff::new(COMMAND_BACKOFF, COMMAND_BACKOFF_MAX).delay_after(backfill.pauses);
+        self.catalogue.sleep_while_leading(pause).await;
+        backfill.pauses += 1;
         Ok(())
     }
 

@@ -17,6 +17,7 @@ use crate::transport::{Owner, TableRef, Transport, WorkerReply, WorkerRequest};
 use evenkeel_host::join::all;
 use evenkeel_host::{Disk, Runtime, Slicer, Urgency};
 use evenkeel_model::Slot;
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::changes::{Change, FeedPosition};
 use evenkeel_partition::{ReadError, WriteError};
 use evenkeel_wire::message::{Get, PartitionLocation};
@@ -24,8 +25,7 @@ use evenkeel_wire::message::{Get, PartitionLocation};
 /// Rejected rows are sent again after this many backoffs, even if nothing seems to have changed.
 const BLOCKED_WAITS_MAX: usize = 10;
 /// The first and the longest interval at which a lookahead starts over. An older feed may have put deleted rows again.
-const RESTART_NS_MIN: u64 = 30_000_000_000;
-const RESTART_NS_MAX: u64 = 3_600_000_000_000;
+const RESTART_NS: Backoff<u64> = Backoff::new(30_000_000_000, 3_600_000_000_000);
 
 /// What is sent for the changes beyond the cursor.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,20 +40,20 @@ pub(super) struct Lookahead {
     sends: Ahead,
     upto: Slot,
     started_ns: u64,
-    restart_after_ns: u64,
+    restart_after_ns: Backoff<u64>,
 }
 
 impl Lookahead {
     pub fn new(sends: Ahead) -> Lookahead {
-        Lookahead { sends, upto: Slot(0), started_ns: 0, restart_after_ns: RESTART_NS_MIN }
+        Lookahead { sends, upto: Slot(0), started_ns: 0, restart_after_ns: RESTART_NS }
     }
 
     /// Moves to the cursor if that has caught up, or if it is time to start over.
     fn resume(&mut self, cursor: Slot, now_ns: u64) {
         if self.upto <= cursor {
-            self.restart_after_ns = RESTART_NS_MIN;
-        } else if now_ns - self.started_ns >= self.restart_after_ns {
-            self.restart_after_ns = (2 * self.restart_after_ns).min(RESTART_NS_MAX);
+            self.restart_after_ns = RESTART_NS;
+        } else if now_ns - self.started_ns >= self.restart_after_ns.delay() {
+            self.restart_after_ns.grow();
         } else {
             return;
         }

@@ -11,6 +11,7 @@ use crate::health::Job;
 use crate::partition::{Partition, component};
 use crate::shard::Shard;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::backoff::Backoff;
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::{Member, MemberId, MemberKind};
 use evenkeel_storage::{DISK_SPACE_FROM, Position};
@@ -21,9 +22,9 @@ use std::time::Duration;
 
 /// A replica that rejects entries waits this long for a flush to make space, before it fetches a snapshot.
 const REJECTING_NS: u64 = 5_000_000_000;
-/// The pause after the first failed transfer. It doubles up to [`DOUBLINGS_MAX`] times.
+/// The pause after the first failed transfer. It doubles up to [`PAUSE_NS_MAX`].
 const PAUSE_NS: u64 = 1_000_000_000;
-const DOUBLINGS_MAX: u32 = 4;
+const PAUSE_NS_MAX: u64 = 16 * PAUSE_NS;
 /// The pause is at least this multiple of the time that the failed transfer took.
 const PAUSE_PER_ATTEMPT: u64 = 8;
 /// Interval between reports that the replica waits.
@@ -98,7 +99,7 @@ struct Offer {
 
 impl Failure {
     fn is_retry_due(&self, now_ns: u64, surplus_bytes: u64) -> bool {
-        let backoff_ns = PAUSE_NS << self.earlier_count.min(DOUBLINGS_MAX);
+        let backoff_ns = Backoff::new(PAUSE_NS, PAUSE_NS_MAX).delay_after(self.earlier_count);
         let pause_ns = backoff_ns.max(PAUSE_PER_ATTEMPT * (self.ended_ns - self.attempt.started_ns));
         now_ns >= self.ended_ns + if self.has_more_space(surplus_bytes) { PAUSE_NS } else { pause_ns }
     }
