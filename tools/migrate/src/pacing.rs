@@ -1,10 +1,10 @@
 //! Exponential backoff and rate limiting.
 
+use evenkeel_host::RateLimiter;
 use evenkeel_model::backoff::Backoff;
-use std::cell::Cell;
 use std::fmt::Display;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
@@ -42,17 +42,18 @@ impl Retrier {
 /// A limit on items per second, shared by concurrent tasks.
 pub struct RateLimit {
     pub per_second: Option<u32>,
-    next: Cell<Instant>,
+    limiter: RateLimiter,
+    started: Instant,
 }
 
 impl RateLimit {
     pub fn new(per_second: Option<u32>) -> RateLimit {
-        RateLimit { per_second, next: Cell::new(Instant::now()) }
+        RateLimit { per_second, limiter: RateLimiter::default(), started: Instant::now() }
     }
 
     pub async fn take(&self, items: usize) {
         let Some(rate) = self.per_second else { return };
-        self.next.set(self.next.get().max(Instant::now()) + Duration::from_secs(items as u64) / rate);
-        sleep_until(self.next.get()).await;
+        let now_ns = self.started.elapsed().as_nanos() as u64;
+        sleep(self.limiter.reserve(now_ns, items as u64, rate.into())).await;
     }
 }

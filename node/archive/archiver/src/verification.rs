@@ -17,7 +17,7 @@ use crate::snapshot_writer::{Destination, SnapshotWriter};
 use crate::snapshots::{Content, LostInterval, SnapshotError, Snapshots};
 use crate::waiters::Waiters;
 use bytes::Bytes;
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::{Disk, RateLimiter, Runtime};
 use evenkeel_model::{Generation, PartitionId, Slot};
 use evenkeel_partition::{Agreement, Partition};
 use evenkeel_storage::attributed;
@@ -27,7 +27,6 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
-use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 
 /// Items between progress updates.
@@ -39,6 +38,8 @@ pub struct Verifications<D: Disk, R: Runtime> {
     snapshots: Rc<Snapshots<D, R>>,
     /// Allows one on-demand comparison at a time. These do not wait for the periodic ones, which queue with snapshots.
     turn: Semaphore,
+    /// Limits the reads of the periodic comparisons.
+    rate: RateLimiter,
     /// Each partition's newest consistency point at which all replicas agreed.
     marks: RefCell<BTreeMap<PartitionId, Agreement>>,
     new: Notify,
@@ -82,6 +83,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
     ) -> Rc<Self> {
         Rc::new(Self {
             turn: Semaphore::new(1),
+            rate: RateLimiter::default(),
             marks: RefCell::default(),
             new: Notify::default(),
             last: Cell::default(),
@@ -126,19 +128,13 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
                 continue;
             };
             match self.check(agreed).await {
-                Ok(bytes) => self.throttle(bytes).await,
+                Ok(bytes) => {
+                    let per_second = || (self.context.settings.verify_bytes_per_second)().max(1);
+                    self.rate.charge(&self.context.runtime, bytes, per_second).await;
+                }
                 Err(error) => self.context.failed(&error),
             }
         }
-    }
-
-    /// Sleeps to enforce the read rate limit.
-    async fn throttle(&self, bytes: u64) {
-        let bytes_per_second = (self.context.settings.verify_bytes_per_second)().max(1);
-        self.context
-            .runtime
-            .sleep(Duration::from_millis(bytes.saturating_mul(1000) / bytes_per_second))
-            .await;
     }
 
     /// Rebuilds the content at a consistency point and returns its size.

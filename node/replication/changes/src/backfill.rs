@@ -49,7 +49,7 @@ pub(crate) async fn run_backfills<D: Disk, R: Runtime, W: Transport>(
             let Some(next) = walked.next else { break };
             shared
                 .backfills
-                .charge(&shared.runtime, walked.bytes, (shared.limits.refill_bytes_per_second)())
+                .charge(&shared.runtime, walked.bytes, &shared.limits.refill_bytes_per_second)
                 .await;
             if is_for_index(&walk) {
                 until(|| progress.of(walk.index).is_some_and(|upto| upto >= walked.slot)).await;

@@ -1,4 +1,4 @@
-//! Rate limits, retry backoff and memory limits for a core's partition workers.
+//! Retry backoff and memory limits for a core's partition workers.
 
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::backoff::Backoff;
@@ -56,25 +56,6 @@ impl JobRetry {
     }
 }
 
-/// A per-core rate limiter. Callers proceed in FIFO order.
-#[derive(Default)]
-pub(crate) struct RateLimiter {
-    /// When the next caller may proceed.
-    free_ns: Cell<u64>,
-}
-
-impl RateLimiter {
-    /// Charges completed work and waits until the rate allows more.
-    pub async fn charge(&self, runtime: &impl Runtime, done: u64, per_second: u64) {
-        let now_ns = runtime.now_ns();
-        let takes_ns = u128::from(done) * 1_000_000_000 / u128::from(per_second.max(1));
-        let takes_ns = u64::try_from(takes_ns).unwrap_or(u64::MAX);
-        let free_ns = self.free_ns.get().max(now_ns).saturating_add(takes_ns);
-        self.free_ns.set(free_ns);
-        runtime.sleep(Duration::from_nanos(free_ns - now_ns)).await;
-    }
-}
-
 /// Counts a core's in-flight pages of changes. Pages shrink as the count grows, so an unresponsive index blocks no
 /// other.
 #[derive(Default)]
@@ -107,20 +88,6 @@ impl Drop for PagePermit<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_host::memory::{MemoryDisk, TestRuntime};
-
-    #[test]
-    fn callers_wait_for_recent_predecessors_only() {
-        let (runtime, disk, rate) = (TestRuntime::new(1), MemoryDisk::automatic(), RateLimiter::default());
-        let charge = |done: u64| {
-            let before_ns = runtime.now_ns();
-            runtime.block_on(&disk, rate.charge(&runtime, done, 1000));
-            (runtime.now_ns() - before_ns) / 1_000_000
-        };
-        assert_eq!((charge(500), charge(1000), charge(0)), (500, 1000, 0));
-        runtime.pass(&disk, Duration::from_secs(10));
-        assert_eq!(charge(250), 250);
-    }
 
     #[test]
     fn pages_get_smaller_when_there_are_many() {

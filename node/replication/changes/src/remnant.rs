@@ -19,10 +19,7 @@ pub(crate) async fn purge<D: Disk, R: Runtime, W>(
             Ok((bytes, rest)) => {
                 next = rest;
                 backoff.end();
-                shared
-                    .backfills
-                    .charge(&shared.runtime, bytes, (shared.limits.refill_bytes_per_second)())
-                    .await;
+                shared.backfills.charge(&shared.runtime, bytes, &shared.limits.refill_bytes_per_second).await;
             }
             Err(error) => backoff.wait(&shared.runtime, format!("purging a deleted table: {error}")).await,
         }

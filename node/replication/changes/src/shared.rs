@@ -2,8 +2,9 @@
 
 use crate::full_indexes::FullIndexes;
 use crate::index_lag::SlowestIndex;
-use crate::rate_limit::{PagePermits, RateLimiter};
+use crate::rate_limit::PagePermits;
 use crate::routes::Routes;
+use evenkeel_host::RateLimiter;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

@@ -147,8 +147,8 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
             for row in &swept.ledger {
                 is_left |= !self.settle(row).await;
             }
-            let (done, per_second) = (swept.expired as u64, (self.shared.limits.expired_per_second)());
-            self.shared.expiries.charge(&self.shared.runtime, done, per_second.into()).await;
+            let per_second = || (self.shared.limits.expired_per_second)().into();
+            self.shared.expiries.charge(&self.shared.runtime, swept.expired as u64, per_second).await;
             match swept.next.clone().filter(|next| next.at_ms <= now_ms) {
                 Some(next) => from = next,
                 None => return Ok(SweepResult { is_left, ..swept }),

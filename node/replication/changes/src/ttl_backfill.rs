@@ -44,7 +44,7 @@ async fn scan<D: Disk, R: Runtime, W>(
             unsaved_bytes = 0;
             pause.end();
         }
-        shared.backfills.charge(&shared.runtime, page.bytes, (shared.limits.refill_bytes_per_second)()).await;
+        shared.backfills.charge(&shared.runtime, page.bytes, &shared.limits.refill_bytes_per_second).await;
     }
     Ok(())
 }

@@ -11,7 +11,6 @@ pub(crate) mod full_disks;
 pub(crate) mod leader_changes;
 mod peers;
 pub(crate) mod registry;
-pub(crate) mod semaphore;
 pub(crate) mod steps;
 pub(crate) mod suspects;
 pub(crate) mod timer_queue;
@@ -32,7 +31,7 @@ use crate::scrub::ScrubResults;
 use crate::snapshot::limits::{TransferPacer, Transfers};
 use crate::split::lineage::Lineage;
 use crate::transactions::absent_keys::AbsentKeys;
-use evenkeel_host::{Histogram, Runtime};
+use evenkeel_host::{Histogram, Runtime, Semaphore};
 use evenkeel_model::{PartitionId, ShardAddr};
 use evenkeel_paxos::Time;
 pub use peers::CoreConfig;
@@ -82,7 +81,8 @@ pub(crate) struct Hub<R> {
     pub clock: crate::ClusterClock,
     pub waits: Rc<waits::Waits>,
     pub vectors: Rc<crate::VectorLoad>,
-    steps: steps::Steps,
+    /// The queue of costly steps.
+    steps: Semaphore,
 }
 
 impl<R: Runtime> Hub<R> {
@@ -103,7 +103,7 @@ impl<R: Runtime> Hub<R> {
             clock: Default::default(),
             waits: Rc::default(),
             vectors: Rc::default(),
-            steps: Default::default(),
+            steps: Semaphore::new(1),
             runtime,
             config,
             registry,

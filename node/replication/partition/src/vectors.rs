@@ -13,10 +13,9 @@ pub use items::{HitItems, ItemOverflow};
 pub use search::{Nearest, VectorQuery};
 
 use crate::format::features::FeatureState;
-use crate::hub::semaphore::Semaphore;
 use crate::partition::{Partition, component};
 use crate::shard::Shard;
-use evenkeel_host::{Disk, Histogram, Runtime};
+use evenkeel_host::{Disk, Histogram, Runtime, Semaphore};
 use evenkeel_model::Slot;
 use evenkeel_model::vector::{Distance, VectorIndex};
 use evenkeel_vectors::{Block, Metric};
@@ -32,7 +31,6 @@ const PAGE_ROWS: usize = 64;
 const PAGE_BYTES: usize = 128 * 1024;
 
 /// The codes and searches of a shard.
-#[derive(Default)]
 pub struct VectorLoad {
     /// Codes in memory.
     pub codes: Cell<u64>,
@@ -43,9 +41,23 @@ pub struct VectorLoad {
     /// The time that each search has spent on codes, without waits, filters and row reads.
     pub scan_time: Histogram,
     /// Each search holds its items and the rows that it is reading.
-    searches: Semaphore<8>,
+    searches: Semaphore,
     /// After a restart, all replicas want to read their rows at once.
-    builds: Semaphore<2>,
+    builds: Semaphore,
+}
+
+impl Default for VectorLoad {
+    fn default() -> VectorLoad {
+        VectorLoad {
+            codes: Cell::default(),
+            code_bytes: Cell::default(),
+            codes_scanned: Cell::default(),
+            rows_read: Cell::default(),
+            scan_time: Histogram::default(),
+            searches: Semaphore::new(8),
+            builds: Semaphore::new(2),
+        }
+    }
 }
 
 /// The state of one replica.

@@ -11,7 +11,6 @@
 //!
 //! Remote calls go through [`Environment`]. This crate knows nothing of sockets, routes or membership changes.
 
-mod budget;
 mod digest;
 mod error;
 mod feed;

@@ -3,10 +3,10 @@
 //! Merging is idempotent and commutative, so batches may overtake each other. After a failure the pipeline awaits the
 //! others, backs off without holding any rows, and probes with one small batch from the acknowledged position.
 
-use crate::budget::{Budget, Permit};
 use crate::remote::CallError;
 use bytes::Bytes;
-use evenkeel_host::Runtime;
+use evenkeel_host::semaphore::Permit;
+use evenkeel_host::{Runtime, Semaphore};
 use evenkeel_model::backoff::Backoff;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
@@ -61,8 +61,8 @@ pub(crate) trait Source {
 pub(crate) struct Pipeline<'a, S, R> {
     pub source: S,
     pub runtime: &'a R,
-    pub budget: &'a Budget,
-    pub probes: &'a Budget,
+    pub budget: &'a Semaphore,
+    pub probes: &'a Semaphore,
     pub backoff_max: Duration,
     /// The last failure, until the position advances.
     pub error: &'a RefCell<Option<String>>,
@@ -119,7 +119,7 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
         &self,
         from: S::Position,
         window: &Window,
-    ) -> Result<(Batch<S::Position>, Permit<'_>), String> {
+    ) -> Result<(Batch<S::Position>, Permit), String> {
         self.source.ready(&from).await;
         let is_probe = self.error.borrow().is_some();
         let (budget, bytes_max) =
@@ -140,7 +140,7 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
     async fn deliver(
         &self,
         (requests, next): Batch<S::Position>,
-        _permit: Permit<'_>,
+        _permit: Permit,
         window: &Window,
     ) -> Result<S::Position, String> {
         for request in requests {

@@ -1,8 +1,8 @@
 //! Calls to other regions, and what a core may spend on each.
 
 use crate::Settings;
-use crate::budget::{Budget, Pacer};
 use bytes::Bytes;
+use evenkeel_host::{RateLimiter, Semaphore};
 use evenkeel_wire::Frame;
 use std::pin::Pin;
 use std::time::Duration;
@@ -50,29 +50,29 @@ pub enum CallError {
 
 /// One core's limits toward one region.
 pub(crate) struct RegionLimits {
-    pub feed: Budget,
-    pub resync: Budget,
+    pub feed: Semaphore,
+    pub resync: Semaphore,
     /// Separate, so that partitions whose batches keep failing do not delay the others.
-    pub probes: Budget,
-    pub verify: Budget,
-    pub resync_rate: Pacer,
-    pub verify_rate: Pacer,
+    pub probes: Semaphore,
+    pub verify: Semaphore,
+    pub resync_rate: RateLimiter,
+    pub verify_rate: RateLimiter,
 }
 
 impl RegionLimits {
     pub fn new(sender_bytes: usize) -> RegionLimits {
-        let share = |full_bytes| Budget::new(full_bytes * sender_bytes / SENDER_BYTES_MAX);
+        let share = |full_bytes| Semaphore::new(full_bytes * sender_bytes / SENDER_BYTES_MAX);
         RegionLimits {
             feed: share(FEED_BYTES),
             resync: share(RESYNC_BYTES),
             probes: share(PROBE_BYTES),
             verify: share(VERIFY_BYTES),
-            resync_rate: Pacer::new(),
-            verify_rate: Pacer::new(),
+            resync_rate: RateLimiter::default(),
+            verify_rate: RateLimiter::default(),
         }
     }
 
     pub fn used_bytes(&self) -> usize {
-        [&self.feed, &self.resync, &self.probes, &self.verify].into_iter().map(Budget::used).sum()
+        [&self.feed, &self.resync, &self.probes, &self.verify].into_iter().map(Semaphore::used).sum()
     }
 }

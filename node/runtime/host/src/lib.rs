@@ -1,5 +1,6 @@
 //! A shard's host interfaces: a disk ([`Disk`]), tasks, clocks and random numbers ([`Runtime`]), and an object store
-//! ([`Objects`]). [`join`] runs several futures concurrently in one task. A [`Histogram`] counts latencies.
+//! ([`Objects`]). [`join`] runs several futures concurrently in one task. A [`Semaphore`] and a [`RateLimiter`] limit
+//! the tasks of one core. A [`Histogram`] counts latencies.
 //!
 //! `node/runtime/driver` and `node/archive/objects` implement them on Linux. The in-memory versions (feature `memory`) tear, lose and
 //! corrupt writes and run on virtual time, so everything above this crate can be tested deterministically from a seed.
@@ -14,7 +15,9 @@ pub mod memory;
 pub mod objects;
 pub mod queue;
 pub mod random;
+mod rate_limiter;
 pub mod runtime;
+pub mod semaphore;
 mod slicer;
 
 pub use disk::{
@@ -22,5 +25,7 @@ pub use disk::{
 };
 pub use histogram::{Histogram, HistogramSnapshot};
 pub use objects::{ObjectError, ObjectInfo, ObjectListing, Objects};
+pub use rate_limiter::RateLimiter;
 pub use runtime::{Mutant, Runtime, Urgency};
+pub use semaphore::Semaphore;
 pub use slicer::Slicer;

@@ -7,7 +7,6 @@
 //! all other work.
 
 use super::Hub;
-use super::semaphore::Semaphore;
 use super::waits::Wait;
 use crate::mutants;
 use crate::partition::Image;
@@ -34,9 +33,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The work that rows cause, in [bytes of structure](structure_bytes) of version 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cost(usize);
-
-/// The queue of a core's costly steps.
-pub(super) type Steps = Semaphore<1>;
 
 impl Cost {
     /// The cost of a row, packed or not. The header of a system row does not tell, so that counts only if it is packed.
@@ -105,7 +101,7 @@ impl<R: Runtime> Hub<R> {
     }
 
     async fn begin_step(&self, cost: Cost) {
-        let permit = self.waits.during(Wait::Queue, self.steps.acquire()).await;
+        let permit = self.waits.during(Wait::Queue, self.steps.acquire(1)).await;
         let runtime = self.runtime.clone();
         let began_ns = self.runtime.now_ns();
         // This task first runs when the caller's step has ended.

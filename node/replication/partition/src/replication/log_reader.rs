@@ -7,9 +7,9 @@
 //! A log replica is served from the WAL only during a membership change.
 
 use super::{Group, Replication, anchor, kind_of};
-use crate::hub::{Hub, semaphore::Semaphore};
+use crate::hub::Hub;
 use crate::partition::Partition;
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::{Disk, Runtime, Semaphore};
 use evenkeel_model::{ShardAddr, Slot};
 use evenkeel_paxos::{Environment, Input, MemberId, Output, Vote};
 use evenkeel_storage::{Entry, Operation, Position, ReadBack};
@@ -37,22 +37,27 @@ const GAP_TIMEOUT_NS: u64 = 250_000_000;
 const ACK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// What the groups of a core share.
-#[derive(Default)]
 pub(crate) struct LogReads {
-    reader: Semaphore<1>,
+    reader: Semaphore,
     /// By peer, whether the window is for retries, and its number.
-    windows: RefCell<BTreeMap<(ShardAddr, bool, u64), Semaphore<WINDOW_MESSAGES>>>,
+    windows: RefCell<BTreeMap<(ShardAddr, bool, u64), Semaphore>>,
+}
+
+impl Default for LogReads {
+    fn default() -> LogReads {
+        LogReads { reader: Semaphore::new(1), windows: RefCell::default() }
+    }
 }
 
 impl LogReads {
-    fn window(&self, peer: ShardAddr, is_retry: bool, round_trip_ns: u64) -> Semaphore<WINDOW_MESSAGES> {
+    fn window(&self, peer: ShardAddr, is_retry: bool, round_trip_ns: u64) -> Semaphore {
         let mut windows = self.windows.borrow_mut();
         windows.retain(|_, window| window.users() > 0);
         let keys =
             (0..WINDOWS_MAX.min(1 + round_trip_ns / PATH_STEP_NS)).map(|number| (peer, is_retry, number));
         let emptiest =
             keys.min_by_key(|key| windows.get(key).map(Semaphore::users)).expect("there is a window");
-        windows.entry(emptiest).or_default().clone()
+        windows.entry(emptiest).or_insert_with(|| Semaphore::new(WINDOW_MESSAGES)).clone()
     }
 }
 
@@ -218,7 +223,7 @@ impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
         }
         let is_retry = self.partition()?.group.borrow().reading.timed_out == Some(self.to);
         let round_trip_ns = self.hub.peers.round_trip_ns();
-        let _permit = self.hub.log_reads.window(peer, is_retry, round_trip_ns).acquire().await;
+        let _permit = self.hub.log_reads.window(peer, is_retry, round_trip_ns).acquire(1).await;
         let progress = self.partition()?.group.borrow().replica.replication(self.to);
         if progress.is_some_and(|progress| progress.sent != self.after) {
             // Consensus sees that the member's position has moved, and requests the entries from there.
@@ -251,7 +256,7 @@ impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
         if let Some(read) = self.partition()?.replication().read_memory(self.after) {
             return Some(read);
         }
-        let _turn = self.hub.log_reads.reader.acquire().await;
+        let _turn = self.hub.log_reads.reader.acquire(1).await;
         let this = self.partition()?;
         let always_bytes = this.replication().always_read_bytes(&this.group.borrow(), self.to);
         let engine = this.engine.clone();

@@ -5,10 +5,9 @@
 //! A transfer that runs out of disk space frees its pages, so space appears available again. The core remembers the
 //! failure for a while, so that it is given no new replicas.
 
-use crate::hub::semaphore::Semaphore;
 use crate::replication::backlog::BacklogCount;
 use crate::snapshot::space::Replacements;
-use evenkeel_host::Runtime;
+use evenkeel_host::{RateLimiter, Semaphore};
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -17,7 +16,7 @@ pub(crate) const TRANSFERS_MAX: usize = 16;
 /// Bytes in flight to one core, for each transfer that it allows: 6 MiB by default.
 const WINDOW_BYTES: usize = 384 * 1024;
 /// Unused rate is saved up for this long, so that late timers do not lower it.
-const BURST_NS: u64 = 10_000_000;
+const BURST: Duration = Duration::from_millis(10);
 /// A core counts as full for this long after a transfer runs out of space. Placement picks another node within seconds,
 /// or retries here occasionally if there is none.
 const FULL_NS: u64 = 300_000_000_000;
@@ -40,16 +39,28 @@ pub struct TransferCounts {
 }
 
 /// The state that a core's snapshot transfers share.
-#[derive(Default)]
 pub(crate) struct Transfers {
-    pub active: Semaphore<TRANSFERS_MAX>,
+    pub active: Semaphore,
     /// A replica's old and new tree coexist until the install. Only one lagging and one damaged replica do that at a
     /// time, which bounds the growth of the page file.
-    pub lagging: Semaphore<1>,
-    pub damaged: Semaphore<1>,
+    pub lagging: Semaphore,
+    pub damaged: Semaphore,
     pub backlogs: BacklogCount,
     pub replacements: Replacements,
     counts: Cell<TransferCounts>,
+}
+
+impl Default for Transfers {
+    fn default() -> Transfers {
+        Transfers {
+            active: Semaphore::new(TRANSFERS_MAX),
+            lagging: Semaphore::new(1),
+            damaged: Semaphore::new(1),
+            backlogs: BacklogCount::default(),
+            replacements: Replacements::default(),
+            counts: Cell::default(),
+        }
+    }
 }
 
 impl Transfers {
@@ -70,30 +81,22 @@ impl Transfers {
 }
 
 /// Paces a core's snapshot transfers.
-#[derive(Default)]
 pub(crate) struct TransferPacer {
-    /// When the bytes so far are paid for.
-    next_ns: Cell<u64>,
+    pub rate: RateLimiter,
     /// Until then the core is full.
     full_until_ns: Cell<u64>,
     /// The core's free bytes when it first reported them after the failed transfer.
     insufficient_bytes: Cell<Option<u64>>,
 }
 
-impl TransferPacer {
-    /// Waits until the rate allows `bytes` more. A rate of 0 is unlimited.
-    pub async fn admit<R: Runtime>(&self, runtime: &R, bytes: u64, bytes_per_second: u64) {
-        let now_ns = runtime.now_ns();
-        let cost_ns = (bytes * 1_000_000_000).checked_div(bytes_per_second).unwrap_or(0);
-        let at_ns = self.next_ns.get().max(now_ns.saturating_sub(BURST_NS)) + cost_ns;
-        self.next_ns.set(at_ns);
-        if at_ns > now_ns {
-            runtime.sleep(Duration::from_nanos(at_ns - now_ns)).await;
-        } else {
-            runtime.yield_if_due().await;
-        }
+impl Default for TransferPacer {
+    fn default() -> TransferPacer {
+        let rate = RateLimiter::with_burst(BURST);
+        TransferPacer { rate, full_until_ns: Cell::new(0), insufficient_bytes: Cell::new(None) }
     }
+}
 
+impl TransferPacer {
     /// Records that a replica has caught up, or that its transfer ran out of space.
     pub fn record_end(&self, found_space: bool, now_ns: u64) {
         self.full_until_ns.set(if found_space { 0 } else { now_ns + FULL_NS });
@@ -111,7 +114,6 @@ impl TransferPacer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 
     #[test]
     fn out_of_space_clears_after_a_timeout_or_a_successful_transfer() {
@@ -132,21 +134,5 @@ mod tests {
         assert_eq!([100, 200, 202].map(|free_bytes| pacer.is_full(free_bytes, 1)), [true, true, false]);
         pacer.record_end(false, 2);
         assert!(pacer.is_full(202, 3));
-    }
-
-    #[test]
-    fn the_rate_holds_although_the_core_is_often_late() {
-        let runtime = TestRuntime::new(1);
-        let disk = MemoryDisk::automatic();
-        let pacer = TransferPacer::default();
-        runtime.block_on(&disk, async {
-            for _ in 0..100 {
-                runtime.sleep(Duration::from_millis(5)).await;
-                for _ in 0..10 {
-                    pacer.admit(&runtime, 100_000, 100_000_000).await;
-                }
-            }
-        });
-        assert_eq!(runtime.now_ns(), 1_000_000_000);
     }
 }

@@ -19,16 +19,15 @@
 use crate::format::membership::Membership;
 use crate::format::metadata::Metadata;
 use crate::health::Job;
-use crate::hub::semaphore::Permit;
 use crate::message::{Body, SnapshotEnd, SnapshotPiece};
 use crate::mutants;
 use crate::partition::{Partition, component};
 use crate::replication::journal::Writes;
 use crate::replication::{Group, position};
 use crate::snapshot::delta::PieceMerge;
-use crate::snapshot::limits::TRANSFERS_MAX;
 use crate::snapshot::sender::{WINDOW_ANNOUNCEMENT, WINDOW_PIECES_MAX};
 use crate::snapshot::space::SnapshotSize;
+use evenkeel_host::semaphore::Permit;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::{Anchor, Input, MemberId, ReplicaRole, Time};
@@ -130,8 +129,8 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         let this = self.partition.weak();
         let hub = self.hub().clone();
         self.partition.spawn(async move {
-            let admit = hub.transfers.lagging.acquire().await;
-            let share = hub.transfers.active.acquire().await;
+            let admit = hub.transfers.lagging.acquire(1).await;
+            let share = hub.transfers.active.acquire(1).await;
             copy(this, hub.runtime.clone(), (share, Some(admit))).await;
         });
     }
@@ -192,8 +191,8 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         if fetching.is_some() || is_busy && self.id() != PartitionId::CATALOGUE {
             return false;
         }
-        let Some(share) = self.hub().transfers.active.try_acquire() else { return false };
-        let admit = self.is_large().then(|| self.hub().transfers.damaged.try_acquire());
+        let Some(share) = self.hub().transfers.active.try_acquire(1) else { return false };
+        let admit = self.is_large().then(|| self.hub().transfers.damaged.try_acquire(1));
         if matches!(admit, Some(None)) {
             return false;
         }
@@ -482,7 +481,10 @@ impl<D: Disk, R: Runtime> Source<D, R> {
             if arrived(&self.partition, &self.runtime).await {
                 let piece = self.partition.upgrade()?.receiver().use_piece()?;
                 let hub = self.partition.upgrade()?.hub.clone();
-                hub.pacer.admit(&self.runtime, piece.bytes(), (hub.config.snapshot_bytes_per_second)()).await;
+                hub.pacer
+                    .rate
+                    .charge(&self.runtime, piece.bytes(), || (hub.config.snapshot_bytes_per_second)())
+                    .await;
                 if piece.last.is_none() {
                     self.partition.upgrade()?.receiver().request_piece();
                 }
@@ -505,7 +507,7 @@ impl<D: Disk, R: Runtime> Source<D, R> {
 async fn copy<D: Disk, R: Runtime>(
     partition: Weak<Partition<D, R>>,
     runtime: R,
-    permits: (Permit<TRANSFERS_MAX>, Option<Permit<1>>),
+    permits: (Permit, Option<Permit>),
 ) {
     transfer(&partition, runtime).await;
     drop(permits);

@@ -196,7 +196,7 @@ impl<D: Disk, R: Runtime> SnapshotSender<'_, D, R> {
         let id = (pin.to, pin.created_ns);
         let bytes = std::mem::take(&mut pin.unpaid_bytes);
         self.partition.spawn(async move {
-            hub.pacer.admit(&hub.runtime, bytes, (hub.config.snapshot_bytes_per_second)()).await;
+            hub.pacer.rate.charge(&hub.runtime, bytes, || (hub.config.snapshot_bytes_per_second)()).await;
             // A task that still waits when its core ends is never dropped, and would keep the shard's files open.
             if let Some(this) = this.upgrade() {
                 this.sender().read_piece(id).await;

@@ -70,7 +70,7 @@ impl<D: Disk, R: Runtime> Vectors<'_, D, R> {
         partition.has_content()?;
         let codes = self.codes.get().ok_or(ReadError::NotCaughtUp)?;
         let applied = partition.applied();
-        let _permit = hub.waits.during(Wait::Queue, hub.vectors.searches.acquire()).await;
+        let _permit = hub.waits.during(Wait::Queue, hub.vectors.searches.acquire(1)).await;
         let upper = least(query.upper, partition.row.upper.as_deref());
         let mut uses_codes = !codes.has_few(query.lower, upper);
         let has_caught_up = || codes.applied.get() >= applied;

@@ -114,7 +114,7 @@ impl<D: Disk, R: Runtime> Worker<'_, D, R> {
             if used >= budget - budget / 8 || now_ns < self.paused_until_ns.get() {
                 return Ok(Progress::OutOfMemory);
             }
-            let _permit = self.partition.hub.vectors.builds.acquire().await;
+            let _permit = self.partition.hub.vectors.builds.acquire(1).await;
             let nearby = self.codes.segment(&last_lower).map(|(_, last)| last.block.centre().clone());
             let segment = self.build(&end, row.upper.as_deref(), SEGMENT_ROWS, nearby.as_ref()).await?;
             self.codes.segments.borrow_mut().insert(end, segment);

@@ -23,8 +23,8 @@ struct Numbers<'a> {
 struct World {
     runtime: TestRuntime,
     start_ns: u64,
-    budget: Budget,
-    probes: Budget,
+    budget: Semaphore,
+    probes: Semaphore,
 }
 
 impl Source for &Numbers<'_> {
@@ -64,7 +64,7 @@ impl Source for &Numbers<'_> {
 
 impl World {
     fn new() -> World {
-        let (runtime, [budget, probes]) = (TestRuntime::new(1), [CAPACITY; 2].map(Budget::new));
+        let (runtime, [budget, probes]) = (TestRuntime::new(1), [CAPACITY; 2].map(Semaphore::new));
         World { start_ns: runtime.now_ns(), runtime, budget, probes }
     }
 
