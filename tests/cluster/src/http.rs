@@ -5,13 +5,14 @@
 use crate::{HANG_TIMEOUT, until};
 use bytes::Bytes;
 use evenkeel_authentication::{AccessKey, sign};
-use evenkeel_http::Connection;
+use evenkeel_http::{AdminClient, Connection};
 use evenkeel_model::limits::BATCH_WRITE_ITEMS_MAX;
 use http_body_util::Full;
 use hyper::header::HeaderValue;
 use hyper::{HeaderMap, Request, StatusCode};
 use serde_json::{Value, json};
 use std::error::Error;
+use std::fmt::Display;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 pub use evenkeel_http::is_throttled;
@@ -29,6 +30,20 @@ pub struct Answer {
 }
 
 pub type NoAnswer = Box<dyn Error + Send + Sync>;
+
+/// The status and body of an admin endpoint's page, if it responds. `credentials` are `user:password`. Blocks.
+pub fn admin_page(address: impl Display, path: &str, credentials: Option<&str>) -> Option<(u16, String)> {
+    let (url, credentials) = (format!("http://{address}"), credentials.map(str::to_owned));
+    let admin =
+        AdminClient { credentials, authorities: Vec::new(), allows_plain_http: true, bytes_max: usize::MAX };
+    let get = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        runtime.block_on(admin.get(&url, path)).ok()
+    };
+    // The caller's thread may have a runtime already.
+    let response = std::thread::scope(|scope| scope.spawn(get).join().expect("the request does not panic"))?;
+    Some((response.status().as_u16(), String::from_utf8_lossy(response.body()).into_owned()))
+}
 
 /// A request with the headers of an operation. Those on streams belong to an API of their own.
 pub fn post(uri: &str, host: &str, operation: &str) -> hyper::http::request::Builder {

@@ -4,12 +4,12 @@ use evenkeel_client_core::{
     AvailabilityRecord, CreateTable, EventKind, KeyType, ReporterKind, WindowRow, now_s,
 };
 use evenkeel_cluster_tests::cluster::read_toml;
-use evenkeel_cluster_tests::http::access_key;
+use evenkeel_cluster_tests::http::{access_key, admin_page};
 use evenkeel_cluster_tests::processes::{ChildGuard, KeptDown};
 use evenkeel_cluster_tests::{Dev, HANG_TIMEOUT, binary, data_directory, native, until};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::sync::mpsc;
@@ -34,16 +34,12 @@ impl Canary {
         }
     }
 
-    fn get(&self, path: &str) -> String {
-        let mut stream = TcpStream::connect(&self.admin).expect("it listens");
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n").expect("it reads");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("it answers");
-        answer
+    fn get(&self, path: &str) -> (u16, String) {
+        admin_page(&self.admin, path, None).expect("it answers")
     }
 
     fn count(&self, outcome: &str) -> u64 {
-        let (metrics, outcome) = (self.get("/metrics"), format!("outcome=\"{outcome}\""));
+        let (metrics, outcome) = (self.get("/metrics").1, format!("outcome=\"{outcome}\""));
         let series = metrics.lines().filter(|line| line.starts_with("evenkeel_canary_requests_total{"));
         let counts = series.filter(|line| line.contains(&outcome)).filter_map(|line| line.rsplit(' ').next());
         counts.map(|count| count.parse::<u64>().expect("a number")).sum()
@@ -103,7 +99,7 @@ async fn an_outage_is_detected_and_recorded() {
     let file = directory.path().join("canary.toml");
     std::fs::write(&file, configure(&dev, watched, webhook)).expect("dev wrote beside it");
     let canary = Canary::start(&file);
-    until!(response = canary.get("/readyz"), response.starts_with("HTTP/1.1 200"));
+    until!(response = canary.get("/readyz"), response.0 == 200);
 
     let message = messages.recv_timeout(HANG_TIMEOUT).expect("the disk is full");
     let message: Value = serde_json::from_str(&message).expect("JSON");

@@ -1,15 +1,13 @@
 //! The admin ports of routers and nodes: `/readyz` and access control.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use evenkeel_cluster_tests::http::admin_page;
 use evenkeel_cluster_tests::processes::ChildGuard;
 use evenkeel_cluster_tests::{Dev, binary, block_until, data_directory, free_address, stopped_cluster};
 use evenkeel_local::ca::{CertificateAuthority, Owner, Validity};
 use evenkeel_local::certificates;
 use evenkeel_model::NodeId;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, SystemTime};
@@ -33,15 +31,7 @@ impl Process {
 
     /// Status and body of a page, if it responds. `visitor` is `user:password`.
     fn get(&self, path: &str, visitor: Option<&str>) -> Option<(u16, String)> {
-        let mut stream = TcpStream::connect(self.admin).ok()?;
-        let visitor = visitor.map(|visitor| format!("Authorization: Basic {}\r\n", BASE64.encode(visitor)));
-        let visitor = visitor.unwrap_or_default();
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: it\r\nConnection: close\r\n{visitor}\r\n").ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok()?;
-        let (head, body) = answer.split_once("\r\n\r\n").expect("an HTTP answer");
-        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-        Some((status.expect("a status"), body.trim_end().to_owned()))
+        admin_page(self.admin, path, visitor).map(|(status, body)| (status, body.trim_end().to_owned()))
     }
 
     /// Whether it is ready, and why not, if there is a response.

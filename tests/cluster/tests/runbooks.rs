@@ -202,7 +202,8 @@ fn retire_certificates(site: &Site) {
     site.fails("evenkeel user list --cluster leaked", "is revoked");
     for role in ["node", "router", "metadata", "canary"] {
         block_until!(value = site.metric(role, "evenkeel_revoked_certificates{"), value == 5);
-        assert!(!site.admin("db1", role, "/readyz").contains("is revoked"), "{role} has a new key");
+        let (_, page) = site.admin("db1", role, "/readyz").expect("it responds");
+        assert!(!page.contains("is revoked"), "{role} has a new key");
     }
     block_until!(site.path("db1/router.revoked").exists() && site.path("db1/metadata.revoked").exists());
 }

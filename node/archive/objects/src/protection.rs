@@ -94,8 +94,7 @@ impl Owner {
 
 /// The body's hash in a signed request; `None` for an unsigned payload.
 fn digest(header: &HeaderValue) -> Option<Vec<u8>> {
-    let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
-    header.as_bytes().chunks(2).map(byte).collect()
+    data_encoding::HEXLOWER.decode(header.as_bytes()).ok()
 }
 
 #[derive(Debug)]

@@ -24,6 +24,7 @@ const PLAIN: PlainUse =
     PlainUse { what: "the seed's password would be sent to", remedy: "use an https:// seed", choice: None };
 /// Maximum characters quoted from a router's error response.
 const SHOWN_CHARACTERS_MAX: usize = 200;
+const HEADERS_MAX: usize = 100;
 
 /// The part of `/status` that matters here.
 #[derive(Deserialize)]
@@ -117,17 +118,16 @@ fn read(answer: &[u8]) -> Result<Vec<String>, String> {
     if answer.len() > ROUTER_ANSWER_BYTES_MAX {
         return Err(format!("its response exceeds {ROUTER_ANSWER_BYTES_MAX} bytes; is this a router?"));
     }
-    let end = answer.windows(4).position(|window| window == b"\r\n\r\n");
-    let (head, body) = answer.split_at(end.map_or(answer.len(), |end| end + 4));
-    let head = String::from_utf8_lossy(head);
-    let status = head.lines().next().and_then(|line| line.strip_prefix("HTTP/1.")?.get(2..5));
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut response = httparse::Response::new(&mut headers);
+    let (Ok(httparse::Status::Complete(end)), Some(status)) = (response.parse(answer), response.code) else {
+        return Err("its response is not HTTP; is this a router's admin endpoint?".to_owned());
+    };
+    let body = &answer[end..];
     match status {
-        Some("200") => {}
-        Some(status) if status.starts_with('3') => {
-            return Err(format!("it returned {status} with a redirect, which is not followed"));
-        }
-        Some(status) => return Err(format!("it returned {status}: {}", excerpt(body))),
-        None => return Err("its response is not HTTP; is this a router's admin endpoint?".to_owned()),
+        200 => {}
+        300..400 => return Err(format!("it returned {status} with a redirect, which is not followed")),
+        _ => return Err(format!("it returned {status}: {}", excerpt(body))),
     }
     let silent = "its response lists no nodes; is this the admin endpoint of a router of this version?";
     let Status { mut seeds } = serde_json::from_slice(body).map_err(|_| silent.to_owned())?;

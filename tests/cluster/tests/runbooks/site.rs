@@ -1,11 +1,11 @@
 //! A cluster from `evenkeel init`. Each machine is a loopback address, with a directory in place of /etc/evenkeel.
 
+use evenkeel_cluster_tests::http::admin_page;
 use evenkeel_cluster_tests::processes::or_panic;
 use evenkeel_cluster_tests::{HANG_TIMEOUT, binary, block_until, data_directory};
 use evenkeel_local::launcher::Launcher;
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::thread;
@@ -116,23 +116,18 @@ impl Site {
     }
 
     fn until_ready(&self, host: &str, role: &str) {
-        block_until!(response = self.admin(host, role, "/readyz"), response.starts_with("HTTP/1.1 200"));
+        block_until!(response = self.admin(host, role, "/readyz"), matches!(response, Some((200, _))));
     }
 
-    /// The response of an admin endpoint; empty if there is none.
-    pub fn admin(&self, host: &str, role: &str, path: &str) -> String {
+    /// The status and body of an admin endpoint's page.
+    pub fn admin(&self, host: &str, role: &str, path: &str) -> Option<(u16, String)> {
         let index = ["node", "router", "metadata", "canary"].iter().position(|known| *known == role);
-        let (address, mut text) = (format!("{host}:{}", 9101 + index.expect("a role")), String::new());
-        let _ = TcpStream::connect(self.resolve(&address)).and_then(|mut stream| {
-            write!(stream, "GET {path} HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n")?;
-            stream.read_to_string(&mut text)
-        });
-        text
+        admin_page(self.resolve(&format!("{host}:{}", 9101 + index.expect("a role"))), path, None)
     }
 
     /// The sum of the series on db1 that contain this text.
     pub fn metric(&self, role: &str, series: &str) -> i64 {
-        let text = self.admin("db1", role, "/metrics");
+        let (_, text) = self.admin("db1", role, "/metrics").unwrap_or_default();
         text.lines()
             .filter(|line| line.contains(series))
             .filter_map(|line| line.rsplit(' ').next()?.parse::<i64>().ok())
