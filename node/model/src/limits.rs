@@ -92,7 +92,7 @@ pub const INDEX_KEY_BYTES_MAX: usize =
 pub const ENCODED_KEY_BYTES_MAX: usize = 12_416;
 /// Largest encoded item: header and archive. The worst case is a list of sets that hold one empty string each.
 pub const ENCODED_ITEM_BYTES_MAX: usize = 17 * ITEM_BYTES_MAX + 4096;
-/// Largest item that is stored as it was encoded. Nodes pack larger ones.
+/// Largest stored row. Only items of version 1 can exceed it; earlier releases packed those.
 pub const STORED_ITEM_BYTES_MAX: usize = 10 * ITEM_BYTES_MAX;
 
 /// What a system row appends to its item's key: marker, kind and token.

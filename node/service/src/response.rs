@@ -99,7 +99,6 @@ fn refused_cause(refused: &Refused) -> Cause {
 
 fn not_ready_cause(not_ready: NotReady) -> Cause {
     match not_ready {
-        NotReady::FormatsNotAdopted => Cause::FormatsNotAdopted,
         NotReady::SplitMustWait => Cause::SplitMustWait,
         NotReady::AwaitingQuorum => Cause::AwaitingQuorum,
         NotReady::LoadingSystemRows => Cause::Starting,
@@ -311,7 +310,6 @@ mod tests {
         let errors: [(WriteError, Cause); 6] = [
             (Refused::QueueFull.into(), Cause::WalQueueFull),
             (Refused::Sealed.into(), Cause::ReplicaNotDurable),
-            (NotReady::FormatsNotAdopted.into(), Cause::FormatsNotAdopted),
             (NotReady::TtlPaused.into(), Cause::TtlPaused),
             (NotReady::SplitMustWait.into(), Cause::SplitMustWait),
             (NotReady::TooManyLocks.into(), Cause::TooManyTransactions),

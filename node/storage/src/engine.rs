@@ -204,7 +204,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// The durable WAL format version.
     pub fn log_version(&self) -> u16 {
-        self.inner.state.log_version()
+        self.inner.state.log.borrow().version()
     }
 
     pub fn is_quarantined(&self, id: PartitionId) -> bool {

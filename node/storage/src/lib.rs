@@ -54,8 +54,5 @@ pub use history::LogEnd;
 pub use partition::Missing;
 pub use purpose::Purpose;
 pub use tree::{Limits, RunLimits, TreeError, item_hash};
-pub use wal::frame::{
-    COMPACT_CHANGES_FROM, COMPACT_ITEMS_FROM, DISK_SPACE_FROM, FEATURES_FROM, FRAME_VERSION as LOG_VERSION,
-    FRAME_VERSION_MIN as LOG_VERSION_MIN, PACKED_ROWS_FROM, SPLITS_FROM,
-};
+pub use wal::frame::{FRAME_VERSION as LOG_VERSION, FRAME_VERSION_MIN as LOG_VERSION_MIN};
 pub use wal::{Durable, Gap, WalConfig, reject_newer, split::read_split};

@@ -19,6 +19,7 @@ mod holes;
 mod item_sizes;
 mod load;
 mod logs;
+mod migration;
 mod model;
 mod offline;
 mod pages;

@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-type Files = BTreeMap<FileId, Vec<u8>>;
+pub type Files = BTreeMap<FileId, Vec<u8>>;
 
 /// The entries of each partition, and when each was submitted and acknowledged.
 #[derive(Clone, Default)]
@@ -48,11 +48,11 @@ fn image(id: PartitionId, slot: u64, bytes: usize) -> Vec<u8> {
     (0..bytes).map(|at| (id.0 as usize * 31 + slot as usize * 7 + at) as u8).collect()
 }
 
-fn files(disk: &MemoryDisk) -> Files {
+pub fn files(disk: &MemoryDisk) -> Files {
     disk.file_ids().into_iter().map(|file| (file, disk.content(file))).collect()
 }
 
-fn disk_of(files: &Files) -> MemoryDisk {
+pub fn disk_of(files: &Files) -> MemoryDisk {
     let disk = MemoryDisk::automatic();
     for (&file, bytes) in files {
         disk.set_content(file, bytes.clone());
@@ -306,11 +306,11 @@ fn every_cut_and_every_tear_of_a_run_behind_a_cut_keeps_all_that_was_acknowledge
     assert!(images > 2000 && with_two > 1500, "{images} images, {with_two} with two frames in flight");
 }
 
-type Placed = (FileId, FrameHeader);
+pub type Placed = (FileId, FrameHeader);
 
 /// The frames of the files by rising sequence, and separately the others. For equal sequences the newest
 /// run wins.
-fn frames(files: &Files) -> (Vec<Placed>, Vec<Placed>) {
+pub fn frames(files: &Files) -> (Vec<Placed>, Vec<Placed>) {
     let mut all = Vec::new();
     for (&file, bytes) in files {
         let mut offset = 0;
@@ -399,13 +399,13 @@ fn without_durable_marks(files: &Files) -> Files {
     with_headers(files, |header| FrameHeader { durable: 0, ..header })
 }
 
-/// The same WAL in the earliest format version.
-fn of_the_earliest_version(files: &Files) -> Files {
+/// The same WAL in the format version of the previous release.
+fn of_the_previous_release(files: &Files) -> Files {
     with_headers(files, |header| FrameHeader { version: LOG_VERSION_MIN, ..header })
 }
 
 /// The same WAL with changed headers.
-fn with_headers(files: &Files, change: impl Fn(FrameHeader) -> FrameHeader) -> Files {
+pub fn with_headers(files: &Files, change: impl Fn(FrameHeader) -> FrameHeader) -> Files {
     let mut files = files.clone();
     let mut previous = 0;
     for (file, header) in frames(&files).0 {
@@ -535,8 +535,8 @@ fn a_frame_misdirected_onto_the_one_it_covers_is_not_a_torn_tail() {
     }
 }
 
-/// Whether a release that supports only the earliest format rejects this WAL, by each file's first frame.
-fn is_refused_by_the_earliest_program(files: &Files) -> bool {
+/// Whether the previous release rejects this WAL, by each file's first frame.
+fn is_refused_by_the_previous_release(files: &Files) -> bool {
     let (live, cut) = frames(files);
     let mut all = live.iter().chain(&cut).map(|(_, header)| (header.offset, header.version));
     let is_refused = all.clone().any(|(offset, version)| offset == 0 && version > LOG_VERSION_MIN);
@@ -545,9 +545,9 @@ fn is_refused_by_the_earliest_program(files: &Files) -> bool {
 }
 
 #[test]
-fn a_wal_stays_readable_by_older_releases_until_it_is_upgraded() {
+fn a_wal_stays_readable_by_the_previous_release_until_it_is_upgraded() {
     let recording = first_run(true);
-    let disk = disk_of(&of_the_earliest_version(&recording.at(u64::MAX)));
+    let disk = disk_of(&of_the_previous_release(&recording.at(u64::MAX)));
     let mut expected = recording.acknowledged(u64::MAX)[&P1];
     for (start, adopts) in [false, false, true, false].into_iter().enumerate() {
         let runtime = TestRuntime::new(start as u64);
@@ -555,7 +555,7 @@ fn a_wal_stays_readable_by_older_releases_until_it_is_upgraded() {
         let found = recovery.partitions.iter().find(|partition| partition.id == P1).unwrap();
         assert_eq!(found.last_slot, Slot(expected), "start {start}");
         if adopts {
-            assert!(!is_refused_by_the_earliest_program(&files(&disk)));
+            assert!(!is_refused_by_the_previous_release(&files(&disk)));
             runtime.block_on(&disk, engine.adopt_log_version()).unwrap();
         }
         expected += 1;
@@ -564,14 +564,14 @@ fn a_wal_stays_readable_by_older_releases_until_it_is_upgraded() {
         let version = if start < 2 { LOG_VERSION_MIN } else { LOG_VERSION };
         assert_eq!(engine.log_version(), version, "start {start}");
         runtime.block_on(&disk, engine.close()).unwrap();
-        assert_eq!(is_refused_by_the_earliest_program(&files(&disk)), start >= 2, "start {start}");
+        assert_eq!(is_refused_by_the_previous_release(&files(&disk)), start >= 2, "start {start}");
     }
 }
 
 #[test]
 fn a_power_cut_during_a_version_upgrade_loses_nothing() {
     let first = first_run(true);
-    let base = of_the_earliest_version(&first.at(u64::MAX));
+    let base = of_the_previous_release(&first.at(u64::MAX));
     for adopts_in in [0, 2] {
         let rounds = &ROUNDS[..3];
         let recording = record_adopting(base.clone(), first.script.clone(), rounds, true, Some(adopts_in));

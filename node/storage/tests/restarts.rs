@@ -70,7 +70,7 @@ fn a_full_disk_survives_many_power_cuts_and_the_wal_is_recycled_afterwards() {
 }
 
 #[test]
-fn no_segment_is_resumed_while_the_disk_has_space_so_that_a_rollback_works() {
+fn no_segment_is_resumed_while_the_disk_has_space() {
     let mut disk = pinned(long_segments(3));
     for start in 2..=8 {
         let runtime = TestRuntime::new(start);

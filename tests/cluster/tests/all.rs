@@ -52,6 +52,7 @@ mod region_permissions;
 mod region_verification;
 mod releases;
 mod requests;
+mod restarted_leader;
 mod restore_points;
 mod retries;
 mod retry_kinds;

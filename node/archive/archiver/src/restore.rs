@@ -12,7 +12,6 @@ use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest, Re
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, RowError};
-use evenkeel_model::compact::Format;
 use evenkeel_model::{
     AttributeValue, Attributes, ItemError, ItemView, PartitionId, Source, encode_item, system_rows,
 };
@@ -61,11 +60,6 @@ enum RestoreError {
     Broken(RebuildError),
     #[error(transparent)]
     Here(#[from] CreateError),
-    /// The items are in a format that this cluster has not adopted.
-    #[error(
-        "the archive holds compact items, which need WAL version 8; run `evenkeel rollout --finish` first"
-    )]
-    Format,
     /// The command has not been repeated recently.
     #[error("the control plane stopped requesting this partition's restore")]
     Abandoned,
@@ -108,7 +102,6 @@ impl RestoreError {
             RestoreError::Here(_)
             | RestoreError::Early(_)
             | RestoreError::Row(_)
-            | RestoreError::Format
             | RestoreError::Abandoned => Duration::ZERO,
         }
     }
@@ -246,16 +239,11 @@ impl<D: Disk, R: Runtime> Loads<D, R> {
             is_faulty.notify_one();
             pending::<()>().await;
         };
-        let accepts_compact = self.context.shard.can_restore_compact_items(&read_row(&row)?);
         let next = async || {
             while let Some(reading) = items.as_mut() {
                 if let Some(Item { key, image }) = reading.next().await {
                     load.bytes_done.set(load.bytes_done.get() + (key.len() + image.len()) as u64);
                     if takes(&key, local_indexes.as_deref()) {
-                        // Converting is no option: members that load independently must store the same bytes.
-                        if !accepts_compact && Format::of(&image) == Format::Compact {
-                            fail(RestoreError::Format).await;
-                        }
                         let item: KeyAndImage = (Rc::from(key), Rc::from(image));
                         return Some(item);
                     }

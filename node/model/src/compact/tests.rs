@@ -205,9 +205,12 @@ fn packed_rows_changes_and_outlines_are_converted() {
         row
     };
     for (format, item) in [(Format::Archive, &archive), (Format::Compact, &compact)] {
-        assert!(format.convert(&packed::pack(&archive).unwrap()) == *item);
+        assert!(format.convert(&packed::testing::pack(&archive).unwrap()) == *item);
         assert!(format.convert_change(&change(&archive, &compact)) == change(item, item));
-        assert!(format.convert_change(&packed::pack(&change(&[], &archive)).unwrap()) == change(&[], item));
+        assert!(
+            format.convert_change(&packed::testing::pack(&change(&[], &archive)).unwrap())
+                == change(&[], item)
+        );
     }
     assert_eq!(*Format::Archive.convert(&header_of(5)), outline(5));
 }

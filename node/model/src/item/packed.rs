@@ -1,7 +1,6 @@
 //! A smaller form of version 1 rows that would not fit into a log entry.
 //!
-//! [Compact items](crate::compact) need no packing. A leader packs only while its group is on WAL version 7, so that a
-//! rolling upgrade rejects no item that the previous release accepts.
+//! Releases up to 0.4.0 wrote it. [Compact items](crate::compact) need no packing, so it is only read now.
 //!
 //! An archive takes up to 17 times an item's size by DynamoDB's rules, and this form up to 3. A row is an item, or a
 //! system row that ends with one or two items. Unpacking restores its exact bytes, so clients never see this form.
@@ -17,13 +16,13 @@
 //! | value | the index of its variant in one byte, then its content |
 //! | number | the coefficient's length, + 32 if negative, + 64 if an exponent follows; the coefficient; the exponent |
 
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+
 use super::{HEADER_BYTES, VERSION};
-use crate::limits::{ENCODED_ITEM_BYTES_MAX, ITEM_BYTES_MAX, NESTING_LEVELS_READ_MAX};
+use crate::limits::{ENCODED_ITEM_BYTES_MAX, NESTING_LEVELS_READ_MAX};
 use std::borrow::Cow;
 use std::rc::Rc;
-
-/// Largest packed item.
-pub const PACKED_ITEM_BYTES_MAX: usize = 3 * ITEM_BYTES_MAX + 1024;
 
 pub(crate) const FLAG_PACKED: u8 = 2;
 const ROW_BYTES_MAX: usize = 3 * ENCODED_ITEM_BYTES_MAX;
@@ -48,21 +47,6 @@ const BINARY_SET: u8 = 9;
 #[inline]
 pub fn is_packed(row: &[u8]) -> bool {
     row.len() > HEADER_BYTES && row[2] & FLAG_PACKED != 0 && row[..2] == VERSION.to_le_bytes()
-}
-
-/// The packed row, if it is smaller. Only archives that [`encode_item`](super::encode_item) would produce shrink.
-pub fn pack(row: &[u8]) -> Option<Vec<u8>> {
-    if !row.starts_with(&VERSION.to_le_bytes()) {
-        return None;
-    }
-    let mut packer = Packer { row, end: row.len(), out: row.get(..HEADER_BYTES)?.to_vec() };
-    packer.out[2] |= FLAG_PACKED;
-    packer.length(row.len());
-    packer.archive()?;
-    // In a change record, the old item ends where the header of the new one begins.
-    let mut with_old = packer.clone();
-    let has_old = with_old.bytes(HEADER_BYTES).and_then(|()| with_old.archive());
-    has_old.and_then(|()| with_old.finish()).or_else(|| packer.finish())
 }
 
 /// The original of a packed row. Any other row is returned as it is.
@@ -118,101 +102,7 @@ fn member_bytes(variant: u8, level: usize) -> Option<usize> {
     }
 }
 
-/// Has packed the row from `end` on. Its methods take the offset of a field.
-#[derive(Clone)]
-struct Packer<'a> {
-    row: &'a [u8],
-    end: usize,
-    out: Vec<u8>,
-}
-
-impl Packer<'_> {
-    fn archive(&mut self) -> Option<()> {
-        let root = step_back(&mut self.end, FIELD_BYTES)?;
-        self.container(MAP, root, 0)
-    }
-
-    /// Pointers and padding were not checked, so the result is.
-    fn finish(mut self) -> Option<Vec<u8>> {
-        self.bytes(self.end.checked_sub(HEADER_BYTES)?)?;
-        (self.out.len() < self.row.len() && unpacked(&self.out) == self.row).then_some(self.out)
-    }
-
-    fn container(&mut self, variant: u8, at: usize, level: usize) -> Option<()> {
-        let (count, member_bytes, mut member) = (self.word(at + 4), member_bytes(variant, level)?, self.end);
-        let first = step_back(&mut self.end, count * member_bytes)?;
-        self.length(count);
-        while member > first {
-            member -= member_bytes;
-            match variant {
-                MAP => self.value(member + FIELD_BYTES, level).and_then(|()| self.string(member))?,
-                LIST => self.value(member, level)?,
-                STRING_SET => self.string(member)?,
-                NUMBER_SET => self.number(member)?,
-                _ => self.bytes(self.word(member + 4))?,
-            }
-        }
-        Some(())
-    }
-
-    fn value(&mut self, at: usize, level: usize) -> Option<()> {
-        let (variant, at) = (self.row[at], at + 1);
-        self.out.push(variant);
-        match variant {
-            STRING => self.string(at)?,
-            NUMBER => step_back(&mut self.end, NUMBER_BYTES).and_then(|start| self.number(start))?,
-            BINARY => self.bytes(self.word(at + 4))?,
-            BOOL => self.out.push(self.row[at]),
-            NULL => {}
-            _ => self.container(variant, at, level + 1)?,
-        }
-        Some(())
-    }
-
-    fn string(&mut self, at: usize) -> Option<()> {
-        let field = u64::from_le_bytes(*self.row[at..].first_chunk()?);
-        if field & 0xC0 == 0x80 {
-            return self.bytes(self.word(at) & 0x3F | self.word(at) >> 2 & !0x3F);
-        }
-        let length = FIELD_BYTES - field.leading_ones() as usize / 8;
-        self.out.push(length as u8);
-        self.out.extend_from_slice(&self.row[at..at + length]);
-        Some(())
-    }
-
-    fn number(&mut self, at: usize) -> Option<()> {
-        let [coefficient @ .., low, high, sign] = *self.row[at..].first_chunk::<NUMBER_BYTES>()?;
-        let length = coefficient.len() - u128::from_le_bytes(coefficient).leading_zeros() as usize / 8;
-        let has_exponent = low | high != 0;
-        self.out.push(length as u8 + NEGATIVE * u8::from(sign != 0) + HAS_EXPONENT * u8::from(has_exponent));
-        self.out.extend_from_slice(&coefficient[..length]);
-        if has_exponent {
-            self.out.extend_from_slice(&[low, high]);
-        }
-        Some(())
-    }
-
-    fn bytes(&mut self, length: usize) -> Option<()> {
-        let start = step_back(&mut self.end, length)?;
-        self.length(length);
-        self.out.extend_from_slice(&self.row[start..start + length]);
-        Some(())
-    }
-
-    fn length(&mut self, mut length: usize) {
-        while length >= 0x80 {
-            self.out.push(length as u8 | 0x80);
-            length >>= 7;
-        }
-        self.out.push(length as u8);
-    }
-
-    fn word(&self, at: usize) -> usize {
-        u32::from_le_bytes(*self.row[at..].first_chunk().expect("fields are inside the row")) as usize
-    }
-}
-
-/// Has restored the zeroed row from `end` on. Its methods mirror those of [`Packer`].
+/// Has restored the zeroed row from `end` on. Its methods take the offset of a field.
 struct Unpacker<'a> {
     input: &'a [u8],
     row: &'a mut [u8],
@@ -324,11 +214,12 @@ impl<'a> Unpacker<'a> {
 
 #[cfg(test)]
 mod tests {
+    use super::testing::pack;
     use super::*;
     use crate::changes::{Cause, Change};
     use crate::hex::Hex;
     use crate::item::tests::everything;
-    use crate::limits::ENCODED_ITEM_BYTES_MAX;
+    use crate::limits::ITEM_BYTES_MAX;
     use crate::{AttributeValue::*, Attributes, ItemView, Number, TableId, encode_item};
 
     fn round_trip(row: &[u8]) -> Vec<u8> {
@@ -362,7 +253,7 @@ mod tests {
         for attributes in lists.into_iter().chain([short_names]) {
             let item = encode_item(&attributes);
             assert!(ItemView::check(&item).is_ok() && item.len() <= ENCODED_ITEM_BYTES_MAX, "{}", item.len());
-            assert!(round_trip(&item).len() <= PACKED_ITEM_BYTES_MAX);
+            assert!(round_trip(&item).len() <= 3 * ITEM_BYTES_MAX + 1024);
         }
     }
 

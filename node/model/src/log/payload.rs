@@ -41,7 +41,7 @@ pub struct Payload<'a> {
     pub operations: &'a [Operation],
     /// The entry metadata.
     pub metadata: &'a [u8],
-    /// Whether the reader supports shared images.
+    /// Whether rows share images, as in the WAL and on links. Checksums and the archive use the form without.
     pub shares_images: bool,
 }
 

@@ -17,8 +17,8 @@
 
 use crate::message::{
     ArchivedAskSlowest, ArchivedChangesAck, ArchivedGet, ArchivedLookUps, ArchivedPrepare, ArchivedRange,
-    ArchivedRowsMerged, ArchivedSearchVectors, ArchivedWriteOptions, ChangesAck, LookupResponse, NodeAddress,
-    RouteVersion, RowsMerged,
+    ArchivedSearchVectors, ArchivedWriteOptions, ChangesAck, LookupResponse, NodeAddress, RouteVersion,
+    RowsMerged,
 };
 use crate::refusal::ArchivedRefusal;
 use crate::{Frame, FrameHeader, encode_with, encode_with_hint};
@@ -119,19 +119,10 @@ impl ArchivedPrepare<'_> {
 }
 
 impl RowsMerged {
-    /// Encodes the response, with a one-byte hint if the next rows may be compact.
+    /// Encodes the response with a one-byte hint, without which release 0.4.0 sends its rows in version 1.
     #[doc(hidden)]
-    pub fn reply(&self, request: &FrameHeader, accepts_compact: bool) -> Bytes {
-        let hint: &[u8] = if accepts_compact { &[1] } else { &[] };
-        encode_with(&|buffer| encode_with_hint(buffer, hint, self, request.request_id, 0))
-    }
-}
-
-impl ArchivedRowsMerged {
-    /// Whether this response's frame has that hint.
-    #[doc(hidden)]
-    pub fn accepts_compact(&self, frame: &Frame) -> bool {
-        frame.body.len() > size_of::<Self>() && frame.body[0] == 1
+    pub fn reply(&self, request: &FrameHeader) -> Bytes {
+        encode_with(&|buffer| encode_with_hint(buffer, &[1], self, request.request_id, 0))
     }
 }
 
@@ -309,17 +300,14 @@ mod tests {
     }
 
     #[test]
-    fn a_region_accepts_compact_rows_only_with_a_hint() {
+    fn a_region_reports_that_it_accepts_compact_rows() {
         use crate::message::RowsMerged;
         use evenkeel_model::Timestamp;
         let merged = RowsMerged { floor: Timestamp(1) };
         let plain = framed(&[], &merged);
-        for accepts in [false, true] {
-            let frame = frame::open(merged.reply(&plain.header, accepts)).unwrap();
-            let read = decode::<RowsMerged>(&frame).unwrap();
-            assert_eq!((read.accepts_compact(&frame), Timestamp::from(&read.floor)), (accepts, merged.floor));
-            assert_eq!(frame.body == plain.body, !accepts);
-        }
+        let frame = frame::open(merged.reply(&plain.header)).unwrap();
+        assert_eq!(Timestamp::from(&decode::<RowsMerged>(&frame).unwrap().floor), merged.floor);
+        assert!(frame.body.len() > plain.body.len() && frame.body[0] == 1);
     }
 
     #[test]

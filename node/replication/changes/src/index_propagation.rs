@@ -28,12 +28,12 @@ use evenkeel_model::changes::{Cause, Change, FeedPosition, Head, IndexCursor, Or
 use evenkeel_model::compact::Format;
 use evenkeel_model::{PartitionId, Slot, StoredHeader};
 use evenkeel_partition::{ChangePage, Job, Partition};
+use evenkeel_wire::RefusalCode;
 use evenkeel_wire::message::{AskFeed, IndexRow, PartitionLocation, TakeChanges};
-use evenkeel_wire::{BODY_BYTES_MAX, RefusalCode};
 use full_disk::{Ahead, Lookahead};
 use rows::{IndexMapper, Rows};
 use std::borrow::Cow;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -48,10 +48,6 @@ const ROUNDS_MAX: usize = 4;
 const NO_TABLE_PAUSE: Duration = Duration::from_secs(30);
 /// Maximum index partitions whose cursors are cached. Beyond that, they report them again.
 const CURSORS_MAX: usize = 16 * 1024;
-/// How long rows are sent in version 1 after an index partition has rejected a batch as invalid.
-const FALLBACK_NS: u64 = 60_000_000_000;
-/// Maximum version 1 bytes per page of changes. The rest of a frame is for keys, and for rows that stay compact.
-const CONVERTED_BYTES_MAX: usize = BODY_BYTES_MAX / 2;
 
 /// Propagates a partition's feed to one global index.
 pub(crate) struct IndexPropagator<'a, D: Disk, R: Runtime, W> {
@@ -65,8 +61,6 @@ pub(crate) struct IndexPropagator<'a, D: Disk, R: Runtime, W> {
     progress: &'a Progress,
     /// The cursors that the index partitions have reported.
     cursors: RefCell<HashMap<PartitionId, Slot>>,
-    /// Rows are sent in version 1 until this time.
-    fallback_until_ns: Cell<u64>,
     lag: IndexLag<'a>,
 }
 
@@ -110,11 +104,6 @@ async fn parse_changes<'p, R: Runtime>(
     Ok(changes)
 }
 
-/// The cursor after the first `count` changes of a page, which end with a slot.
-fn cursor_after(page: &ChangePage, count: usize) -> Slot {
-    page.rows.get(count).map_or(page.applied, |(next, _)| Slot(next.slot.0 - 1))
-}
-
 impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
     /// Creates the propagator for an index of the partition's table.
     pub fn new(
@@ -136,7 +125,6 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
             name: index_table(&table.name, &index.name),
             progress,
             cursors: RefCell::default(),
-            fallback_until_ns: Cell::new(0),
             lag: IndexLag::new(&shared.counts, &shared.last, source),
         }
     }
@@ -255,14 +243,14 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         if self.shared.runtime.mutant_enabled(mutants::REFILL_BESIDE_FEED) {
             changes.sort_by_key(|(_, change)| change.cause == Cause::Refill);
         }
-        let (mut rows, count) = self.derive(shape, &changes, share.bytes_max, &slicer).await;
+        let mut rows = self.derive(shape, &changes, &slicer).await;
         if upto < backlog_end && !self.shared.runtime.mutant_enabled(mutants::OBSOLETE_PUTS_SENT) {
-            Box::pin(self.replace_obsolete_puts(shape, &changes[..count], &mut rows)).await;
+            Box::pin(self.replace_obsolete_puts(shape, &changes, &mut rows)).await;
         }
         self.deliver(&rows).await?;
         self.progress.record_sent();
-        self.trim_backfill(&changes[..count], shape).await;
-        Ok(cursor_after(&page, count))
+        self.trim_backfill(&changes, shape).await;
+        Ok(page.applied)
     }
 
     async fn read_page(&self, after: Slot, bytes_max: usize) -> Result<ChangePage, DeliveryError> {
@@ -271,35 +259,24 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         page.map_err(|error| DeliveryError::Transient(error.to_string()))
     }
 
-    /// Derives rows in the format for the index. Also returns how many changes they cover: version 1 rows may be much
-    /// larger than their changes, and end with the slot that reaches `bytes_max`.
+    /// The index rows of a page's changes.
     async fn derive(
         &self,
         shape: &IndexMapper<'_>,
         changes: &[(FeedPosition, Change<'_>)],
-        bytes_max: usize,
         slicer: &Slicer<R>,
-    ) -> (Rows, usize) {
-        let converts = self.partition.item_format() == Format::Archive
-            || self.shared.runtime.now_ns() < self.fallback_until_ns.get();
-        let (mut rows, mut converted_bytes) = (Rows::new(), 0);
-        for (at, (position, change)) in changes.iter().enumerate() {
-            if converted_bytes > bytes_max && changes[at - 1].0.slot < position.slot {
-                return (rows, at);
-            }
+    ) -> Rows {
+        let mut rows = Rows::new();
+        for (position, change) in changes {
             slicer.yield_if_due().await;
             let (old, new) = (self.compact(change.old).await, self.compact(change.new).await);
-            let change = Change { old: old.as_deref(), new: new.as_deref(), ..*change };
-            if let Some(row) = shape.add(position.slot, &change, &mut rows).filter(|_| converts) {
-                let converted = self.partition.convert_in_turn(Format::Archive, row).await.into_owned();
-                converted_bytes += converted.len();
-                // A cursor cannot end inside a slot, so such an entry waits until the receiver is upgraded.
-                if converted_bytes <= CONVERTED_BYTES_MAX {
-                    *row = converted;
-                }
-            }
+            shape.add(
+                position.slot,
+                &Change { old: old.as_deref(), new: new.as_deref(), ..*change },
+                &mut rows,
+            );
         }
-        (rows, changes.len())
+        rows
     }
 
     async fn compact<'i>(&self, image: Option<&'i [u8]>) -> Option<Cow<'i, [u8]>> {
@@ -386,11 +363,6 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         assert!(rows.is_sorted_by(|one, next| one.key < next.key), "a batch has each key once");
         let batch = TakeChanges { partition, generation, feed: self.feed, after, upto, rows };
         let reply = self.shared.routes.ask_at(self.table_ref(), &at, WorkerRequest::Take(batch)).await;
-        if matches!(reply, WorkerReply::Refused(RefusalCode::Invalid)) {
-            // Nodes that were added during an upgrade store compact items while others still reject them. This core may
-            // have no link from which to learn the receiver's version.
-            self.fallback_until_ns.set(self.shared.runtime.now_ns() + FALLBACK_NS);
-        }
         self.record_space(&at, key, &reply);
         match reply {
             WorkerReply::Taken(has) | WorkerReply::TakenButFull(has) => {

@@ -62,8 +62,7 @@ async fn pass<D: Disk, R: Runtime>(
     let log = partition.changelog();
     let shards = log.head(tenure).await?.unwrap_or_default().shards;
     let mut due: Vec<_> = shards.iter().filter(|shard| due_ms(shard, &shards) <= now_ms).collect();
-    // In a split, a leader of an earlier release would not link the children to a rotated shard.
-    if due.iter().any(|shard| shard.ends.is_none()) && log.has_version_5() {
+    if due.iter().any(|shard| shard.ends.is_none()) {
         log.rotate_shard(tenure).await?;
     }
     log.delete_replaced_streams(tenure, now_ms.saturating_sub(STREAM_KEPT_MS + HOUR_MS)).await?;

@@ -99,8 +99,8 @@ fn append_group(to: &mut BytesMut, message: &GroupMessage) {
             };
             encode_into(to, &wire::Group { head, body: wire::GroupBody::Consensus(agreement) }, 0, 0)
         }
-        Body::PieceRequest { base, number, after } => {
-            let wanted = wire::PieceRequest { base: *base, number: *number, after: after.as_deref() };
+        Body::PieceRequest { base, number } => {
+            let wanted = wire::PieceRequest { base: *base, number: *number, after: None };
             encode_into(to, &wire::Group { head, body: wire::GroupBody::PieceRequest(wanted) }, 0, 0)
         }
         Body::DeltaRequest { since } => {
@@ -286,11 +286,9 @@ fn read_head(head: &wire::ArchivedGroupHead, body: Body) -> GroupMessage {
 fn read_group(group: &wire::ArchivedGroup<'_>) -> Result<GroupMessage, CodecError> {
     let body = match &group.body {
         wire::ArchivedGroupBody::Consensus(agreement) => read_consensus(agreement)?,
-        wire::ArchivedGroupBody::PieceRequest(wanted) => Body::PieceRequest {
-            base: wanted.base.as_ref().map(Slot::from),
-            number: wanted.number.into(),
-            after: wanted.after.as_ref().map(|after| read_key(after)).transpose()?,
-        },
+        wire::ArchivedGroupBody::PieceRequest(wanted) => {
+            Body::PieceRequest { base: wanted.base.as_ref().map(Slot::from), number: wanted.number.into() }
+        }
         wire::ArchivedGroupBody::Piece(piece) => read_piece(piece, None)?,
         wire::ArchivedGroupBody::DeltaRequest(since) => Body::DeltaRequest { since: since.into() },
         wire::ArchivedGroupBody::DeltaPiece(piece, delta) => read_piece(piece, Some(delta))?,
@@ -368,10 +366,6 @@ fn read_entries(agreement: &wire::ArchivedConsensusMessage<'_>) -> Result<Vec<En
 
 fn check_key(key: &[u8]) -> Result<(), CodecError> {
     if (1..=ENCODED_KEY_BYTES_MAX).contains(&key.len()) { Ok(()) } else { Err(CodecError::Size) }
-}
-
-fn read_key(key: &[u8]) -> Result<Rc<[u8]>, CodecError> {
-    check_key(key).map(|()| Rc::from(key))
 }
 
 pub fn check_operation(operation: &Operation) -> Result<(), CodecError> {

@@ -84,11 +84,6 @@ pub enum GroupBody<'a> {
     DeltaPiece(SnapshotPiece<'a>, PieceDelta<'a>),
 }
 
-/// Cores with at least this WAL version support incremental snapshots.
-pub const DELTAS_FROM: u16 = 5;
-/// Cores with at least this WAL version support reports of memtable room.
-pub const ROOM_FROM: u16 = 8;
-
 /// The items that a piece of an incremental snapshot leaves out.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct PieceDelta<'a> {
@@ -187,7 +182,7 @@ pub struct PieceRequest<'a> {
     pub base: Option<Slot>,
     /// The number of the piece, from 0.
     pub number: u64,
-    /// The last key of the piece before.
+    /// Unused. Release 0.4.0 sends a key here, and reads none.
     #[rkyv(with = Map<InlineAsBox>)]
     pub after: Option<&'a [u8]>,
 }
@@ -238,8 +233,7 @@ pub struct ChunksTaken {
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct NoRoom {}
 
-/// How full the sender's disk is. Sent only to cores with WAL version
-/// [`DISK_SPACE_FROM`](evenkeel_storage::DISK_SPACE_FROM).
+/// How full the sender's disk is.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct DiskSpace {
     /// A [`Fullness`](evenkeel_storage::Fullness), from 0 for a disk with space. An unknown value reads as the highest.

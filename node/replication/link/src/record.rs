@@ -21,9 +21,6 @@ use evenkeel_paxos::{Anchor, MemberId, Message};
 use evenkeel_storage::wal::record::{Payload, payload_bytes, read_operations};
 use evenkeel_storage::{Entry, MetadataBytes, Operations};
 
-/// Cores with at least this WAL version exchange records.
-pub const RECORDS_FROM: u16 = 6;
-
 const ACCEPT: u8 = 1;
 const VOTE: u8 = 2;
 const COMMIT: u8 = 3;

@@ -28,8 +28,8 @@ use evenkeel_model::catalogue::{PlannedSplit, TableFeatures};
 use evenkeel_model::changes::{FeedPosition, Head};
 use evenkeel_model::item::packed::unpacked_bytes;
 use evenkeel_model::system_rows::{SystemRange, SystemRow};
-use evenkeel_model::{ItemError, ShardAddr, Slot, TableId, Timestamp};
-use evenkeel_storage::{Entry, FEATURES_FROM, Operation, RangeQuery};
+use evenkeel_model::{ItemError, Slot, TableId, Timestamp};
+use evenkeel_storage::{Entry, Operation, RangeQuery};
 pub use features::FeedReport;
 use features::{ActiveFeatures, FeaturePlan};
 use head::{EntryStamp, child_heads, updated};
@@ -64,8 +64,8 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     /// Chosen on return.
     ///
     /// # Errors
-    /// See [`WriteError`]; all are retryable. [`WriteError::NotReady`] means that not all members support table features
-    /// yet, or a prepared transaction must end first.
+    /// See [`WriteError`]; all are retryable. [`WriteError::NotReady`] means that other regions need the stream, or a
+    /// prepared transaction must end first.
     pub async fn update_features(self, row: &[u8]) -> Result<(), WriteError> {
         let known = StoredTable::parse(row).map_err(|fault| ItemError::Malformed(fault.0))?;
         self.partition.lead().await?;
@@ -105,14 +105,8 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         let breaks_replication = !has_stream && !known.is_deleted && self.partition.global().has_peers();
         let locks = &self.partition.locks;
         let awaits_transaction = locks.are_features_pinned() || (known.is_deleted && locks.are_any());
-        // A leader from before WAL version 8 would ignore vector indexes.
-        let needs_upgrade =
-            known.row.features.vectors().next().is_some() && !self.partition.may_hold_compact_items();
         if breaks_replication {
             return Err(NotReady::StreamInUse.into());
-        }
-        if needs_upgrade || !self.reads_features() {
-            return Err(NotReady::FormatsNotAdopted.into());
         }
         if awaits_transaction {
             return Err(NotReady::AwaitingTransactions.into());
@@ -149,31 +143,6 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         }
         self.features.set(plan);
         Ok(slot)
-    }
-
-    /// Whether all members' cores are known to support table features.
-    pub fn reads_features(self) -> bool {
-        let own = self.hub().config.place;
-        let outbox = &self.hub().config.outbox;
-        let reads = |&address: &ShardAddr| {
-            if address == own {
-                self.engine().log_version() >= FEATURES_FROM
-            } else {
-                outbox.reads_features(address)
-            }
-        };
-        self.partition.redirect().members.addresses.iter().all(reads)
-    }
-
-    /// Whether this core and most members are known to have adopted WAL version 5, and no member is known not to have.
-    pub fn has_version_5(self) -> bool {
-        let own = self.hub().config.place;
-        let outbox = &self.hub().config.outbox;
-        let addresses = self.partition.redirect().members.addresses;
-        let has = |address: ShardAddr| address == own || outbox.reads_deltas(address);
-        self.engine().log_version() >= 5
-            && 2 * addresses.iter().filter(|&&address| has(address)).count() > addresses.len()
-            && addresses.iter().all(|&address| has(address) || !outbox.reads_splits(address))
     }
 
     /// An upper bound on the slot of the last change, as known to this leader.

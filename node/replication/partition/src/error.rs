@@ -163,13 +163,7 @@ pub enum WriteError {
 /// Why a partition cannot take a write or command yet, although its engine could.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotReady {
-    /// A member whose shard is not connected counts as one without the format.
-    #[error(
-        "not all replicas of the partition are known to have the format that this needs; if the cluster is being \
-         upgraded, run `evenkeel rollout --finish`"
-    )]
-    FormatsNotAdopted,
-    #[error("the split must wait until all replicas of the partition are connected, up to date and upgraded")]
+    #[error("the split must wait until all replicas of the partition are connected and up to date")]
     SplitMustWait,
     #[error("the catalogue is never split")]
     CatalogueSplit,

@@ -156,7 +156,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     /// entry timestamps of local writes so far; if the replica does not serve, no others follow.
     ///
     /// # Errors
-    /// See [`WriteError`]; all are retryable. [`WriteError::NotReady`] means that the stream or WAL version 5 is still
+    /// See [`WriteError`]; all are retryable. [`WriteError::NotReady`] means that the stream is still
     /// missing, or a prepared transaction must end first.
     pub async fn configure(self, config: &ReplicationConfig) -> Result<Timestamp, WriteError> {
         self.partition.lead().await?;
@@ -181,12 +181,8 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         if self.partition.features.is_deleted() {
             return Err(WriteError::NotOwned(self.id()));
         }
-        let has_format = self.proposed().is_some() || self.partition.changelog().has_version_5();
         let starts = !self.has_peers() && !config.peers.is_empty();
         let has_stream = self.partition.features.newest().is_some_and(|task| task.stream() > 0);
-        if !has_format {
-            return Err(NotReady::FormatsNotAdopted.into());
-        }
         if starts && !has_stream {
             return Err(NotReady::StreamMissing.into());
         }

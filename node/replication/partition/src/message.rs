@@ -45,47 +45,6 @@ pub trait Outbox {
 
     /// Closes the link to a core, if any. The next message opens it again.
     fn release(&self, _to: ShardAddr) {}
-
-    /// Whether a core's WAL version is known to support split entries.
-    fn reads_splits(&self, _to: ShardAddr) -> bool {
-        true
-    }
-
-    /// Whether a core is known to support incremental snapshots.
-    fn reads_deltas(&self, _to: ShardAddr) -> bool {
-        true
-    }
-
-    /// Whether a core is known to support [`Body::Space`]. Others would close the link.
-    fn reads_room(&self, _to: ShardAddr) -> bool {
-        true
-    }
-
-    /// Whether this core and another are both known to have adopted [`evenkeel_storage::DISK_SPACE_FROM`]. Otherwise the
-    /// messages of that version would close the link.
-    fn reads_disk_space(&self, _to: ShardAddr) -> bool {
-        true
-    }
-
-    /// Whether a core is known to support compact items.
-    fn reads_compact_items(&self, _to: ShardAddr) -> bool {
-        true
-    }
-
-    /// Whether it is known not to. Neither holds before the first contact.
-    fn lacks_compact_items(&self, _to: ShardAddr) -> bool {
-        false
-    }
-
-    /// Whether a core is known not to support packed rows.
-    fn lacks_packed_rows(&self, _to: ShardAddr) -> bool {
-        false
-    }
-
-    /// Whether a core is known to support table feature and transaction metadata. The previous release does not.
-    fn reads_features(&self, _to: ShardAddr) -> bool {
-        true
-    }
 }
 
 #[derive(Clone, Debug)]
@@ -99,7 +58,7 @@ pub enum CoreMessage {
     Group(GroupMessage),
     /// A message of the stale-disk check.
     Log(WalReport),
-    /// How full the sender's disk is. Requires [`Outbox::reads_disk_space`].
+    /// How full the sender's disk is.
     DiskSpace(DiskReport),
 }
 
@@ -134,8 +93,6 @@ pub enum Body {
         base: Option<Slot>,
         /// The number of the piece, from 0.
         number: u64,
-        /// The last key of the piece before. Only senders of earlier releases need it.
-        after: Option<Rc<[u8]>>,
     },
     /// Requests the first piece of a new, incremental snapshot.
     DeltaRequest {

@@ -206,5 +206,7 @@ pub const PACED_BY_ANY_FOLLOWER: Mutant = Mutant("partition: one slow follower s
 pub const QUEUED_ENTRIES_RESENT: Mutant = Mutant("partition: entries that wait for their link are resent");
 /// A leader admits and sends entries regardless of its links, as up to release 0.2.0.
 pub const LINK_BACKLOG_IGNORED: Mutant = Mutant("partition: a leader ignores its links' backlog");
+/// A leader stores items in version 1, as up to release 0.4.0 while a member was down. Tests make old items with it.
+pub const VERSION_1_ITEMS: Mutant = Mutant("partition: items are stored in version 1");
 /// A replica of a vector index keeps the codes of rows that a snapshot has replaced.
 pub const CODES_SURVIVE_SNAPSHOT: Mutant = Mutant("partition: vector codes survive a snapshot");

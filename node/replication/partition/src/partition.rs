@@ -120,8 +120,6 @@ pub struct Partition<D: Disk, R: Runtime> {
     codes: OnceCell<Rc<Codes>>,
     /// Requests for items, since it was opened.
     requests: Cell<u64>,
-    /// The tenure in which all members were found to read compact items.
-    compact_tenure: Cell<Option<u64>>,
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
@@ -170,7 +168,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             watches: KeyWatch::default(),
             codes: OnceCell::new(),
             requests: Cell::default(),
-            compact_tenure: Cell::default(),
         });
         if partition.kind() == MemberKind::Storage {
             partition.vectors().start(&partition.group.borrow().meta.features);

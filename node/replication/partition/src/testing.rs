@@ -4,12 +4,16 @@
 
 #![expect(clippy::unwrap_used, reason = "a fixture fails the test that calls it")]
 
-use crate::{CoreConfig, OUTCOME_TTL_NS, Shard};
+use crate::format::entry_metadata::EntryMetadata;
+use crate::partition::write::Proposal;
+use crate::sessions::TokenMetadata;
+use crate::{CoreConfig, OUTCOME_TTL_NS, Partition, RequestToken, Shard};
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
+use evenkeel_model::item::ReturnContent;
 use evenkeel_model::{Generation, NodeId, PartitionId, ShardAddr, ShardId, TableId, encode_item};
-use evenkeel_storage::EngineConfig;
-use evenkeel_storage::testing::open;
+use evenkeel_storage::testing::{Items, open};
+use evenkeel_storage::{EngineConfig, Entry, Operation};
 
 /// A shard in memory.
 pub type TestShard = Shard<MemoryDisk, TestRuntime>;
@@ -46,4 +50,29 @@ pub fn split(runtime: &TestRuntime, disk: &MemoryDisk, shard: &TestShard) {
     let split = PlannedSplit { key: vec![15], left: PartitionId(8), right: PartitionId(9) };
     let parent = shard.serving(WHOLE, GENERATION).unwrap();
     runtime.block_on(disk, parent.splitter().split(&split)).unwrap();
+}
+
+/// Stores rows exactly as given, in one entry, so that tests can make the forms that only earlier releases wrote.
+/// `returned` makes the entry the write of a request, with the old item that its retry gets.
+pub async fn store_rows(
+    leader: &Partition<MemoryDisk, TestRuntime>,
+    rows: Items,
+    returned: Option<(RequestToken, &[u8])>,
+) {
+    let tenure = leader.tenure().unwrap();
+    let entry = returned.map_or_else(Entry::default, |(token, old)| {
+        EntryMetadata::Token(TokenMetadata { token, new: ReturnContent::Item, old: Some(old) }).entry()
+    });
+    let operations = rows
+        .into_iter()
+        .map(|(key, image)| Operation::Put { key: key.into(), image: image.into() })
+        .collect();
+    let proposed = leader.propose_next(&mut leader.group.borrow_mut(), |slot, timestamp| Entry {
+        slot,
+        timestamp,
+        operations,
+        ..entry
+    });
+    let slot = proposed.map_err(|refused| leader.propose_error(refused)).unwrap();
+    leader.lifecycle.chosen(Proposal { slot, tenure }).await.unwrap();
 }

@@ -3,12 +3,13 @@
 //! Both have every version up to the horizon. Keys that neither has written since must be equal, and only the sum of
 //! their hashes is exchanged. The other keys are listed; where they differ, a write is in flight.
 
-use crate::rows::to_version_1;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
+use evenkeel_model::compact::Format;
 use evenkeel_model::item::HEADER_BYTES;
 use evenkeel_partition::{Partition, VersionedRow};
 use evenkeel_wire::message::{DifferingKey, DigestRange, RangeDigest, RowDigest};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
@@ -31,7 +32,11 @@ pub(crate) async fn digest_rows<D: Disk, R: Runtime>(
     let mut digests = Vec::with_capacity(rows.len());
     for mut row in rows {
         runtime.yield_if_due().await;
-        to_version_1(partition, &mut row).await;
+        if let Some(item) = &row.item
+            && let Cow::Owned(converted) = partition.convert_in_turn(Format::Archive, item).await
+        {
+            row.item = Some(converted.into());
+        }
         digests.push(digest_row(&row));
     }
     digests

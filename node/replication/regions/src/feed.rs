@@ -4,6 +4,7 @@ use crate::add;
 use crate::follower::{FeedCursor, Follower};
 use crate::pipeline::{Batch, Source};
 use crate::remote::CallError;
+use crate::rows::merge_requests;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime, Slicer, Urgency};
 use std::cell::Cell;
@@ -80,7 +81,7 @@ impl<D: Disk, R: Runtime> Source for Feed<'_, D, R> {
             rows.dedup_by(|older, newest| older.key == newest.key);
         }
         self.slicer.yield_if_due().await;
-        Ok((self.follower.encode_rows(rows, false).await, next))
+        Ok((merge_requests(self.follower.address, &rows, false), next))
     }
 
     async fn send(&self, request: Bytes) -> Result<(), CallError> {

@@ -5,14 +5,13 @@
 use crate::add;
 use crate::notes::SavedState;
 use crate::remote::{CallError, RegionLimits};
-use crate::rows::{merge_requests, to_version_1};
 use crate::shared::Core;
 use crate::signal::Signal;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::global::Peer;
 use evenkeel_model::{Slot, Timestamp};
-use evenkeel_partition::{GlobalState, Job, Link, OutgoingPage, Partition, VersionedRow, WriteError};
+use evenkeel_partition::{GlobalState, Job, Link, OutgoingPage, Partition, WriteError};
 use evenkeel_wire::message::{PeerVerification, ReplicaLink, RowsMerged};
 use evenkeel_wire::{Frame, decode};
 use std::cell::{Cell, RefCell};
@@ -55,8 +54,6 @@ pub(crate) struct Follower<D: Disk, R: Runtime> {
     pub changed: Signal,
     /// The recent size of a change in the log.
     change_bytes: Cell<usize>,
-    /// Whether the last response reported that the other region stores compact items.
-    accepts_compact: Cell<bool>,
     /// Set whenever the other region rejects rows for lack of disk space.
     pub was_full: Cell<bool>,
     pub is_stopped: Cell<bool>,
@@ -101,7 +98,6 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             applied: Signal::default(),
             changed: Signal::default(),
             change_bytes: Cell::new(CHANGE_BYTES_INITIAL),
-            accepts_compact: Cell::new(false),
             was_full: Cell::new(false),
             is_stopped: Cell::new(false),
         }
@@ -125,35 +121,18 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         Ok(page)
     }
 
-    /// Encodes rows in a format that the other region reads.
-    pub async fn encode_rows(&self, mut rows: Vec<VersionedRow>, is_resync: bool) -> Vec<Bytes> {
-        if !self.accepts_compact.get() {
-            for row in &mut rows {
-                to_version_1(&self.partition, row).await;
-                self.core.runtime.yield_if_due().await;
-            }
-        }
-        merge_requests(self.address, &rows, is_resync)
-    }
-
     /// Sends encoded rows. They are durable in the other region on success.
     pub async fn send_rows(&self, request: Bytes) -> Result<(), CallError> {
         let (counts, bytes) = (&self.core.counts, request.len() as u64);
         let response = self.call(&self.region, request).await.inspect_err(|error| {
             add(&counts.failures, 1);
-            match error {
-                // The rows may have reached a node that is not upgraded yet.
-                CallError::Failed(_) => self.accepts_compact.set(false),
-                CallError::Full(_) => {
-                    self.was_full.set(true);
-                    self.changed.notify();
-                }
-                CallError::Busy(_) => {}
+            if matches!(error, CallError::Full(_)) {
+                self.was_full.set(true);
+                self.changed.notify();
             }
         })?;
         let merged = decode::<RowsMerged>(&response).map_err(|error| CallError::Failed(error.to_string()))?;
         self.remote_floor.set(self.remote_floor.get().max((&merged.floor).into()));
-        self.accepts_compact.set(merged.accepts_compact(&response));
         add(&counts.sent_bytes, bytes);
         Ok(())
     }
@@ -244,8 +223,8 @@ mod tests {
     use evenkeel_model::KeyValue;
     use evenkeel_model::catalogue::features::{Stream, StreamView};
     use evenkeel_model::catalogue::{PartitionRow, TableFeatures, TableRow};
-    use evenkeel_model::compact::{self, Format};
-    use evenkeel_model::global::{ReplicaId, ReplicationConfig, Version};
+    use evenkeel_model::compact;
+    use evenkeel_model::global::{ReplicaId, ReplicationConfig};
     use evenkeel_model::key::encode_key;
     use evenkeel_model::{
         AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, PartitionId, encode_item,
@@ -255,21 +234,6 @@ mod tests {
     use evenkeel_wire::message::MergeRows;
     use std::collections::BTreeSet;
     use std::time::Duration;
-
-    /// The other region's next response: whether it accepts compact items, or an error.
-    struct Region(Rc<RefCell<Result<bool, CallError>>>);
-
-    impl Environment for Region {
-        fn call<'a>(&'a self, _: &'a str, _: &'a str, _: Duration, request: Bytes) -> Reply<'a> {
-            let (header, merged) = (frame::open(request).unwrap().header, RowsMerged { floor: Timestamp(0) });
-            let reply = |accepts| frame::open(merged.reply(&header, accepts)).unwrap();
-            Box::pin(std::future::ready(self.0.borrow().clone().map(reply)))
-        }
-
-        fn settings(&self) -> Settings {
-            Settings::default()
-        }
-    }
 
     async fn follower(
         shard: &TestShard,
@@ -309,7 +273,7 @@ mod tests {
             let response = match decode::<MergeRows>(&request) {
                 Ok(merge) if merge.rows.iter().all(|row| row.item.is_none()) => {
                     self.0.borrow_mut().extend(merge.rows.iter().map(|row| row.key.to_vec()));
-                    Ok(frame::open(RowsMerged { floor: Timestamp(0) }.reply(&request.header, true)).unwrap())
+                    Ok(frame::open(RowsMerged { floor: Timestamp(0) }.reply(&request.header)).unwrap())
                 }
                 _ => Err(CallError::Full("the disk is full".to_owned())),
             };
@@ -351,32 +315,5 @@ mod tests {
             assert!(delete_arrives(is_in_feed, &[]), "in the feed: {is_in_feed}");
             assert!(!delete_arrives(is_in_feed, &[TOMBSTONES_WAIT_BEHIND_PUTS]), "in the feed: {is_in_feed}");
         }
-    }
-
-    #[test]
-    fn rows_are_compact_only_while_the_other_region_reports_that_it_accepts_them() {
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
-        let (shard, next) = (with_partition(&runtime, &disk), Rc::new(RefCell::new(Ok(false))));
-        let item = compact::encode(&Attributes::from_iter([("a", AttributeValue::Null)]));
-        let row = VersionedRow { key: [1].into(), version: Version::default(), item: Some(item[..].into()) };
-        runtime.block_on(&disk, async {
-            let follower = follower(&shard, runtime.clone(), Region(next.clone())).await;
-            for (format, response) in [
-                (Format::Archive, Ok(false)),
-                (Format::Archive, Ok(true)),
-                (Format::Compact, Err(CallError::Busy(String::new()))),
-                (Format::Compact, Err(CallError::Failed(String::new()))),
-                (Format::Archive, Ok(true)),
-                (Format::Compact, Ok(false)),
-                (Format::Archive, Ok(false)),
-            ] {
-                let request = follower.encode_rows(vec![row.clone()], false).await.remove(0);
-                let sent = frame::open(request.clone()).unwrap();
-                let sent = decode::<MergeRows>(&sent).unwrap().rows[0].item.as_deref();
-                assert_eq!(sent, Some(&*format.convert(&item)), "before {response:?}");
-                *next.borrow_mut() = response.clone();
-                assert_eq!(follower.send_rows(request).await, response.map(drop));
-            }
-        });
     }
 }

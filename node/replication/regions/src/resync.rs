@@ -6,6 +6,7 @@
 use crate::follower::Follower;
 use crate::pipeline::{Batch, Source};
 use crate::remote::CallError;
+use crate::rows::merge_requests;
 use crate::{add, mutants};
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
@@ -60,7 +61,7 @@ impl<D: Disk, R: Runtime> Source for Resync<'_, D, R> {
             page.rows.retain(|row| row.item.is_some());
         }
         let next = ResyncCursor { next: page.next, read_bytes: page.bytes, rows: page.rows.len() as u64 };
-        Ok((self.0.encode_rows(page.rows, true).await, next))
+        Ok((merge_requests(self.0.address, &page.rows, true), next))
     }
 
     async fn send(&self, request: Bytes) -> Result<(), CallError> {

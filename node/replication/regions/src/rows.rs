@@ -1,26 +1,14 @@
 //! Rows in the form in which other regions get them.
 
 use bytes::Bytes;
-use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::compact::Format;
-use evenkeel_partition::{Partition, VersionedRow};
+use evenkeel_partition::VersionedRow;
 use evenkeel_wire::encode;
 use evenkeel_wire::message::{MergeRows, ReplicaLink, ReplicatedRow};
-use std::borrow::Cow;
 
 /// Maximum key and item bytes of a request with several rows: half the limit of a message between regions.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
-/// Converts a row's item to the format that every release reads.
-pub(crate) async fn to_version_1<D: Disk, R: Runtime>(partition: &Partition<D, R>, row: &mut VersionedRow) {
-    if let Some(item) = &row.item
-        && let Cow::Owned(converted) = partition.convert_in_turn(Format::Archive, item).await
-    {
-        row.item = Some(converted.into());
-    }
-}
-
-/// Encodes rows in as few requests as hold them. In version 1, even those of one log entry may need several.
+/// Encodes rows in as few requests as hold them. With items of version 1, even those of one log entry may need several.
 pub(crate) fn merge_requests(link: ReplicaLink, mut rows: &[VersionedRow], is_resync: bool) -> Vec<Bytes> {
     let mut requests = Vec::new();
     while !rows.is_empty() {

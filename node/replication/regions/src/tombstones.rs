@@ -8,6 +8,7 @@ use crate::follower::Follower;
 use crate::mutants;
 use crate::pipeline::BATCH_BYTES;
 use crate::remote::CallError;
+use crate::rows::merge_requests;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
 use evenkeel_partition::VersionedRow;
@@ -90,7 +91,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
     async fn send_tombstones(&self, mut rows: Vec<VersionedRow>) -> Result<(), CallError> {
         rows.retain(|row| row.item.is_none());
         // As part of a resync they count no conflicts, which their repetition would count again.
-        for request in self.encode_rows(rows, true).await {
+        for request in merge_requests(self.address, &rows, true) {
             match self.send_rows(request).await {
                 // The region has applied those that fit, and later ones may free more space.
                 Ok(()) | Err(CallError::Full(_)) => {}

@@ -5,7 +5,6 @@ use crate::context::ShardContext;
 use crate::item_request::{KeyRequest, leader_timeout};
 use crate::response::{Rejection, Response, reply};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::compact::Format;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::write_units;
 use evenkeel_partition::Partition;
@@ -90,7 +89,7 @@ impl<D: Disk, R: Runtime> RegionFeed<D, R> {
                         write_units(row.item.as_deref().map_or(0, stored_item_bytes)),
                     );
                 }
-                Ok(merged.reply(header, owner.item_format() == Format::Compact))
+                Ok(merged.reply(header))
             }
             Some(Kind::DigestRange) => {
                 let request = DigestRange::from(decode::<DigestRange>(frame)?);

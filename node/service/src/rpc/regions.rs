@@ -93,7 +93,6 @@ impl<D: Disk, R: Runtime> RegionRouter<D, R> {
         let mut rows: Vec<ReplicatedRow<'_>> = request.rows.iter().map(ReplicatedRow::from).collect();
         rows.sort_by_key(|row| row.key);
         let (mut pending, mut floor) = (vec![rows.as_slice()], Timestamp::default());
-        let mut accepts_compact = !rows.is_empty();
         for _ in 0..ATTEMPTS_MAX {
             let mut groups = Vec::new();
             for mut rest in pending.drain(..) {
@@ -116,13 +115,12 @@ impl<D: Disk, R: Runtime> RegionRouter<D, R> {
                         let merged = decode::<RowsMerged>(&response)?;
                         // Any partition's floor is a horizon of the whole table.
                         floor = floor.max((&merged.floor).into());
-                        accepts_compact &= merged.accepts_compact(&response);
                     }
                     None => pending.push(rows),
                 }
             }
             if pending.is_empty() {
-                return Ok(RowsMerged { floor }.reply(&frame.header, accepts_compact));
+                return Ok(RowsMerged { floor }.reply(&frame.header));
             }
         }
         Err(no_leader(&origin.table))

@@ -110,7 +110,7 @@ impl<D: Disk, R: Runtime> BoundedReplay<D, R> {
         }
     }
 
-    async fn flush_largest(&mut self, log_version: u16) {
+    async fn flush_largest(&mut self) {
         let budget = self.partitions.bytes_max();
         self.pages.set_margin((2 * self.pages.manifest_blocks() + COMMIT_BLOCKS) * BLOCK_BYTES as u64);
         for owner in self.current_owners() {
@@ -123,7 +123,7 @@ impl<D: Disk, R: Runtime> BoundedReplay<D, R> {
                 continue;
             }
             // A full disk or a corrupt page must not prevent the start. The next ordinary flush reports it.
-            if self.flush(&owner, log_version).await.is_err() {
+            if self.flush(&owner).await.is_err() {
                 self.failed.insert(owner.incarnation);
             }
         }
@@ -131,7 +131,7 @@ impl<D: Disk, R: Runtime> BoundedReplay<D, R> {
     }
 
     /// Flushes the memtables of all readers into their common tree. Changes nothing if it fails.
-    async fn flush(&mut self, owner: &TreeOwner, log_version: u16) -> Result<(), TreeError> {
+    async fn flush(&mut self, owner: &TreeOwner) -> Result<(), TreeError> {
         let pace = Pacer::new(self.pages.disk().clone(), self.runtime.clone(), Rc::new(|| 1.0));
         let mut batch = self.pages.batch();
         let mut root = owner.tree;
@@ -141,7 +141,7 @@ impl<D: Disk, R: Runtime> BoundedReplay<D, R> {
                 self.partitions.counted(id, |partition| partition.content.pin(partition.tail.applied().slot));
             let memtable = pinned.and_then(Result::ok).expect("a replay holds no other snapshot of a reader");
             if !memtable.is_empty() {
-                let policy = LayoutPolicy::new(&self.pages, self.limits, log_version, &self.partitions);
+                let policy = LayoutPolicy::new(&self.pages, self.limits, &self.partitions);
                 root = policy.flush(id, &mut batch, &pace, None).run(root, &memtable, &|| ()).await?;
                 batch.make_readable().await?;
             }
@@ -185,10 +185,10 @@ impl<D: Disk, R: Runtime> Replay for BoundedReplay<D, R> {
         Ok(())
     }
 
-    async fn end_frame(&mut self, log_version: u16) {
+    async fn end_frame(&mut self) {
         self.peak_bytes = self.peak_bytes.max(self.partitions.bytes());
         if self.partitions.bytes() > self.threshold_bytes {
-            Box::pin(self.flush_largest(log_version)).await;
+            Box::pin(self.flush_largest()).await;
         }
     }
 

@@ -1,4 +1,4 @@
-//! Chooses the form of new pages, by the adopted format version and the size of the shard.
+//! Chooses the form of new pages, by the size of the shard.
 
 use super::Counts;
 use super::checkpoint::TreeWriter;
@@ -7,7 +7,6 @@ use crate::{
     partitions::Partitions,
     space::{Batch, Pages},
     tree::{Flush, Limits, RewriteBudget, TreeLayout},
-    wal::frame::RUNS_FROM,
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
 use evenkeel_model::PartitionId;
@@ -16,28 +15,23 @@ use evenkeel_model::PartitionId;
 pub(super) struct LayoutPolicy<'a, D: Disk, R: Runtime> {
     pages: &'a Pages<D, R>,
     limits: Limits,
-    log_version: u16,
     tree_counts: Counts,
     memtable_bytes_max: u64,
 }
 
 impl<'a, D: Disk, R: Runtime> LayoutPolicy<'a, D, R> {
-    pub fn new(pages: &'a Pages<D, R>, limits: Limits, log_version: u16, partitions: &Partitions) -> Self {
+    pub fn new(pages: &'a Pages<D, R>, limits: Limits, partitions: &Partitions) -> Self {
         LayoutPolicy {
             pages,
             limits,
-            log_version,
             tree_counts: partitions.tree_counts(),
             memtable_bytes_max: partitions.bytes_max(),
         }
     }
 
     fn layout(&self, partition: PartitionId) -> TreeLayout {
-        let limits = if self.log_version >= RUNS_FROM {
-            self.limits.scaled(self.stored_bytes(), self.tree_counts.items, self.pages.cache_bytes_max())
-        } else {
-            Limits { compressed_leaf_bytes: None, ..self.limits }
-        };
+        let limits =
+            self.limits.scaled(self.stored_bytes(), self.tree_counts.items, self.pages.cache_bytes_max());
         TreeLayout { partition, limits, is_run: false }
     }
 
@@ -54,21 +48,8 @@ impl<'a, D: Disk, R: Runtime> LayoutPolicy<'a, D, R> {
         let plain_bytes = self.stored_bytes().max(self.tree_counts.bytes);
         let is_large =
             plain_bytes >= self.memtable_bytes_max.saturating_mul(layout.limits.runs.size_ratio_min);
-        let has_format = self.log_version >= RUNS_FROM;
-        // Only with runs can a flush avoid rewriting the base.
-        let budget = match rewrite_bytes {
-            Some(bytes) if has_format => RewriteBudget::of(bytes),
-            _ => RewriteBudget::UNLIMITED,
-        };
-        Flush {
-            pages: self.pages,
-            batch,
-            layout,
-            pace,
-            starts_runs: is_large && has_format,
-            purged: None,
-            budget,
-        }
+        let budget = rewrite_bytes.map_or(RewriteBudget::UNLIMITED, RewriteBudget::of);
+        Flush { pages: self.pages, batch, layout, pace, starts_runs: is_large, purged: None, budget }
     }
 
     fn stored_bytes(&self) -> u64 {
@@ -79,7 +60,7 @@ impl<'a, D: Disk, R: Runtime> LayoutPolicy<'a, D, R> {
 impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     fn layout_policy(&self) -> LayoutPolicy<'_, D, R> {
         let state = &self.state;
-        LayoutPolicy::new(&state.pages, state.limits, state.log_version(), &state.partitions.borrow())
+        LayoutPolicy::new(&state.pages, state.limits, &state.partitions.borrow())
     }
 
     pub(super) fn layout(&self, partition: PartitionId) -> TreeLayout {

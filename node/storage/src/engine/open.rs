@@ -15,7 +15,7 @@ use crate::partition::Partition;
 use crate::partitions::Partitions;
 use crate::space::{Manifest, ManifestRow, OpenedPages, Pages, SpaceError};
 use crate::waiters::Waiters;
-use crate::wal::frame::BOOKMARKS_FROM;
+use crate::wal::frame::FRAME_VERSION_MIN;
 use crate::wal::log::Log;
 use crate::wal::recovery::{End, Identity, RecoveredWal, recover, recover_from};
 use crate::wal::salvage::salvage;
@@ -33,7 +33,7 @@ const RESUME_BYTES_MIN: u64 = 3 * BLOCK_BYTES as u64;
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Reads the manifest, replays the WAL, opens a new segment and starts the writer. Fails without changing any data
-    /// if acknowledged data is corrupt.
+    /// if acknowledged data is corrupt. A WAL older than [`FRAME_VERSION_MIN`] irreversibly adopts the latest formats.
     pub async fn open(disk: D, runtime: R, config: EngineConfig) -> Result<(Self, Recovery), OpenError> {
         Self::open_in(disk, runtime, config, false).await
     }
@@ -127,17 +127,21 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         flushed.into_iter().for_each(|batch| engine.inner.committer.add_finished(batch));
         let state = Rc::downgrade(&engine.inner.state);
         engine.background().follow_pressure(move || state.upgrade().map_or(1.0, |state| state.pressure()));
-        engine.inner.key_rotation.start_key_rotation();
-        engine.inner.reclaimer.watch();
         // The first frame of this run makes the truncation final. Nothing is served before it is durable, or another
         // crash could bring back records that the replicas have acted without.
-        match started.await {
-            Ok(()) => Ok((engine, recovery)),
-            Err(WalFailed::Disk(error)) => Err(error.into()),
-            Err(WalFailed::Closed) => {
-                Err(OpenError::Config { reason: "the executor stopped while the WAL was being opened" })
+        started.await.map_err(|failed| match failed {
+            WalFailed::Disk(error) => error.into(),
+            WalFailed::Closed => {
+                OpenError::Config { reason: "the executor stopped while the WAL was being opened" }
             }
+        })?;
+        // That frame also migrates an old WAL. Until then the old release may return, so no checkpoint may have new formats.
+        engine.inner.key_rotation.start_key_rotation();
+        engine.inner.reclaimer.watch();
+        if found.version < FRAME_VERSION_MIN {
+            engine.inner.schedule.request_checkpoint();
         }
+        Ok((engine, recovery))
     }
 }
 
@@ -251,7 +255,7 @@ pub(super) fn describe(found: &RecoveredWal, partitions: &mut Partitions) -> Res
 }
 
 /// Makes sure that the run can write: either `found` has a free file afterwards, or this returns where the run resumes the
-/// last segment. Earlier releases reject a resumed segment, so a run resumes only on a full disk, where they cannot start.
+/// last segment. That uses up the segment's reserve, so a run resumes only on a full disk.
 async fn find_space<D: Disk>(
     disk: &D,
     wal: &WalConfig,
@@ -282,7 +286,7 @@ fn ring_after(found: &RecoveredWal, partitions: &Partitions, wal: &WalConfig) ->
     let files = found.live.len() + found.leaving.len() + found.free.len();
     let files_max = wal.files_max().max(files);
     let mut ring = SegmentRing::new(wal.segment_bytes, files_max, found.file_next, found.segment_next);
-    if wal.retains && found.version >= BOOKMARKS_FROM {
+    if wal.retains {
         ring.retain();
     }
     ring.set_index(found.index.clone());

@@ -85,8 +85,7 @@ pub(crate) fn write_entry<D: Disk>(
     checksum: u128,
     entry: &Entry,
 ) -> Result<(u64, u32), Refused> {
-    let shares_images = log.version() >= crate::COMPACT_CHANGES_FROM;
-    let payload = Payload { operations: &entry.operations, metadata: &entry.metadata, shares_images };
+    let payload = Payload { operations: &entry.operations, metadata: &entry.metadata, shares_images: true };
     write(log, header, checksum, payload.bytes(), |bytes| payload.write(bytes))
 }
 

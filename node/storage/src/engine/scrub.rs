@@ -27,12 +27,7 @@ use crate::{
         TreeError,
         verify::{Fault, ReadTotals, Walk},
     },
-    wal::{
-        frame::{BOOKMARKS_FROM, FrameHeader},
-        index::FrameLocation,
-        reader::Reader,
-        segment::LiveSegment,
-    },
+    wal::{frame::FrameHeader, index::FrameLocation, reader::Reader, segment::LiveSegment},
 };
 use evenkeel_host::{BLOCK_BYTES, BURST_BYTES, Disk, FileId, Runtime};
 use evenkeel_model::PartitionId;
@@ -185,7 +180,7 @@ impl<D: Disk, R: Runtime> Scrubber<D, R> {
     }
 
     pub(crate) fn is_scrub_position_unsaved(&self) -> bool {
-        self.state.log_version() >= BOOKMARKS_FROM && self.scrub_position() != self.progress.borrow().saved
+        self.scrub_position() != self.progress.borrow().saved
     }
 
     /// Stops all scrubs.

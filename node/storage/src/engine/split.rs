@@ -18,7 +18,7 @@ use crate::{
     error::{PartitionError, Refused},
     limits::META_BYTES_MAX,
     mutants,
-    wal::{Durable, frame::SPLITS_FROM, record::RecordKind, recovery::RecordLocation, split::encode_split},
+    wal::{Durable, record::RecordKind, recovery::RecordLocation, split::encode_split},
 };
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
@@ -58,7 +58,6 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         if let Some(reason) = log.stopped() {
             return Ok(log.commits.refused(reason));
         }
-        assert!(log.version() >= SPLITS_FROM, "no group is split before the logs of all members can say so");
         let header = control_record(id, parent.status.generation(), RecordKind::Split, end.slot);
         let payload = encode_split(key, &children);
         // Replay would skip the record in a checkpoint's frame.

@@ -171,9 +171,4 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
             None => self.pages.pin_partition(id),
         }
     }
-
-    /// The durable WAL format version.
-    pub fn log_version(&self) -> u16 {
-        self.log.borrow().version()
-    }
 }

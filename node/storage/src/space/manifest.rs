@@ -175,7 +175,7 @@ pub struct Manifest {
     pub history: History,
     /// The caller's shard-level memo.
     pub memo: Rc<[u8]>,
-    /// Where work resumes; `None` until the WAL has version 5.
+    /// Where work resumes; `None` in the manifests of WAL versions before 5.
     pub bookmarks: Option<Bookmarks>,
     /// By ascending id.
     pub partitions: Vec<ManifestRow>,

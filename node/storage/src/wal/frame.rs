@@ -3,7 +3,7 @@
 //! ```text
 //! offset  bytes  field
 //!      0      4  magic                0x45_4B_57_46, "FWKE" on disk
-//!      4      2  format version       10; 2 to 9 are read too
+//!      4      2  format version       9 or 10; 2 to 8 are only read
 //!      6      2  flags                bit 0: first frame of a session; bit 1: the same within a segment; others 0
 //!      8      4  key id               0: plain; otherwise each block ends in a seal, with this key or a later one
 //!     12      4  shard
@@ -29,7 +29,7 @@
 //! recycled file is never mistaken for a current one. A later version may change everything except magic, version,
 //! session, segment, frame bytes and checksum, which distinguish an unsupported frame from a torn one.
 //!
-//! A WAL keeps its format version until explicitly upgraded, so that the previous release can still open it.
+//! A WAL of version 9 keeps it until explicitly upgraded, so that the previous release can still open it.
 
 use crate::{
     bytes::{u16_at, u32_at, u64_at, u128_at},
@@ -46,24 +46,10 @@ pub const FRAME_HEADER_BYTES: usize = 128;
 pub const FRAME_MAGIC: u32 = 0x454B_5746;
 /// The latest version, used for new WALs.
 pub const FRAME_VERSION: u16 = 10;
-/// The earliest version that this release reads and writes.
-pub const FRAME_VERSION_MIN: u16 = 2;
-/// The first version in which a partition can be split.
-pub const SPLITS_FROM: u16 = 3;
-/// The first version with table features and transaction state.
-pub const FEATURES_FROM: u16 = 4;
-/// The first version whose page file may have bookmarks, manifest deltas and holes.
-pub const BOOKMARKS_FROM: u16 = 5;
-/// The first version in which the rows of an entry share images, and changes omit those that no reader needs.
-pub const COMPACT_CHANGES_FROM: u16 = 6;
-/// The first version whose page file may have compressed leaves and runs.
-pub const RUNS_FROM: u16 = 7;
-/// The first version with packed rows.
-pub const PACKED_ROWS_FROM: u16 = 7;
-/// The first version with compact items.
-pub const COMPACT_ITEMS_FROM: u16 = 8;
-/// The first version with the messages and stored states that let a cluster recover from full disks. Frames are unchanged.
-pub const DISK_SPACE_FROM: u16 = 9;
+/// The earliest version that this release writes. An older WAL continues in the latest version when it is opened.
+pub const FRAME_VERSION_MIN: u16 = 9;
+/// The version of the first release. Every version since is read.
+pub const FRAME_VERSION_FIRST: u16 = 2;
 /// The first version in which the record of a dropped partition has its description.
 pub(crate) const DESCRIBED_DROPS_FROM: u16 = 10;
 /// Flag of the first frame of a session.
@@ -241,7 +227,7 @@ pub fn open(frame: &[u8]) -> Result<(FrameHeader, u128), FrameFault> {
     let records_bytes_max =
         (BlockLayout::of(key_id != 0).content_bytes(frame.len()) - FRAME_HEADER_BYTES) as u64;
     for (what, value, known) in [
-        ("format version", u64::from(version), u64::from(version.clamp(FRAME_VERSION_MIN, FRAME_VERSION))),
+        ("format version", u64::from(version), u64::from(version.clamp(FRAME_VERSION_FIRST, FRAME_VERSION))),
         ("flag", u64::from(flags & !(FLAG_SESSION_START | FLAG_RESUMES)), 0),
         ("records length", u64::from(records_bytes), u64::from(records_bytes).min(records_bytes_max)),
     ] {

@@ -61,7 +61,7 @@ pub struct WalConfig {
     pub frames_queued_max: usize,
     /// Budget of all segments together.
     pub wal_bytes_max: u64,
-    /// From version 5 on: retains flushed segments up to half the budget, for lagging replicas and the archive, and keeps
+    /// Retains flushed segments up to half the budget, for lagging replicas and the archive, and keeps
     /// the part that a start replays short.
     pub retains: bool,
     /// Idle time after which an empty frame covers the last one.

@@ -1,6 +1,6 @@
 //! Detects a WAL written by a later version, before anything on disk is modified.
 //!
-//! The version changes only at segment boundaries, so checking each file's first frame suffices. Only version-stable
+//! An upgrade from version 9 on begins a new segment, so checking each file's first frame suffices. Only version-stable
 //! fields are used: if a later version moved the offset field, recovery would mistake the WAL for an empty one.
 
 use super::{
@@ -87,7 +87,7 @@ mod tests {
         let expected =
             OpenError::Unsupported { file: FILE, offset: 0, what: "format version", found: later.into() };
         assert_eq!(refused(segment(later)), Some(expected));
-        for known in frame::FRAME_VERSION_MIN..=FRAME_VERSION {
+        for known in frame::FRAME_VERSION_FIRST..=FRAME_VERSION {
             assert_eq!(refused(segment(known)), None, "version {known}");
         }
         assert_eq!(refused(vec![0; FILE_BYTES]), None, "a fresh segment");

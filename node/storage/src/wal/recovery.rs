@@ -50,7 +50,7 @@ pub(crate) struct RecoveredWal {
     pub(crate) last: u64,
     /// Its checksum.
     pub(crate) previous: u128,
-    /// Its format version, which the WAL keeps; the latest for a new WAL.
+    /// Its format version; the latest for a new WAL.
     pub(crate) version: u16,
     /// The live segments, oldest first.
     pub(crate) live: Vec<LiveSegment>,
@@ -133,8 +133,8 @@ pub(crate) trait Replay {
     /// Replays one record. Fails if it is unsupported or inconsistent.
     fn record(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault>;
 
-    /// Called after the records of a frame, with its format version.
-    async fn end_frame(&mut self, _log_version: u16) {}
+    /// Called after the records of a frame.
+    async fn end_frame(&mut self) {}
 
     /// Reports that all unread frames up to `last` are lost.
     fn gap(&mut self, last: u64);
@@ -507,7 +507,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             }
             ReplayFault::Corrupt { expected, found } => OpenError::Corrupt { file, offset, expected, found },
         })?;
-        replay.end_frame(header.version).await;
+        replay.end_frame().await;
         Ok(())
     }
 

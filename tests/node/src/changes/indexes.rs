@@ -133,22 +133,6 @@ fn propagated_changes_are_trimmed_and_the_feed_goes_idle() {
 }
 
 #[test]
-fn an_index_that_rejects_compact_items_gets_version_1_for_a_minute() {
-    let mut world = World::new(1);
-    world.renew(TABLES, with_index());
-    let compact_batches_after_write = |id| {
-        world.write(id, Some(attributes(id, &[("group", text("a")), ("value", number(1))])));
-        world.wait_for("that the index has it", |world| world.content(INDEXES) == world.expected());
-        world.topic.batches.compact.get()
-    };
-    world.topic.batches.is_index_old.set(true);
-    assert_eq!([1, 2].map(compact_batches_after_write), [1, 1]);
-    world.topic.batches.is_index_old.set(false);
-    world.pass(60 * SECOND);
-    assert_eq!(compact_batches_after_write(3), 2);
-}
-
-#[test]
 fn a_deleted_index_gets_no_changes() {
     let mut world = World::new(1);
     world.renew(TABLES, with_index());

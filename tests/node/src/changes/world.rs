@@ -41,10 +41,6 @@ const LOSS_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub struct Batches {
     pub sent: Cell<u64>,
-    /// Those that had compact items.
-    pub compact: Cell<u64>,
-    /// Whether the index rejects compact items, as release 0.2.0 does.
-    pub is_index_old: Cell<bool>,
 }
 
 /// The workers' transport. A network fault loses a request or a response, or repeats a batch late.
@@ -75,12 +71,6 @@ impl Port {
         match asked {
             WorkerRequest::Take(batch) => {
                 self.batches.sent.update(|count| count + 1);
-                if batch.rows.iter().any(|row| row.item.map(Format::of) == Some(Format::Compact)) {
-                    self.batches.compact.update(|count| count + 1);
-                    if self.batches.is_index_old.get() {
-                        return WorkerReply::Refused(RefusalCode::Invalid);
-                    }
-                }
                 let sent = frame::open(encode(&batch, 1, 0)).unwrap();
                 if self.link.network.draw_fault() {
                     let (port, copy) = (self.clone(), sent.clone());

@@ -168,18 +168,6 @@ fn followers_that_share_a_full_shard_are_replaced_there() {
 }
 
 #[test]
-fn a_follower_is_replaced_only_after_the_new_formats_are_adopted() {
-    let scene = Scene::new(1, 1);
-    let members = scene.members();
-    scene.cluster.network.old.set(Some(FULL as usize - 1));
-    scene.keep_only(KEPT_COUNT);
-    scene.cluster.pass(20 * SECOND);
-    assert!(scene.members() == members && scene.is_reported_waiting(), "{}", scene.describe());
-    scene.cluster.network.old.set(None);
-    scene.expect_recovery(KEPT_COUNT);
-}
-
-#[test]
 fn a_member_whose_successor_ran_out_of_space_is_recreated_on_the_same_shard() {
     holds_unless(&[mutants::FULL_SHARD_NOT_RETRIED], |mutants| {
         let scene = Scene::new(1, 1);

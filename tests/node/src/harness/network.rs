@@ -51,17 +51,6 @@ pub struct Network {
     pub links: RefCell<BTreeSet<(usize, usize)>>,
     /// Commit notices.
     pub notices: Cell<u64>,
-    /// A core running a release without split support.
-    pub old: Cell<Option<usize>>,
-    /// A core that has not adopted WAL version 5.
-    pub before_version_5: Cell<Option<usize>>,
-    /// Whether each core takes the others for a release without packed rows.
-    pub lacks_packed_rows: Cell<bool>,
-    /// For each core, whether the others take it for a release without compact items. A leader that has chosen them
-    /// keeps them for its tenure, so set this before the first write.
-    pub lacks_compact_items: Cell<[bool; 4]>,
-    /// Whether peers are known to read compact items. If `None`, those that do not lack them are.
-    pub reads_compact_items: Cell<Option<bool>>,
     pub shaper: RefCell<Option<Shaper>>,
 }
 
@@ -140,38 +129,6 @@ pub struct Link {
 impl Outbox for Link {
     fn release(&self, to: ShardAddr) {
         self.network.links.borrow_mut().remove(&(core_at(self.from), core_at(to)));
-    }
-
-    fn reads_splits(&self, to: ShardAddr) -> bool {
-        self.network.old.get().is_none_or(|old| place(old) != to)
-    }
-
-    fn reads_deltas(&self, to: ShardAddr) -> bool {
-        self.reads_splits(to) && self.network.before_version_5.get().is_none_or(|old| place(old) != to)
-    }
-
-    fn reads_room(&self, to: ShardAddr) -> bool {
-        self.reads_splits(to)
-    }
-
-    fn reads_disk_space(&self, to: ShardAddr) -> bool {
-        self.reads_splits(to) && self.reads_splits(self.from)
-    }
-
-    fn lacks_packed_rows(&self, _: ShardAddr) -> bool {
-        self.network.lacks_packed_rows.get()
-    }
-
-    fn reads_compact_items(&self, to: ShardAddr) -> bool {
-        self.network.reads_compact_items.get().unwrap_or(!self.lacks_compact_items(to))
-    }
-
-    fn lacks_compact_items(&self, to: ShardAddr) -> bool {
-        self.network.lacks_compact_items.get().get(core_at(to)) == Some(&true)
-    }
-
-    fn reads_features(&self, to: ShardAddr) -> bool {
-        self.reads_splits(to)
     }
 
     fn send(&self, to: ShardAddr, message: CoreMessage) {

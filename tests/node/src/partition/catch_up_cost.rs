@@ -263,8 +263,8 @@ fn beyond_the_wal_only_changed_items_are_sent_and_the_file_grows_by_two_partitio
 }
 
 #[test]
-fn old_peers_and_divergent_or_corrupt_replicas_get_full_snapshots() {
-    for (case, mismatches) in [("old", 0), ("divergent", 1), ("corrupt", 0)] {
+fn divergent_or_corrupt_replicas_get_full_snapshots() {
+    for (case, mismatches) in [("divergent", 1), ("corrupt", 0)] {
         let mut cluster = Cluster { ids: vec![ID], ..Cluster::new(0, 0, small_wal) };
         cluster.write(0..300, KIB, 32);
         cluster.recycle_wal();
@@ -274,8 +274,6 @@ fn old_peers_and_divergent_or_corrupt_replicas_get_full_snapshots() {
         cluster.stop_receiver();
         cluster.write(0..5, KIB, 1);
         cluster.recycle_wal();
-        let leader = cluster.world.leader();
-        cluster.world.network.old.set((case == "old").then_some(leader));
         if case == "corrupt" {
             cluster.world.corrupt_leaves(RECEIVER);
         }

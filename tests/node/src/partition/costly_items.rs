@@ -65,10 +65,9 @@ fn all_features() -> TableFeatures {
     TableFeatures { global, local: by_value().local, ..stream(1) }
 }
 
-fn start(format: Format, features: TableFeatures, mutants: &'static [Mutant]) -> (World, Rc<TestPartition>) {
+fn start(features: TableFeatures, mutants: &'static [Mutant]) -> (World, Rc<TestPartition>) {
     let mut world = World::new(5, 64 << 20);
     world.schedule.instant_disks = true;
-    world.network.lacks_compact_items.set([format == Format::Archive; 4]);
     world.runtime.set_mutants(mutants);
     let leader = world.leader();
     renew(&mut world, leader, 1, features).unwrap();
@@ -76,9 +75,9 @@ fn start(format: Format, features: TableFeatures, mutants: &'static [Mutant]) ->
     (world, partition)
 }
 
-/// A group with a stream, and ten items that each have a list of this length.
+/// A group with a stream, and ten items that each have a list of this length and are stored in this format.
 fn with_lists(format: Format, length: usize, mutants: &'static [Mutant]) -> (World, Rc<TestPartition>) {
-    let (mut world, partition) = start(format, TableFeatures::default(), mutants);
+    let (mut world, partition) = start(TableFeatures::default(), writing(format));
     let (writer, item) = (partition.clone(), format.convert_owned(list_item(number(1), length)));
     let filling = async move {
         for sort in 0..ITEMS {
@@ -87,6 +86,7 @@ fn with_lists(format: Format, length: usize, mutants: &'static [Mutant]) -> (Wor
         writer.changelog().update_features(&table(2, stream(2))).await.unwrap();
     };
     world.run(20 * SECOND, filling).unwrap();
+    world.runtime.set_mutants(mutants);
     (world, partition)
 }
 
@@ -183,12 +183,12 @@ fn no_operation_works_on_two_worst_case_items_in_one_step() {
         // The rest is for the other attributes, and for the row in the local index.
         let length = (ITEM_BYTES_MAX - 200) / (element.size_bytes() + 1);
         let item = list_item(element, length);
-        let (mut world, partition) = start(Format::Compact, all_features(), &[]);
+        let (mut world, partition) = start(all_features(), &[]);
         world.run(20 * SECOND, run_every_operation(partition, keys.clone(), item.clone())).unwrap();
         world.settle(&[0, 1, 2]);
 
         let features = TableFeatures { role: Role::Index, ..TableFeatures::default() };
-        let ((mut world, index), keys) = (start(Format::Compact, features, &[]), keys.clone());
+        let ((mut world, index), keys) = (start(features, &[]), keys.clone());
         let indexing = async move {
             let rows = keys.iter().map(|key| (&key[..], Some(&item[..]))).collect();
             let batch = Batch { feed: 7, after: Slot(0), upto: Slot(5), rows };
@@ -202,7 +202,7 @@ fn no_operation_works_on_two_worst_case_items_in_one_step() {
 
 /// The allocations and peak bytes, summed over the steps in which a follower catches up on two puts of an item.
 fn work_of_follower(item: Vec<u8>) -> (u64, usize) {
-    let (mut world, leader) = start(Format::Compact, all_features(), &[]);
+    let (mut world, leader) = start(all_features(), &[]);
     let (behind, writer) = ((world.leader() + 1) % 3, leader.clone());
     world.settle(&[0, 1, 2]);
     world.cut_off(behind, true);
@@ -242,7 +242,7 @@ fn a_follower_applies_a_worst_case_item_like_one_string() {
 
 #[test]
 fn puts_that_have_waited_for_the_same_transaction_are_proposed_one_at_a_time() {
-    let (mut world, partition) = start(Format::Compact, stream(1), &[]);
+    let (mut world, partition) = start(stream(1), &[]);
     let runtime = world.runtime.clone();
     let run = async move {
         let (keys, aborter, timer) = ([0, 1, 2].map(key), partition.clone(), runtime.clone());
@@ -269,7 +269,7 @@ fn conditions_and_filters_pause_between_their_scans_of_a_long_list() {
                 condition.combine(Logic::Or);
             }
         }
-        let (mut world, partition) = start(Format::Compact, by_value(), mutants);
+        let (mut world, partition) = start(by_value(), mutants);
         let run = async move {
             let (keys, program) = ([key(0)], condition.encode());
             partition.put(&keys[0], &list_item(number(1), DIGITS_MAX)).await.unwrap();
@@ -322,8 +322,8 @@ fn queued_updates_of_costly_items_are_proposed_one_at_a_time() {
 
 #[test]
 fn a_transaction_on_costly_items_runs_in_steps_and_is_read_whole() {
-    // Each item pauses before its update, before its rows are derived and, in version 1, before it is packed.
-    check_transaction(Format::Archive, 19_000, 3);
+    // Each item pauses before its update, and a long compact one also before its rows are derived.
+    check_transaction(Format::Archive, 19_000, 1);
     check_transaction(Format::Compact, DIGITS_MAX, 2);
 }
 

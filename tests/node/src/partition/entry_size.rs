@@ -1,5 +1,4 @@
-//! Every valid write fits into an entry. Without packed rows, one that is too large is rejected before it is proposed or
-//! prepared, and a commit or delete never is.
+//! Every valid write fits into an entry, also if it replaces an item that an earlier release has packed.
 
 use crate::partition::world::*;
 use evenkeel_host::Runtime;
@@ -8,29 +7,23 @@ use evenkeel_model::catalogue::features::LocalIndex;
 use evenkeel_model::changes::{self, FeedPosition};
 use evenkeel_model::compact::Format;
 use evenkeel_model::index::Projection;
+use evenkeel_model::item::packed::{is_packed, testing::pack};
 use evenkeel_model::item::{HEADER_BYTES, ReturnContent, set_aside};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{AttributeValue, KeyValue, Timestamp};
+use evenkeel_partition::testing::store_rows;
 use evenkeel_partition::{
     Action, AttemptKind, Change, NotReady, Outcome, Preparation, PrepareOutcome, RequestToken, WriteError,
     WriteOptions,
 };
-use evenkeel_storage::Refused;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn start(format: Format) -> (World, usize) {
+fn start() -> (World, usize) {
     let mut world = World::new(5, 1 << 20);
     world.schedule.instant_disks = true;
-    world.network.lacks_compact_items.set([format == Format::Archive; 4]);
     let leader = world.leader();
-    (world, leader)
-}
-
-fn start_without_packed_rows() -> (World, usize) {
-    let (world, leader) = start(Format::Archive);
-    world.network.lacks_packed_rows.set(true);
     (world, leader)
 }
 
@@ -43,15 +36,9 @@ fn zeros(count: usize) -> Vec<u8> {
     archive_of(&[("list", AttributeValue::L(vec![number(0); count]))])
 }
 
-fn write(world: &mut World, core: usize, item: Option<Vec<u8>>) -> Result<(), WriteError> {
-    let partition = world.partition(core);
-    let writing = async move {
-        match item {
-            Some(item) => partition.put(&key(0), &item).await,
-            None => partition.delete(&key(0)).await,
-        }
-    };
-    world.run(TIMEOUT, writing).unwrap()
+/// A valid item that takes twice its size in the compact format.
+fn tiny_sets(count: usize) -> Vec<u8> {
+    item_of(&[("list", AttributeValue::L(vec![AttributeValue::Ss(vec![String::new()]); count]))])
 }
 
 /// Prepares `count` puts of an item.
@@ -91,13 +78,9 @@ pub fn commit(world: &mut World, core: usize, count: u64) {
     world.run(TIMEOUT, committing).unwrap();
 }
 
-fn is_too_large(result: Result<(), WriteError>) -> bool {
-    matches!(result, Err(WriteError::Refused(Refused::TooLarge { .. })))
-}
-
 #[test]
 fn a_commit_counts_the_rows_of_local_indexes() {
-    let (mut world, leader) = start(Format::Compact);
+    let (mut world, leader) = start();
     let index = |id| LocalIndex { id, projection: Projection::All, ..by_value().local.remove(0) };
     renew(&mut world, leader, 2, TableFeatures { local: (1..=5).map(index).collect(), ..stream(2) }).unwrap();
     let item = item_of(&[("value", number(1)), ("bytes", AttributeValue::B(vec![0; 50_000]))]);
@@ -108,8 +91,8 @@ fn a_commit_counts_the_rows_of_local_indexes() {
 #[test]
 fn a_stream_waits_for_a_commit_that_it_would_make_too_large() {
     for has_new_leader in [false, true] {
-        let (mut world, mut leader) = start_without_packed_rows();
-        prepare(&mut world, leader, 1, zeros(120_000)).unwrap();
+        let (mut world, mut leader) = start();
+        prepare(&mut world, leader, 1, tiny_sets(350_000)).unwrap();
         if has_new_leader {
             world.crash(leader);
             leader = world.leader();
@@ -125,8 +108,7 @@ fn a_stream_waits_for_a_commit_that_it_would_make_too_large() {
 
 #[test]
 fn what_a_commit_would_reject_is_not_prepared() {
-    let (mut world, leader) = start_without_packed_rows();
-    assert!(is_too_large(prepare(&mut world, leader, 1, zeros(160_000))));
+    let (mut world, leader) = start();
     let mut system_row = zeros(1);
     set_aside(&mut system_row);
     assert!(matches!(prepare(&mut world, leader, 1, system_row), Err(WriteError::Item(_))));
@@ -134,46 +116,42 @@ fn what_a_commit_would_reject_is_not_prepared() {
 }
 
 #[test]
-fn no_put_makes_a_larger_row_than_followers_accept_and_the_largest_item_can_be_deleted() {
-    let (mut world, leader) = start_without_packed_rows();
-    assert!(is_too_large(write(&mut world, leader, Some(zeros(146_290)))));
-    write(&mut world, leader, Some(zeros(146_283))).unwrap();
+fn the_largest_packed_item_is_replaced_streamed_and_returned_to_a_retry() {
+    let (mut world, leader) = start();
     renew(&mut world, leader, 2, stream(2)).unwrap();
-    assert!(is_too_large(write(&mut world, leader, Some(zeros(5000)))), "its record has both items");
-    write(&mut world, leader, None).unwrap();
-}
-
-#[test]
-fn the_largest_packed_items_are_committed_streamed_and_returned_to_a_retry() {
-    let (mut world, leader) = start(Format::Archive);
-    renew(&mut world, leader, 2, stream(2)).unwrap();
-    let (old, new) = (zeros(204_000), zeros(204_001));
-    let padded = [&old[..HEADER_BYTES], &[0; 1_000_000], &old[HEADER_BYTES..]].concat();
-    assert!(is_too_large(write(&mut world, leader, Some(padded))));
-    prepare(&mut world, leader, 1, old.clone()).unwrap();
-    world.crash(leader);
-    let leader = world.leader();
-    commit(&mut world, leader, 1);
     let partition = world.partition(leader);
     let writing = async move {
+        let items = [zeros(204_000), zeros(204_001)];
+        let [old, new] = items.each_ref().map(|item| pack(item).unwrap());
+        let expected = items.each_ref().map(|item| Format::Compact.convert(item));
         let check = |images: [Option<&[u8]>; 2]| {
-            assert!(
-                images.map(|image| &image.unwrap()[HEADER_BYTES..])
-                    == [&old, &new].map(|item| &item[HEADER_BYTES..])
-            );
+            for (image, item) in images.into_iter().zip(&expected) {
+                assert!(Format::Compact.convert(image.unwrap())[HEADER_BYTES..] == item[HEADER_BYTES..]);
+                assert!(!is_packed(image.unwrap()));
+            }
         };
-        let position = FeedPosition::first_of(partition.applied().next());
-        let (token, all) = (Some(RequestToken { session: 7, sequence: 1, lowest: 1 }), ReturnContent::Item);
-        for attempt in [AttemptKind::First, AttemptKind::Retry] {
+        let token = |sequence| RequestToken { session: 7, sequence, lowest: 1 };
+        let write = async |sequence, attempt| {
+            let (token, all) = (Some(token(sequence)), ReturnContent::Item);
             let options =
                 WriteOptions { return_old: all, return_new: all, token, attempt, ..WriteOptions::default() };
-            let outcome = partition.write(&key(0), Change::Put(&new), options).await.unwrap();
+            let outcome = partition.write(&key(0), Change::Put(&items[1]), options).await.unwrap();
             let Outcome::Written(written) = outcome else { panic!("there is no condition") };
             check([written.old.as_deref(), written.new.as_deref()]);
-        }
+        };
+        // An earlier release has made the first attempt.
+        store_rows(&partition, vec![(key(0), new)], Some((token(1), &old))).await;
+        write(1, AttemptKind::Retry).await;
+
+        store_rows(&partition, vec![(key(0), old.clone())], None).await;
+        let position = FeedPosition::first_of(partition.applied().next());
+        write(2, AttemptKind::First).await;
+        write(2, AttemptKind::Retry).await;
         let page = partition.changelog().changes(position, 10, 1).await.unwrap();
         let (_, change) = changes::Change::parse(&page.rows[0].1).unwrap();
         check([change.old, change.new]);
+
+        store_rows(&partition, vec![(key(0), old)], None).await;
         partition.delete(&key(0)).await.unwrap();
     };
     world.run(TIMEOUT, writing).unwrap();

@@ -83,7 +83,7 @@ fn a_leader_reports_index_progress_after_reading_the_head() {
 }
 
 #[test]
-fn features_are_sent_once_and_only_if_all_members_support_them() {
+fn features_are_sent_once_and_only_by_the_leader() {
     let (mut world, leader) = World::with_leader(3);
     renew(&mut world, leader, 5, all(5)).unwrap();
     let end = world.partition(leader).report().end;
@@ -91,9 +91,6 @@ fn features_are_sent_once_and_only_if_all_members_support_them() {
         renew(&mut world, leader, version, TableFeatures::default()).unwrap();
     }
     assert_eq!(world.partition(leader).report().end, end);
-    world.network.old.set(Some((leader + 1) % 3));
-    let refused = renew(&mut world, leader, 6, TableFeatures::default());
-    assert!(matches!(refused, Err(WriteError::NotReady(NotReady::FormatsNotAdopted))), "{refused:?}");
     let refused = renew(&mut world, (leader + 1) % 3, 6, TableFeatures::default());
     assert!(matches!(refused, Err(WriteError::NotLeader(_))), "{refused:?}");
 }

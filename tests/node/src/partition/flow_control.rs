@@ -237,15 +237,3 @@ fn a_writer_resumes_when_the_reports_expire() {
     world.pass(SECOND);
     assert_eq!(resumed_ns.get(), Some(expiry_ns));
 }
-
-#[test]
-fn a_leader_of_an_earlier_release_gets_no_reports() {
-    let mut world = cluster([0; 3], &[], &[]);
-    (1..3).for_each(|core| world.disk(core).hold_all());
-    world.network.old.set(Some(0));
-    world.network.shaper.replace(Some(Box::new(|_, _, message| {
-        assert!(!matches!(message.body, Body::Space { .. }));
-        Some(Duration::ZERO)
-    })));
-    assert!(load(&mut world, [0; 3]).refusals > 0);
-}

@@ -290,12 +290,3 @@ fn a_full_leader_hands_over_and_does_not_get_leadership_back() {
     table.world.pass(15 * SECOND);
     assert_eq!(table.world.partition(leader).tenure(), tenure, "{}", table.describe());
 }
-
-#[test]
-fn a_full_leader_stays_while_its_followers_cannot_report() {
-    let mut table = Table::new::<LARGE, LARGE, SMALL>();
-    table.world.network.old.set(Some(0));
-    let last = table.fill(LEADER, LARGE);
-    assert!(matches!(&last, Some(Err(error)) if error.is_disk_full()), "{last:?}; {}", table.describe());
-    assert_eq!(table.world.leader(), LEADER);
-}

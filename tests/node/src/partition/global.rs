@@ -9,7 +9,6 @@ use crate::partition::world::*;
 use evenkeel_expression::ConditionView;
 use evenkeel_host::Mutant;
 use evenkeel_model::catalogue::{PlannedSplit, TableFeatures};
-use evenkeel_model::compact::Format;
 use evenkeel_model::global::{Peer, ReplicaId, ReplicationConfig, Version};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{KeyValue, PartitionId, Slot, Timestamp};
@@ -39,13 +38,7 @@ fn config() -> ReplicationConfig {
 
 /// A group of a global table with these features and a stream, and its leader's core.
 fn start(features: TableFeatures, mutants: &'static [Mutant]) -> (World, usize) {
-    start_in(Format::Compact, features, mutants)
-}
-
-/// The same for a group that stores this format.
-fn start_in(format: Format, features: TableFeatures, mutants: &'static [Mutant]) -> (World, usize) {
     let mut world = World::new(5, 0);
-    world.network.lacks_compact_items.set([format == Format::Archive; 4]);
     world.schedule.instant_disks = true;
     world.runtime.set_mutants(mutants);
     let leader = world.leader();
@@ -195,21 +188,6 @@ fn replication_requires_a_stream_and_covers_earlier_items() {
         assert_eq!(merge(partition, 1, version.time.0 - 1, None).await.unwrap().applied, 0);
         assert_eq!(merge(partition, 1, version.time.0 + 1, None).await.unwrap().applied, 1);
     });
-}
-
-#[test]
-fn replication_waits_until_every_member_has_wal_version_5() {
-    let (mut world, leader) = World::with_leader(1);
-    let configure = async |partition: &TestPartition| partition.global().configure(&config()).await;
-    renew(&mut world, leader, 2, stream(2)).unwrap();
-    world.network.before_version_5.set(Some((leader + 1) % 3));
-    assert!(is_busy(&on_leader(&mut world, configure)));
-    on_leader(&mut world, async |partition| {
-        partition.delete(&key(1)).await.unwrap();
-        assert_eq!((partition.global().state(), scan(partition).await), (None, vec![]));
-    });
-    world.network.before_version_5.set(None);
-    on_leader(&mut world, configure).unwrap();
 }
 
 #[test]

@@ -1,30 +1,40 @@
-//! A group stores compact items once all its members read them, and keeps earlier items as they are.
+//! A leader stores compact items, and reads what earlier releases have stored as it is.
 
-use crate::harness::SECOND;
+use crate::harness::{SECOND, holds_unless};
 use crate::partition::compare::compared;
 use crate::partition::entry_size::{commit, prepare};
 use crate::partition::features::{record, records};
 use crate::partition::world::*;
 use evenkeel_model::catalogue::{PlannedSplit, TableFeatures};
-use evenkeel_model::changes::Change;
 use evenkeel_model::compact::{Format, Item};
+use evenkeel_model::item::packed::testing::pack;
 use evenkeel_model::system_rows::SystemRow;
-use evenkeel_model::{AttributeValue, PartitionId, ReplicaDescriptor};
-use evenkeel_partition::RangeRequest;
-use evenkeel_paxos::ProposeError;
+use evenkeel_model::{AttributeValue, PartitionId};
+use evenkeel_partition::testing::store_rows;
+use evenkeel_partition::{RangeRequest, mutants};
 
-/// A group in which one follower lacks compact items, and its leader's core.
-fn before_adoption(tail_bytes_max: u64) -> (World, usize) {
+/// A group that stores version 1 until it is upgraded, and its leader's core.
+fn before_upgrade(tail_bytes_max: u64) -> (World, usize) {
     let mut world = World::new(3, tail_bytes_max);
-    world.network.lacks_compact_items.set([true; 4]);
+    world.runtime.set_mutants(writing(Format::Archive));
     let leader = world.leader();
-    world.network.lacks_compact_items.set([0, 1, 2, 3].map(|core| core == (leader + 1) % 3));
     (world, leader)
 }
 
-/// Only the spare core stays behind.
-fn adopt(world: &World) {
-    world.network.lacks_compact_items.set([false, false, false, true]);
+fn upgrade(world: &World) {
+    world.runtime.set_mutants(writing(Format::Compact));
+}
+
+/// Rewrites the images of changes in version 1, and packs all rows that can be packed. Returns how many those are.
+fn pack_rows(world: &mut World, leader: usize) -> usize {
+    let packed = rows(world, leader).into_iter().filter_map(|(key, row)| {
+        let is_change = matches!(margin().parse(&key), Some((SystemRow::Change, _)));
+        Some((key, if is_change { pack(&Format::Archive.convert_change(&row)) } else { pack(&row) }?))
+    });
+    let (partition, packed) = (world.partition(leader), packed.collect::<Items>());
+    let count = packed.len();
+    world.run(5 * SECOND, async move { store_rows(&partition, packed, None).await }).unwrap();
+    count
 }
 
 fn formats(items: &Items) -> Vec<Format> {
@@ -40,50 +50,41 @@ fn with_indexes() -> TableFeatures {
 }
 
 #[test]
-fn no_row_holds_a_compact_item_while_a_member_lacks_them() {
-    for features in [with_indexes(), by_group(9)] {
-        let (mut world, leader) = before_adoption(1 << 20);
-        renew(&mut world, leader, 2, features).unwrap();
-        prepare(&mut world, leader, 3, indexed_item(1)).unwrap();
-        let mut all = rows(&mut world, leader);
-        let (compact, is_in) =
-            (indexed_item(1), |row: &[u8], part: &[u8]| row.windows(part.len()).any(|at| at == part));
-        assert!(
-            !all.iter().any(|(_, row)| is_in(row, Item::read(&compact).unwrap().body())),
-            "a prepared row"
-        );
-        commit(&mut world, leader, 3);
-        let (partition, (_, items)) = (world.partition(leader), world.content(leader));
-        let writing = async move {
-            partition.put(&items[0].0, &indexed_item(2)).await.unwrap();
-            add_one(&partition, &items[1].0, Default::default()).await.unwrap();
-        };
-        world.run(5 * SECOND, writing).unwrap();
-        all.extend(rows(&mut world, leader));
-        for (key, row) in &all {
-            assert_eq!(Format::of(row), Format::Archive, "{key:?}");
-            if matches!(margin().parse(key), Some((SystemRow::Change, _))) {
-                let (_, change) = Change::parse(row).unwrap();
-                assert!(
-                    change
-                        .old
-                        .into_iter()
-                        .chain(change.new)
-                        .all(|image| Format::of(image) == Format::Archive)
-                );
-            }
-        }
+fn a_restarted_leader_writes_compact_items_while_a_member_is_down() {
+    holds_unless(&[mutants::VERSION_1_ITEMS], |mutants| {
+        let (mut world, _) = World::with_leader(3);
+        world.runtime.set_mutants(mutants);
+        (0..3).for_each(|core| world.crash(core));
+        (0..2).for_each(|core| world.start(core));
+        let leader = world.leader();
+        put(&mut world, leader, 11, "new").unwrap().unwrap();
+        formats(&world.content(leader).1) == [Format::Compact]
+    });
+}
+
+#[test]
+fn packed_items_and_changes_are_read_and_replaced() {
+    let (mut world, leader) = before_upgrade(1 << 20);
+    renew(&mut world, leader, 2, stream(2)).unwrap();
+    for text in ["first", "second"] {
+        put(&mut world, leader, 11, text).unwrap().unwrap();
     }
+    let mut expected = records(&mut world, leader);
+    assert_eq!(pack_rows(&mut world, leader), 3);
+    upgrade(&world);
+    put(&mut world, leader, 11, "third").unwrap().unwrap();
+    expected.push(record(11, "second", "third"));
+    assert_eq!(records(&mut world, leader), expected);
 }
 
 #[test]
 fn overwriting_a_version_1_item_with_the_same_attributes_makes_no_stream_record() {
-    let (mut world, leader) = before_adoption(1 << 20);
+    let (mut world, leader) = before_upgrade(1 << 20);
     for key in [11, 12] {
         put(&mut world, leader, key, "old").unwrap().unwrap();
     }
     renew(&mut world, leader, 2, stream(2)).unwrap();
-    adopt(&world);
+    upgrade(&world);
     put(&mut world, leader, 11, "old").unwrap().unwrap();
     put(&mut world, leader, 12, "new").unwrap().unwrap();
     assert_eq!(formats(&world.content(leader).1), [Format::Compact; 2]);
@@ -91,13 +92,16 @@ fn overwriting_a_version_1_item_with_the_same_attributes_makes_no_stream_record(
 }
 
 #[test]
-fn a_transaction_that_was_prepared_before_adoption_commits_after_it() {
-    for has_new_leader in [false, true] {
-        let (mut world, mut leader) = before_adoption(1 << 20);
+fn a_transaction_that_was_prepared_in_version_1_commits_after_an_upgrade() {
+    for (has_new_leader, is_packed) in [(false, false), (true, false), (true, true)] {
+        let (mut world, mut leader) = before_upgrade(1 << 20);
         renew(&mut world, leader, 2, with_indexes()).unwrap();
         let item = indexed_item(1);
         prepare(&mut world, leader, 2, item.clone()).unwrap();
-        adopt(&world);
+        if is_packed {
+            assert_eq!(pack_rows(&mut world, leader), 2);
+        }
+        upgrade(&world);
         if has_new_leader {
             world.crash(leader);
             leader = world.leader();
@@ -113,28 +117,9 @@ fn a_transaction_that_was_prepared_before_adoption_commits_after_it() {
 }
 
 #[test]
-fn a_group_with_compact_items_admits_no_older_member_under_any_leader() {
-    for has_new_leader in [false, true] {
-        let (mut world, first) = before_adoption(1 << 20);
-        adopt(&world);
-        put(&mut world, first, 11, "compact").unwrap().unwrap();
-        let gone = if has_new_leader { first } else { (first + 1) % 3 };
-        world.crash(gone);
-        let leader = world.leader();
-        world.start(3);
-        let add = ReplicaDescriptor { member: world.reserve_number(leader), ..descriptor(3) };
-        world.create(3, add.into());
-        let rejected = world.partition(leader).membership().swap(descriptor(gone).member, add);
-        assert!(matches!(rejected, Err(ProposeError::Full)), "{rejected:?}");
-        world.network.lacks_compact_items.set([false; 4]);
-        world.swap(leader, descriptor(gone).member, add, 10 * SECOND);
-    }
-}
-
-#[test]
 fn catch_up_scrub_and_splits_keep_the_bytes_of_both_formats() {
     for (tail_bytes_max, by_snapshot) in [(1 << 20, false), (0, true)] {
-        let (mut world, leader) = before_adoption(tail_bytes_max);
+        let (mut world, leader) = before_upgrade(tail_bytes_max);
         let behind = (leader + 1) % 3;
         world.settle(&[0, 1, 2]);
         world.crash(behind);
@@ -143,7 +128,7 @@ fn catch_up_scrub_and_splits_keep_the_bytes_of_both_formats() {
             for key in keys.repeat(20) {
                 put(&mut world, leader, key, &"x".repeat(2000)).unwrap().unwrap();
             }
-            adopt(&world);
+            upgrade(&world);
         }
         let (_, items) = world.content(leader);
         assert_eq!(formats(&items), [Format::Archive, Format::Compact].repeat(2));

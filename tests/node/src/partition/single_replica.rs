@@ -7,7 +7,7 @@ use evenkeel_expression::{Action, ConditionView, Path, SetOperand, Update, Updat
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_host::{FileId, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
-use evenkeel_model::compact::{Format, Item};
+use evenkeel_model::compact::Item;
 use evenkeel_model::item::ReturnContent;
 use evenkeel_model::{AttributeValue, Attributes, PartitionId, Slot, encode_item};
 use evenkeel_partition::{
@@ -15,8 +15,7 @@ use evenkeel_partition::{
     WriteError, WriteOptions, Written,
 };
 use evenkeel_paxos::{Member, MemberId, MemberKind};
-use evenkeel_storage::wal::frame::{self, FrameHeader};
-use evenkeel_storage::{Engine, EngineConfig, LOG_VERSION_MIN, Refused};
+use evenkeel_storage::{Engine, EngineConfig, Refused};
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -458,47 +457,6 @@ fn an_unadmitted_member_is_replaced_by_a_later_one() {
         });
         assert_eq!(here, stays);
     }
-}
-
-/// A disk with a WAL in the earliest format version.
-fn disk_of_first_release() -> MemoryDisk {
-    let (runtime, disk) = (TestRuntime::new(2), MemoryDisk::automatic());
-    drop(open(&runtime, &disk, 1 << 20));
-    runtime.stop();
-    let file = FileId::Segment(0);
-    let (mut content, mut at, mut previous) = (disk.content(file), 0, 0);
-    while let Some(claim) = frame::claim(&content[at..], content.len() - at) {
-        let bytes = &mut content[at..at + claim.frame_bytes];
-        let (header, _) = frame::open(bytes).unwrap();
-        previous = frame::seal(&FrameHeader { version: LOG_VERSION_MIN, previous, ..header }, bytes);
-        at += claim.frame_bytes;
-    }
-    assert!(at > 0, "a start writes a frame");
-    disk.set_content(file, content);
-    disk
-}
-
-#[test]
-fn no_split_or_compact_item_is_proposed_while_the_own_log_is_older() {
-    let (runtime, disk, shard, partition) = with_partition_on(disk_of_first_release(), 1 << 20);
-    let plan = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
-    let split = || runtime.block_on(&disk, partition.splitter().split(&plan));
-    let refused = split();
-    assert!(
-        matches!(refused, Err(WriteError::NotReady(NotReady::SplitMustWait)))
-            && !partition.splitter().reads_splits(),
-        "{refused:?}"
-    );
-    let stored_format = || {
-        runtime.block_on(&disk, partition.put(&[11], &item("a"))).unwrap();
-        Format::of(&runtime.block_on(&disk, partition.get(&[11])).unwrap().unwrap())
-    };
-    assert_eq!(stored_format(), Format::Archive);
-    runtime.block_on(&disk, shard.adopt_log_version()).unwrap();
-    assert_eq!(stored_format(), Format::Compact);
-    assert!(partition.splitter().reads_splits());
-    split().unwrap();
-    assert_eq!(shard.children(ID).len(), 2);
 }
 
 #[test]

@@ -161,13 +161,6 @@ fn a_split_outside_the_range_or_that_a_member_cannot_follow_is_refused() {
     let refused = order(&mut world, (leader + 1) % 3);
     assert!(matches!(refused, Err(WriteError::NotLeader(_))), "{refused:?}");
     world.settle(&[0, 1, 2]);
-    world.network.old.set(Some((leader + 1) % 3));
-    let refused = order(&mut world, leader);
-    assert!(
-        matches!(refused, Err(WriteError::NotReady(NotReady::SplitMustWait))),
-        "an older program: {refused:?}"
-    );
-    world.network.old.set(None);
     world.crash((leader + 1) % 3);
     world.pass(3 * SECOND);
     let refused = order(&mut world, leader);

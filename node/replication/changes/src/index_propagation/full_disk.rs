@@ -10,7 +10,7 @@
 //! delivered in order, so the index ends up exact, and a new leader needs no state.
 
 use super::rows::{IndexMapper, Rows};
-use super::{DeliveryError, Group, IndexPropagator, ROUNDS_MAX, cursor_after, parse_changes};
+use super::{DeliveryError, Group, IndexPropagator, ROUNDS_MAX, parse_changes};
 use crate::mutants;
 use crate::rate_limit::JobRetry;
 use crate::transport::{Owner, TableRef, Transport, WorkerReply, WorkerRequest};
@@ -136,7 +136,7 @@ impl<D: Disk, R: Runtime, W: Transport> IndexPropagator<'_, D, R, W> {
         let page = self.read_page(lookahead.upto, share.bytes_max).await?;
         let slicer = Slicer::new(&self.shared.runtime, Urgency::Low);
         let changes = parse_changes(&page, &slicer).await?;
-        let (rows, count) = self.derive(shape, &changes, share.bytes_max, &slicer).await;
+        let rows = self.derive(shape, &changes, &slicer).await;
         for _ in 0..ROUNDS_MAX {
             let mut groups = self.group(&rows).await?;
             for group in &mut groups {
@@ -146,7 +146,7 @@ impl<D: Disk, R: Runtime, W: Transport> IndexPropagator<'_, D, R, W> {
             let results = all(groups.into_iter().map(|group| self.ask(group))).await;
             let accepted: Vec<bool> = results.into_iter().collect::<Result<_, _>>()?;
             if !accepted.contains(&false) {
-                return Ok(cursor_after(&page, count));
+                return Ok(page.applied);
             }
         }
         Err(DeliveryError::redirected())

@@ -37,25 +37,22 @@ impl<'a> IndexMapper<'a> {
         change.cause == Cause::Refill && change.index == self.index.table
     }
 
-    /// Adds the row updates derived from a change in a slot. Returns the compact row that it puts, if any.
-    pub fn add<'r>(&self, slot: Slot, change: &Change<'_>, rows: &'r mut Rows) -> Option<&'r mut Vec<u8>> {
+    /// Adds the row updates derived from a change in a slot.
+    pub fn add(&self, slot: Slot, change: &Change<'_>, rows: &mut Rows) {
         if !self.concerns(change) {
-            return None;
+            return;
         }
         let [old, new] = [change.old, change.new].map(|image| Item::read(image?).ok());
         let row = |item: &Item<'_>| Some((self.key(change.key, item)?, self.row(item)?));
         let new = new.as_ref().and_then(row);
         // A partial old image may omit attributes that the row had.
         if change.old_is_whole && old.as_ref().and_then(row) == new {
-            return None;
+            return;
         }
         if let Some(key) = old.and_then(|item| self.key(change.key, &item)) {
             rows.insert(key, Row { slot, item: None });
         }
-        let (key, item) = new?;
-        let row = rows.entry(key).or_insert(Row { slot, item: None });
-        row.slot = slot;
-        Some(row.item.insert(item))
+        rows.extend(new.map(|(key, item)| (key, Row { slot, item: Some(item) })));
     }
 
     /// The key of the row that a change's new item has.

@@ -179,7 +179,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             return Ok(None);
         }
         let held = index.held(&table.schema);
-        let new = self.partition.item_format().convert_owned(item.project(held.as_ref()));
+        let new = item.project(held.as_ref());
         let change = Change {
             cause: Cause::Refill,
             stream: 0,

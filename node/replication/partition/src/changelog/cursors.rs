@@ -4,8 +4,7 @@
 //! its sender does not know the cursor. It changes nothing, and the response returns the cursor.
 //!
 //! A batch that also ends at the cursor carries deletes from further on in the feed, which overtake puts that do not fit.
-//! The cursor stays, so the feed later repeats them in their place, followed by any newer put of the same row. Releases up
-//! to 0.3.0 ignore such a batch.
+//! The cursor stays, so the feed later repeats them in their place, followed by any newer put of the same row.
 
 use crate::error::{NotReady, ReadError, WriteError};
 use crate::mutants;

@@ -6,14 +6,14 @@ use super::features::FeaturePlan;
 use crate::error::WriteError;
 use crate::global::versions::Versioning;
 use crate::mutants;
-use crate::partition::entry_size::{change_bytes_max, check_item_key};
+use crate::partition::entry_size::check_item_key;
 use crate::partition::write::stamped;
 use crate::partition::{Change as ItemChange, Image};
 use crate::ttl::{TTL_AGE_MS_MAX, expiry_ms, ttl_key};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::catalogue::features::{GlobalIndex, LocalIndex, StreamView};
+use evenkeel_model::catalogue::features::{LocalIndex, StreamView};
 use evenkeel_model::changes::{Cause, Change, FeedPosition};
-use evenkeel_model::compact::{Format, Item};
+use evenkeel_model::compact::Item;
 use evenkeel_model::global::mark_outgoing;
 use evenkeel_model::index::{IndexFault, Projection, local_key, projected};
 use evenkeel_model::item::{set_aside, stored_item_bytes, system_row_image};
@@ -21,7 +21,7 @@ use evenkeel_model::limits::{COLLECTION_BYTES_MAX, ITEM_BYTES_MAX, SORT_KEY_BYTE
 use evenkeel_model::system_rows::{SystemRange, SystemRow, is_item};
 use evenkeel_model::vector::WriteFault;
 use evenkeel_model::{ItemError, KeyValue, Slot, StoredHeader, TableId, Timestamp};
-use evenkeel_storage::{COMPACT_CHANGES_FROM, Operation, Operations};
+use evenkeel_storage::{Operation, Operations};
 use std::rc::Rc;
 
 /// The rows derived from a write. Does not allocate while empty.
@@ -125,7 +125,6 @@ fn change_of(
     [old, new]: [Option<&Item<'_>>; 2],
     cause: Cause,
     needed: NeededImages,
-    format: Format,
 ) -> Option<Vec<u8>> {
     let stream = plan.stream();
     let is_indexed = [old, new].iter().flatten().any(|item| plan.is_indexed(item));
@@ -142,13 +141,13 @@ fn change_of(
     let all = Projection::All;
     let needs_old = needed.old || index_compares;
     let before = old.map(|item| match (needs_old, changes_index) {
-        (true, _) => format.convert_owned(held(item, &all)),
-        (false, true) => format.convert_owned(with_placeholders(plan, item, held(item, &plan.global_keys))),
+        (true, _) => held(item, &all),
+        (false, true) => with_placeholders(plan, item, held(item, &plan.global_keys)),
         (false, false) => Vec::new(),
     });
     let of_new =
         if needed.new { Some(&all) } else { (changes_index || index_compares).then_some(&plan.global) };
-    let after = new.map(|item| of_new.map_or_else(Vec::new, |kept| format.convert_owned(held(item, kept))));
+    let after = new.map(|item| of_new.map_or_else(Vec::new, |kept| held(item, kept)));
     let change = Change {
         cause,
         stream,
@@ -160,47 +159,6 @@ fn change_of(
         new_is_whole: of_new == Some(&all),
     };
     Some(change.encode())
-}
-
-/// A change that rewrites an item's global index rows, and is in no stream.
-pub(crate) fn index_update<'a>(key: &'a [u8], new: Option<&'a [u8]>) -> Change<'a> {
-    let index = TableId::default();
-    Change {
-        cause: Cause::Request,
-        stream: 0,
-        index,
-        key,
-        old: None,
-        old_is_whole: false,
-        new,
-        new_is_whole: true,
-    }
-}
-
-/// The change of a remote row whose complete images exceed `bytes_max`. The old image, and if necessary the new one, keeps
-/// only its valid index keys.
-fn reduced_change(
-    plan: &FeaturePlan,
-    key: &[u8],
-    old: Option<&Item<'_>>,
-    new: Option<&Item<'_>>,
-    bytes_max: usize,
-    format: Format,
-) -> Vec<u8> {
-    let index_keys = |item: &Item<'_>| {
-        let indexes = plan.table.features.followed().filter(|index| index.has_key_for(item));
-        let keys = indexes.flat_map(GlobalIndex::row_key_attributes).map(|key| key.name.as_str());
-        format.convert_owned(with_placeholders(plan, item, item.project(Some(&keys.collect()))))
-    };
-    let before = old.map(index_keys);
-    let after = new.map(|item| format.convert_owned(item.project(None)));
-    let change =
-        Change { stream: plan.stream(), old: before.as_deref(), ..index_update(key, after.as_deref()) };
-    let image = change.encode();
-    if image.len() <= bytes_max {
-        return image;
-    }
-    Change { new: new.map(index_keys).as_deref(), new_is_whole: false, ..change }.encode()
 }
 
 impl DerivedRows {
@@ -244,14 +202,7 @@ impl DerivedRows {
         self.changes.iter().map(|(image, _)| image.len() as u64).sum()
     }
 
-    fn add_local(
-        &mut self,
-        plan: &FeaturePlan,
-        key: &[u8],
-        old: Option<&Item<'_>>,
-        new: Option<&Item<'_>>,
-        format: Format,
-    ) {
+    fn add_local(&mut self, plan: &FeaturePlan, key: &[u8], old: Option<&Item<'_>>, new: Option<&Item<'_>>) {
         for (index, projection) in plan.table.features.local.iter().zip(&plan.local) {
             let row = |item: &Item<'_>| {
                 let row = row_key(index, item, key)?;
@@ -268,7 +219,7 @@ impl DerivedRows {
             let stays = |gone: &[u8]| after.as_ref().is_some_and(|(row, _)| row == gone);
             let gone = before.map(|(row, _)| row).filter(|row| !stays(row));
             self.rows.extend(gone.map(|row| (row, None)));
-            self.rows.extend(after.map(|(row, image)| (row, Some(format.convert_owned(image)))));
+            self.rows.extend(after.map(|(row, image)| (row, Some(image))));
         }
     }
 
@@ -323,13 +274,12 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             return Ok(found);
         }
         let features = &plan.table.features;
-        let format = self.partition.item_format();
         let stored = new;
         let old = old.map(|old| Item::read(old)).transpose()?;
         let new = new.map(Item::read).transpose()?;
         let old = old.as_ref();
         let new = new.as_ref();
-        found.add_local(plan, key, old, new, format);
+        found.add_local(plan, key, old, new);
         let is_checked = source != Source::Request;
         if !is_checked && let Some(new) = new {
             if let Some(fault) = fault(plan, old, new) {
@@ -343,25 +293,24 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             self.check_index_space(plan, old, new)?;
         }
         let cause = if let Source::Validated(cause) = source { cause } else { Cause::Request };
-        let mut change = change_of(plan, key, [old, new], cause, self.needed_images(plan), format);
-        if source == Source::Remote {
-            let images = found.rows.iter().filter_map(|(_, image)| image.as_deref()).chain(stored);
-            let bytes_max = change_bytes_max(key, images.map(<[u8]>::len).sum());
-            if change
-                .as_ref()
-                .is_some_and(|change| change.len() > bytes_max && !self.partition.can_pack(change, 2))
-            {
-                change = Some(reduced_change(plan, key, old, new, bytes_max, format));
-            }
-        } else if change.is_none()
+        let mut change = change_of(plan, key, [old, new], cause, self.needed_images(plan));
+        if source != Source::Remote
+            && change.is_none()
             && self.partition.global().has_peers()
             && !self.mutant_enabled(mutants::NOOP_WRITE_NOT_REPLICATED)
         {
             // Only the version changes. As a refill of no index, it reaches only other regions.
-            change = Some(Change { cause: Cause::Refill, ..index_update(key, stored) }.encode());
-        }
-        if new.is_some() && !is_checked {
-            self.partition.check_change_bytes(change.as_ref().map_or(0, Vec::len))?;
+            let refill = Change {
+                cause: Cause::Refill,
+                stream: 0,
+                index: TableId::default(),
+                key,
+                old: None,
+                old_is_whole: false,
+                new: stored,
+                new_is_whole: true,
+            };
+            change = Some(refill.encode());
         }
         if self.mutant_enabled(mutants::CHANGE_LEFT_OUT) {
             change = None;
@@ -382,7 +331,6 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     fn needed_images(self, plan: &FeaturePlan) -> NeededImages {
         let (old, new) =
             match plan.table.features.stream.filter(|stream| stream.is_on).map(|stream| stream.view) {
-                Some(_) if self.engine().log_version() < COMPACT_CHANGES_FROM => (true, true),
                 None | Some(StreamView::KeysOnly) => (false, false),
                 Some(StreamView::NewImage) => (false, true),
                 Some(StreamView::OldImage) => (true, false),

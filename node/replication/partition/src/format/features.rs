@@ -43,7 +43,7 @@ pub(crate) struct TransactionState {
     pub prepared: u32,
     /// Whether there may be transaction tokens.
     pub has_tokens: bool,
-    /// The disk space that the commits of the prepared items will take; 0 unless all members read WAL version 9.
+    /// The disk space that the commits of the prepared items will take. Releases up to 0.4.0 may leave it 0.
     pub reserved_bytes: u64,
     /// The decision time, if the entry commits prepared items. A point-in-time restore uses it instead of the entry's
     /// time, so that it includes all of a transaction or none. Stored only in entry metadata.

@@ -5,7 +5,6 @@
 
 use super::GlobalReplica;
 use super::versions::Versioning;
-use crate::changelog::derived_rows::index_update;
 use crate::error::{NotReady, WriteError};
 use crate::hub::steps::Cost;
 use crate::mutants;
@@ -159,7 +158,6 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         }
         let Some(item) = row.item else { return Ok(None) };
         let (item, _) = checked(item, self.partition.item_format())?;
-        self.partition.check_item(&item, 0)?;
         Ok(Some(item))
     }
 
@@ -285,12 +283,11 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let floor = self.floor_for(merge.batch)?;
         let keeps_ties = self.mutant_enabled(mutants::VERSION_TIE_KEPT);
         let mut writes = Vec::new();
-        let mut present = Vec::new();
         for (row, stored) in rows.iter().zip(stored) {
             let (stored, write) = stored?;
             match stored {
                 _ if Some(row.version.time) <= floor => {}
-                Some(stored) if stored == row.version => present.push(row),
+                Some(stored) if stored == row.version => {}
                 Some(stored) if stored > row.version || keeps_ties && stored.time == row.version.time => {
                     merge.merged.conflicts += u64::from(stored.replica != row.version.replica);
                 }
@@ -299,14 +296,10 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
                 {
                     merge.locked.push(*row);
                 }
-                _ => {
-                    writes.push(Write { item: row.item.map(<[u8]>::to_vec), ..write });
-                    present.push(row);
-                }
+                _ => writes.push(Write { item: row.item.map(<[u8]>::to_vec), ..write }),
             }
         }
-        self.propose_merged(&writes, merge)?;
-        Ok(present.into_iter().try_for_each(|row| self.complete_indexes(row, merge.tenure))?)
+        Ok(self.propose_merged(&writes, merge)?)
     }
 
     /// The stored version of a latched key, and the write that would replace it, still without its item.
@@ -339,25 +332,6 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             self.partition.propose_many(entry, ExtraRows::default(), merge.tenure)?;
             merge.merged.applied += entry.len() as u64;
             writes = rest;
-        }
-        Ok(())
-    }
-
-    /// Sends global indexes an item whose own entry may have had no room for it in the change. A duplicate row does so too:
-    /// a failover can lose this entry alone, and the sender then retries.
-    fn complete_indexes(self, row: &RemoteRow<'_>, tenure: u64) -> Result<(), WriteError> {
-        // The row may have been converted before this tenure began.
-        let item = row.item.map(|item| self.partition.item_format().convert(item));
-        let is_huge = !WriteSize::of(row.key, None, item.as_deref()).fits_any_table();
-        let is_indexed = || {
-            self.partition
-                .features
-                .newest()
-                .is_some_and(|plan| plan.table.features.followed().next().is_some())
-        };
-        if is_huge && is_indexed() {
-            let changes = vec![index_update(row.key, item.as_deref()).encode()];
-            self.partition.propose_many(&[], ExtraRows { changes, ..ExtraRows::default() }, tenure)?;
         }
         Ok(())
     }

@@ -515,9 +515,7 @@ impl<R: Runtime> Peers<R> {
     }
 
     fn send_disk_report(&self, to: ShardAddr, report: DiskReport) {
-        if self.config.outbox.reads_disk_space(to) {
-            self.config.outbox.send(to, CoreMessage::DiskSpace(report));
-        }
+        self.config.outbox.send(to, CoreMessage::DiskSpace(report));
     }
 
     pub fn handle_disk_report(&self, from: ShardAddr, report: DiskReport) {

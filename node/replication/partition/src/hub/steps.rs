@@ -11,7 +11,6 @@ use super::waits::Wait;
 use crate::mutants;
 use crate::partition::Image;
 use evenkeel_host::Runtime;
-use evenkeel_model::changes::Change;
 use evenkeel_model::compact::{Format, structure_bytes};
 use evenkeel_model::item::is_system_row;
 use evenkeel_model::item::packed::{is_packed, unpacked_shared};
@@ -135,15 +134,6 @@ impl<R: Runtime> Hub<R> {
         format.convert(item)
     }
 
-    /// A change record with its images in a format.
-    pub async fn convert_change_in_turn<'a>(&self, format: Format, row: &'a [u8]) -> Cow<'a, [u8]> {
-        let images =
-            Change::parse(row).into_iter().flat_map(|(_, change)| [change.old, change.new]).flatten();
-        let cost = Cost(images.map(|image| Cost::of_conversion(format, image).0).sum());
-        self.take_turn(cost.max(Cost::of(row))).await;
-        format.convert_change(row)
-    }
-
     /// A stored row in its unpacked form, in a turn in which a reader can also convert it.
     #[inline]
     pub async fn unpack_in_turn(&self, row: Option<Image>) -> Option<Image> {
@@ -166,7 +156,7 @@ impl<R: Runtime> Hub<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_model::item::packed::pack;
+    use evenkeel_model::item::packed::testing::pack;
     use evenkeel_model::{AttributeValue, Attributes, encode_item};
 
     #[test]

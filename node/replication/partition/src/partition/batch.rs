@@ -3,10 +3,9 @@
 use super::Partition;
 use super::encoding::{EncodedItem, checked};
 use super::write::{Proposal, stamped};
-use crate::error::{NotReady, WriteError};
+use crate::error::WriteError;
 use crate::hub::steps::Cost;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::compact::Format;
 use evenkeel_storage::{Entry, Operation, Source};
 use std::rc::Rc;
 
@@ -81,13 +80,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.check_tenure(tenure)?;
         self.global().check_versioning(None)?;
         self.engine.admits_new_write(self.row.id)?;
-        // The rows may have been encoded before this tenure began.
-        let is_compact = |(item, _): &EncodedItem<'_>| Format::of(item) == Format::Compact;
-        if self.item_format() == Format::Archive
-            && changes.iter().filter_map(|(_, item)| item.as_ref()).any(is_compact)
-        {
-            return Err(NotReady::FormatsNotAdopted.into());
-        }
         let proposed = self.propose_next_as(source, &mut self.group.borrow_mut(), |slot, timestamp| {
             let operation = |(key, item): &ValidatedWrite<'_>| match item {
                 Some((item, header)) => {

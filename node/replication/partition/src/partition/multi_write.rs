@@ -100,7 +100,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Err(WriteError::NotOwned(self.row.id));
         }
         let ExtraRows { put, delete, changes, txn_state, source } = extra;
-        let txn_state = txn_state.map(|state| self.transactions().for_log(state));
         let items = writes.iter().map(|write| write.encoded(self.item_format()));
         let items = items.collect::<Result<Vec<_>, ItemError>>()?;
         let mut more = DerivedRows::default();

@@ -24,7 +24,7 @@ use evenkeel_storage::{Entry, Refused};
 use std::rc::Rc;
 
 /// An error that SDKs do not retry. Its marker holds a bare item header with this number as the size, where the marker
-/// of a failed condition holds the old item. Release 0.2.0 takes all of them for `Invalid`.
+/// of a failed condition holds the old item.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FinalError {
     Invalid = 0,
@@ -264,10 +264,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ) -> Result<Slot, WriteError> {
         self.check_open()?;
         self.check_tenure(tenure)?;
-        // The item may have been read in an earlier tenure.
-        let old = old.map(|old| self.item_format().convert(old));
-        let old = old.as_deref().map(|old| self.pack_returned(old));
-        let old = old.as_deref();
         let entry = EntryMetadata::Token(TokenMetadata { token, new: ReturnContent::Nothing, old }).entry();
         let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| Entry {
             slot,

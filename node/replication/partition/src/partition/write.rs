@@ -4,6 +4,7 @@
 //! reveals an unchosen write waits until it is chosen. This module knows nothing of messages or WAL records.
 
 use super::encoding::{Change, apply_change};
+use super::entry_size::check_item;
 use super::preconditions::Precondition;
 use super::{Image, Partition};
 use crate::changelog::derived_rows::DerivedRows;
@@ -397,7 +398,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         };
         let encoded = apply_change(change, old, self.item_format())?;
         let item = encoded.as_ref().map(|(item, header)| (&item[..], *header));
-        item.map_or(Ok(()), |(item, _)| self.check_item(item, 0))?;
+        item.map_or(Ok(()), |(item, _)| check_item(item))?;
         if let (PreviousItem::Full(..), Some((_, header))) = (before, item)
             && u64::from(header.item_bytes) > old.map_or(0, |old| stored_item_bytes(old))
         {
@@ -405,7 +406,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         // If the response has the old item, so does the entry. Any later leader can then give a retry that response.
         let old = options.token.and_then(|_| returned(old.cloned(), options.return_old));
-        let old = old.as_deref().map(|old| self.pack_returned(old));
         let metadata =
             options.token.map(|token| TokenMetadata { token, new: options.return_new, old: old.as_deref() });
         self.propose(key, item, before, metadata, options, tenure).map_err(|error| match (error, change) {
@@ -580,9 +580,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.hub.waits.count_proposal();
         // Writes have waited for the clock in `lead`. Other entries only need to be in order.
         let wall_ns = if self.awaits_clock(group) { 0 } else { self.hub.clock.corrected(local_ns, now_ns) };
-        let mut entry = make(slot, clock.tick(wall_ns));
+        let entry = make(slot, clock.tick(wall_ns));
         assert_eq!(entry.slot, slot, "an entry is built for the slot that it is given");
-        self.pack_if_large(group, &mut entry);
         // Storage must agree first: once consensus has assigned the slot, the entry cannot be withdrawn.
         self.admit_entry(source, group, &entry)?;
         let checksum = entry.checksum(self.row.id, self.row.generation, end.checksum);

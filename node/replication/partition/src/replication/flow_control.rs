@@ -135,10 +135,6 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             return;
         }
         let ReplicaRole::Follower(Some(peer)) = group.replica.role() else { return };
-        if !group.addresses.address(peer).is_some_and(|address| self.hub().config.outbox.reads_room(address))
-        {
-            return;
-        }
         let at = self.hub().now();
         if available_bytes != Some(0) && at < group.space_reports.held_until() {
             // The task that the last report has started will lift it.

@@ -9,7 +9,6 @@
 //! ```
 //!
 //! A `Begin` without its piece is ignored, and both are resent. In such a `Begin`, `end` is the base's checksum.
-//! Leaders of the previous release leave it 0 and send no state, and its log replicas ignore the piece.
 
 use super::{Group, Replication, position};
 use crate::format::metadata::Metadata;

@@ -45,9 +45,8 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     /// [`crate::Partition::redirect`] then lists it.
     ///
     /// # Errors
-    /// See [`ProposeError`]. Also [`ProposeError::Full`] while its core is not known to support this log's entries.
+    /// See [`ProposeError`].
     pub fn swap(self, remove: MemberId, add: ReplicaDescriptor) -> Result<(), ProposeError> {
-        self.check_reads(&[add])?;
         self.change_members(&[add], |replica, now, environment, out| {
             replica.swap(now, remove, add.into(), environment, out)
         })?;
@@ -79,40 +78,12 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
 
     /// Begins to grow a group with one member to three. The conditions are those of [`Self::swap`].
     pub fn grow(self, add: [ReplicaDescriptor; 2]) -> Result<(), ProposeError> {
-        self.check_reads(&add)?;
         self.change_members(&add, |replica, now, environment, out| {
             replica.grow(now, add.map(Into::into), environment, out)
         })?;
         // The only member of a group keeps nothing for others.
         self.engine().set_entry_cache_bytes(self.id(), self.hub().config.tail_bytes_max);
         Ok(())
-    }
-
-    /// A member without table feature support could become leader and omit derived rows. One without compact items could
-    /// not serve what the group has stored.
-    fn check_reads(self, add: &[ReplicaDescriptor]) -> Result<(), ProposeError> {
-        let own = self.hub().config.place;
-        let outbox = &self.hub().config.outbox;
-        let says_nothing = self.group.borrow().meta.features.is_none() && !self.partition.features.is_any();
-        let reads = |descriptor: &ReplicaDescriptor| {
-            // A core's capabilities are known only after first contact.
-            self.hub().peers.core(descriptor.place);
-            let lacks_version_5 =
-                || outbox.reads_splits(descriptor.place) && !outbox.reads_deltas(descriptor.place);
-            let is_too_old = self.partition.global().proposed().is_some() && lacks_version_5();
-            descriptor.place == own || outbox.reads_features(descriptor.place) && !is_too_old
-        };
-        let reads_items = |&ReplicaDescriptor { place: address, .. }: &ReplicaDescriptor| {
-            let is_known = address == own || outbox.reads_compact_items(address);
-            if !is_known {
-                self.hub().peers.core(address);
-            }
-            is_known
-        };
-        if self.partition.may_hold_compact_items() && !add.iter().all(reads_items) {
-            return Err(ProposeError::Full);
-        }
-        if says_nothing || add.iter().all(reads) { Ok(()) } else { Err(ProposeError::Full) }
     }
 
     /// Applies the membership reported by a peer. A replaced member thus learns of its removal, however far it lags.

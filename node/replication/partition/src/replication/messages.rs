@@ -220,7 +220,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             }
             Body::PieceRequest { base: None, .. } => self.partition.sender().start(from, None),
             Body::DeltaRequest { since } => self.partition.sender().start(from, Some(since)),
-            Body::PieceRequest { base, number, .. } => self.partition.sender().send_piece(from, base, number),
+            Body::PieceRequest { base, number } => self.partition.sender().send_piece(from, base, number),
             Body::Piece(SnapshotPiece { base, last: Some(end), .. })
                 if self.partition.kind() == MemberKind::Log =>
             {

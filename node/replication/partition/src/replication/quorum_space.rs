@@ -118,12 +118,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let members = *self.group.borrow().replica.configuration();
         let is_fit = |id: MemberId| {
             let group = self.group.borrow();
-            // A peer without version 9 sends no reports, so nothing is known of its disk.
-            group
-                .addresses
-                .address(id)
-                .is_some_and(|address| self.hub.config.outbox.reads_disk_space(address))
-                && !self.hub.peers.full_disks.borrow().was_recently_full(group.addresses.core(id))
+            !self.hub.peers.full_disks.borrow().was_recently_full(group.addresses.core(id))
                 && self.is_storage_follower(&group, id)
         };
         if !members.quorum(is_fit) {

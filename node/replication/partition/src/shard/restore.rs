@@ -21,8 +21,7 @@ use evenkeel_model::{Ballot, Generation, PartitionId, ReplicaDescriptor, Timesta
 use evenkeel_paxos::{MEMBERS_MAX, Member, MemberId};
 use evenkeel_storage::engine::Content;
 use evenkeel_storage::{
-    COMPACT_ITEMS_FROM, KeyAndImage, LoadError, NewPartition, PartitionError, Position, RecoveredPartition,
-    WalFailed,
+    KeyAndImage, LoadError, NewPartition, PartitionError, Position, RecoveredPartition, WalFailed,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -69,13 +68,6 @@ struct InitialState {
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
-    /// Whether a new group may begin with compact items. They must not reach a node that can still be rolled back.
-    pub fn can_restore_compact_items(&self, row: &PartitionRow) -> bool {
-        let outbox = &self.core.hub.config.outbox;
-        self.log_version() >= COMPACT_ITEMS_FROM
-            && !row.founders.iter().any(|initial| outbox.lacks_compact_items(initial.place))
-    }
-
     /// Creates an initial member from the items that `next` returns in ascending order, as of `base`. `time` is the
     /// highest timestamp up to there. Durable on return. Does nothing if the partition or a descendant already exists.
     /// A concurrent drop cancels it.

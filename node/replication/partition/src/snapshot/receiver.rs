@@ -65,7 +65,6 @@ pub(crate) struct Fetch {
     since: Option<Slot>,
     base: Option<Anchor>,
     number: u64,
-    after: Option<Rc<[u8]>>,
     /// Pieces from `number` on.
     arrived: BTreeMap<u64, SnapshotPiece>,
     /// Whether the latest `Begin` came from the sender and asked for no more than this snapshot.
@@ -142,9 +141,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         {
             return None;
         }
-        let sender = self.partition.group.borrow().addresses.address(from);
         let is_incremental = may_reuse
-            && sender.is_some_and(|sender| self.hub().config.outbox.reads_deltas(sender))
             && self.engine().applied(self.id()).slot > Slot(0)
             && self.engine().damage().damage(self.id()).is_none()
             && !self.partition.is_damaged();
@@ -214,12 +211,10 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     /// Requests the next piece, unless the transfer has ended.
     fn request_piece(self) {
         let fetching = self.fetching.borrow();
-        let Some(Fetch { from, since, base, number, after, arrived, .. }) = fetching.as_ref() else { return };
+        let Some(Fetch { from, since, base, number, arrived, .. }) = fetching.as_ref() else { return };
         let body = match (base, *since) {
             (None, Some(since)) => Body::DeltaRequest { since },
-            _ => {
-                Body::PieceRequest { base: base.map(|base| base.slot), number: *number, after: after.clone() }
-            }
+            _ => Body::PieceRequest { base: base.map(|base| base.slot), number: *number },
         };
         // A repeated request makes the sender resend a piece that later ones have overtaken.
         let is_missing = arrived.keys().next().is_some_and(|first| first > number);
@@ -233,7 +228,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     fn announce_window(self) {
         if let Some(Fetch { from, base: Some(_), .. }) = *self.fetching.borrow() {
             let number = self.hub().transfers.window_bytes(self.hub().config.transfers_max);
-            let body = Body::PieceRequest { base: Some(WINDOW_ANNOUNCEMENT), number, after: None };
+            let body = Body::PieceRequest { base: Some(WINDOW_ANNOUNCEMENT), number };
             self.partition.replication().send_body(&self.partition.group.borrow(), from, body);
         }
     }
@@ -268,9 +263,6 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         }
         fetch.base = Some(piece.base);
         fetch.number += 1;
-        fetch.after = piece.items.last().map(|item| match item {
-            Operation::Put { key, .. } | Operation::Delete { key } => key.clone(),
-        });
         Some(piece)
     }
 

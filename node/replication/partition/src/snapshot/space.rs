@@ -14,7 +14,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::backoff::Backoff;
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::{Member, MemberId, MemberKind};
-use evenkeel_storage::{DISK_SPACE_FROM, Position};
+use evenkeel_storage::Position;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
@@ -206,13 +206,11 @@ impl<D: Disk, R: Runtime> SpaceWait<'_, D, R> {
         }
     }
 
-    /// Whether this replica could be replaced in place. Leaders of earlier releases would not check the other replicas
-    /// first. A node recreates a missing initial member of the catalogue, which would have lost its promises.
+    /// Whether this replica could be replaced in place. A node recreates a missing initial member of the
+    /// catalogue, which would have lost its promises.
     pub(crate) fn is_replaceable(self) -> bool {
-        let reads_disk_space = |leader| self.hub().config.outbox.reads_disk_space(leader);
         self.id() != PartitionId::CATALOGUE
-            && self.engine().log_version() >= DISK_SPACE_FROM
-            && self.partition.last_leader().is_some_and(reads_disk_space)
+            && self.partition.last_leader().is_some()
             && self.partition.redirect().members.configuration.contains(self.partition.member())
             && !self.partition.is_removed()
             && self.partition.is_reusable()

@@ -12,9 +12,9 @@ use crate::replication::Group;
 use crate::split::{ChildPartition, Split};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PlannedSplit;
-use evenkeel_model::{Generation, MemberId, PartitionId, ReplicaDescriptor, ShardAddr, Slot};
+use evenkeel_model::{Generation, MemberId, PartitionId, ReplicaDescriptor, Slot};
 use evenkeel_paxos::{Input, Message};
-use evenkeel_storage::{Entry, SPLITS_FROM};
+use evenkeel_storage::Entry;
 use std::cell::RefCell;
 
 component! {
@@ -54,20 +54,6 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         }
     }
 
-    /// Whether all members are known to support split entries.
-    pub fn reads_splits(self) -> bool {
-        let own = self.hub().config.place;
-        let outbox = &self.hub().config.outbox;
-        let reads = |&address: &ShardAddr| {
-            if address == own {
-                self.engine().log_version() >= SPLITS_FROM
-            } else {
-                outbox.reads_splits(address)
-            }
-        };
-        self.partition.redirect().members.addresses.iter().all(reads)
-    }
-
     /// The median key by item bytes; `None` if there is none inside the range.
     pub async fn middle(self) -> Result<Option<Vec<u8>>, ReadError> {
         self.engine()
@@ -88,9 +74,6 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         }
         if self.id() == PartitionId::CATALOGUE {
             return Err(NotReady::CatalogueSplit.into());
-        }
-        if !self.reads_splits() {
-            return Err(NotReady::SplitMustWait.into());
         }
         let group = self.group.borrow();
         let keeps_rows = !group.meta.features.is_none() || self.partition.features.is_any();

@@ -97,7 +97,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             let Some(prepared) = prepared else { return Err(self.partition.redirect().into()) };
             let before = self.partition.newest(&key).await.map_err(WriteError::from_read)?.image;
             let PreparedItem { fate, is_first, request, .. } = PreparedItem::parse(&prepared)?;
-            // The format may have changed since the prepare, and the batch is bounded by what will be stored.
+            // An earlier release may have prepared it in version 1, and the batch is bounded by what will be stored.
             let item = match fate {
                 CommitAction::Replace(item) => {
                     Some(self.hub().convert_in_turn(self.partition.item_format(), item).await.into_owned())

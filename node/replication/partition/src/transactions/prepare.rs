@@ -13,7 +13,7 @@ use crate::hub::waits::Wait;
 use crate::mutants;
 use crate::partition::Image;
 use crate::partition::encoding::apply_change;
-use crate::partition::entry_size::{ROW_OVERHEAD_BYTES, WriteSize, check_item_key};
+use crate::partition::entry_size::{WriteSize, check_item_key};
 use crate::partition::multi_write::{ExtraRows, Write};
 use crate::partition::write::Proposal;
 use crate::transactions::prepared_row::{CommitAction, PreparedItem, row_key};
@@ -23,9 +23,9 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::changes::Cause;
 use evenkeel_model::compact::Format;
 use evenkeel_model::index::IndexFault;
-use evenkeel_model::item::packed::{is_packed, pack, unpacked_bytes};
+use evenkeel_model::item::packed::unpacked_bytes;
 use evenkeel_model::item::{HEADER_BYTES, stored_item_bytes};
-use evenkeel_model::limits::{STORED_ITEM_BYTES_MAX, TRANSACTION_ITEMS_MAX};
+use evenkeel_model::limits::TRANSACTION_ITEMS_MAX;
 use evenkeel_model::vector::WriteFault;
 use evenkeel_model::{ItemError, PartitionId, Timestamp};
 use evenkeel_storage::limits::ENTRY_BYTES_MAX;
@@ -75,9 +75,6 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         // Locks are in memory. A new leader must rebuild them from the prepared rows, or it would promise an item to
         // two transactions.
         self.load_locks().await.map_err(WriteError::from_read)?;
-        if !self.is_supported() {
-            return Err(NotReady::FormatsNotAdopted.into());
-        }
         match self.prepare_latched(preparation, &keys, tenure).await? {
             LatchedOutcome::Proposed(proposal, answer) => {
                 // The coordinator may commit as soon as it has this vote, so the vote must survive a failover.
@@ -121,14 +118,6 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         check_item_key(key)
     }
 
-    /// Whether all members support transaction metadata. Once the log has any, members without support are not
-    /// admitted.
-    fn is_supported(self) -> bool {
-        self.partition.features.is_any()
-            || !self.partition.group.borrow().meta.features.is_none()
-            || self.partition.changelog().reads_features()
-    }
-
     async fn prepare_latched(
         self,
         preparation: &Preparation<'_>,
@@ -166,11 +155,6 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             evaluated.push(self.evaluate(key, action, newest, preparation.is_alone).await?);
         }
         let has_fault = evaluated.iter().any(|one| one.fault != FaultKind::None);
-        let rows = if preparation.is_alone || has_fault {
-            Vec::new()
-        } else {
-            self.prepared_rows(preparation, keys, &evaluated).await
-        };
         if preparation.is_alone && !has_fault {
             self.hub().take_turn(Cost::of_all(evaluated.iter().filter_map(|one| one.item.as_deref()))).await;
         }
@@ -196,7 +180,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if preparation.is_alone {
             self.commit_one_phase(preparation, keys, evaluated, results, tenure)
         } else {
-            self.store_prepared(preparation, keys, &evaluated, rows, results, tenure)
+            self.store_prepared(preparation, keys, &evaluated, results, tenure)
         }
     }
 
@@ -242,8 +226,6 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             };
         if let Ok(Some(item)) = &encoded {
             self.hub().take_turn(Cost::of(item)).await;
-            // The prepared row holds the key too.
-            self.partition.check_item(item, key.len() + ROW_OVERHEAD_BYTES)?;
         }
         let mut index_fault = None;
         let mut is_full = false;
@@ -331,41 +313,12 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         Ok(LatchedOutcome::Proposed(proposal, PrepareOutcome::Done(results)))
     }
 
-    /// The images of the actions' prepared rows. If their entry would pack them all at once, they are packed here, in steps.
-    async fn prepared_rows(
-        self,
-        preparation: &Preparation<'_>,
-        keys: &[Image],
-        evaluated: &[EvaluatedAction],
-    ) -> Vec<Vec<u8>> {
-        let bytes: usize = evaluated.iter().filter_map(|one| one.item.as_ref()).map(Vec::len).sum();
-        let packs =
-            bytes > STORED_ITEM_BYTES_MAX && self.partition.reads_packed_rows(&self.partition.group.borrow());
-        let mut rows = Vec::with_capacity(keys.len());
-        let mut spent = Cost::default();
-        for (at, (key, one)) in keys.iter().zip(evaluated).enumerate() {
-            let fate = match (&preparation.actions[at].change, &one.item) {
-                (None, _) => CommitAction::Keep,
-                (Some(_), Some(item)) => CommitAction::Replace(item),
-                (Some(_), None) => CommitAction::Delete,
-            };
-            if packs {
-                self.hub().take_turn_in_loop(&mut spent, Cost::of_all(one.item.as_deref())).await;
-            }
-            let is_first = preparation.has_first && at == 0;
-            let row = PreparedItem { fate, is_first, request: preparation.request, key }.encode();
-            rows.push(if packs { pack(&row).unwrap_or(row) } else { row });
-        }
-        rows
-    }
-
     /// Stores the actions' prepared rows and locks the items.
     fn store_prepared(
         self,
         preparation: &Preparation<'_>,
         keys: &[Image],
         evaluated: &[EvaluatedAction],
-        rows: Vec<Vec<u8>>,
         results: Vec<ActionResult>,
         tenure: u64,
     ) -> Result<LatchedOutcome, WriteError> {
@@ -377,12 +330,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         }
         let now_ns = self.hub().runtime.now_ns();
         let first = self.locks.next_row(preparation.transaction, keys.len(), now_ns)?;
-        // A member may have changed since the rows were packed.
-        if rows.iter().any(|row| is_packed(row))
-            && !self.partition.reads_packed_rows(&self.partition.group.borrow())
-        {
-            return Err(NotReady::FormatsNotAdopted.into());
-        }
+        let rows = prepared_rows(preparation, keys, evaluated);
         let reserved_bytes = self.admit_commit(keys, evaluated.iter().map(|one| &one.commit), &rows)?;
         let mut txn_state = self.locks.txn_state();
         txn_state.prepared += keys.len() as u32;
@@ -409,6 +357,24 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         }
         Ok(LatchedOutcome::Proposed(proposal, PrepareOutcome::Ready(results)))
     }
+}
+
+/// The images of the actions' prepared rows.
+fn prepared_rows(
+    preparation: &Preparation<'_>,
+    keys: &[Image],
+    evaluated: &[EvaluatedAction],
+) -> Vec<Vec<u8>> {
+    let row = |(at, (key, one)): (usize, (&Image, &EvaluatedAction))| {
+        let fate = match (&preparation.actions[at].change, &one.item) {
+            (None, _) => CommitAction::Keep,
+            (Some(_), Some(item)) => CommitAction::Replace(item),
+            (Some(_), None) => CommitAction::Delete,
+        };
+        let is_first = preparation.has_first && at == 0;
+        PreparedItem { fate, is_first, request: preparation.request, key }.encode()
+    };
+    keys.iter().zip(evaluated).enumerate().map(row).collect()
 }
 
 /// Whether several items that are to be updated are too much for one entry, which is built in a single step. Two phases

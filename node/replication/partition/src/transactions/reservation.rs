@@ -5,7 +5,6 @@
 
 use super::Transactions;
 use crate::error::WriteError;
-use crate::format::features::TransactionState;
 use crate::partition::Image;
 use crate::partition::entry_size::ROW_OVERHEAD_BYTES;
 use crate::replication::Group;
@@ -13,10 +12,8 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::changes::Cause;
 use evenkeel_model::limits::ENCODED_KEY_BYTES_MAX;
-use evenkeel_model::{ShardAddr, Slot, Timestamp};
-use evenkeel_storage::{
-    DISK_SPACE_FROM, Entry, MetadataBytes, Operation, Operations, Purpose, Refused, Source,
-};
+use evenkeel_model::{Slot, Timestamp};
+use evenkeel_storage::{Entry, MetadataBytes, Operation, Operations, Purpose, Refused, Source};
 use std::rc::Rc;
 
 /// Space reserved in an item's commit entry for its prepared row and the request token.
@@ -65,9 +62,8 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         }
         // Without derived rows, a commit is no larger than its prepare, whose size is checked when it is proposed.
         let extra_bytes = if self.partition.features.is_any() { EXTRA_BYTES_MAX } else { 0 };
-        let mut entry =
+        let entry =
             Entry { operations, metadata: MetadataBytes::from_elem(0, extra_bytes), ..Entry::default() };
-        self.partition.pack_if_large(&self.partition.group.borrow(), &mut entry);
         match self.engine().admits(self.id(), [&entry]).err() {
             Some(too_large @ Refused::TooLarge { .. }) => Err(too_large.into()),
             refused => Ok(CommitSpace {
@@ -127,21 +123,5 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if applied.table.as_ref().is_some_and(|table| table.row.features.role == Role::Ledger) {
             self.engine().set_system(self.id());
         }
-    }
-
-    /// The state as all members can read it. Until they have adopted WAL version 9, only the leader reserves space.
-    pub(crate) fn for_log(self, state: TransactionState) -> TransactionState {
-        if state.reserved_bytes == 0 || self.replicates_reservations() {
-            state
-        } else {
-            TransactionState { reserved_bytes: 0, ..state }
-        }
-    }
-
-    fn replicates_reservations(self) -> bool {
-        let config = &self.hub().config;
-        let reads = |&address: &ShardAddr| address == config.place || config.outbox.reads_disk_space(address);
-        self.engine().log_version() >= DISK_SPACE_FROM
-            && self.partition.redirect().members.addresses.iter().all(reads)
     }
 }

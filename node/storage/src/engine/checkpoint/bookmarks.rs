@@ -5,7 +5,6 @@ use crate::{
     limits::FRAME_BYTES,
     mutants,
     space::{Bookmarks, FinishedBatch},
-    wal::frame::BOOKMARKS_FROM,
 };
 use evenkeel_host::{Disk, Runtime};
 use std::rc::Rc;
@@ -14,25 +13,22 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
     /// The bookmarks for a checkpoint of `finished`, and the WAL frame that must be durable first.
     ///
     /// They rest on earlier checkpoints only, so the segments that this one unpins are skipped after the next.
-    pub(super) fn bookmarks(&self, finished: &[FinishedBatch<D, R>]) -> Option<(Bookmarks, u64)> {
+    pub(super) fn bookmarks(&self, finished: &[FinishedBatch<D, R>]) -> (Bookmarks, u64) {
         let log = self.state.log.borrow();
-        if log.version() < BOOKMARKS_FROM {
-            return None;
-        }
         let mut bookmarks = Bookmarks {
             unreturned_blocks: self.state.pages.unreturned_blocks(finished),
             scrub: self.scrubber.scrub_position(),
             ..Bookmarks::default()
         };
         if !log.config().retains {
-            return Some((bookmarks, 0));
+            return (bookmarks, 0);
         }
         let is_late = self.state.runtime.mutant_enabled(mutants::REPLAY_STARTS_LATE);
         let start = if is_late { log.ring.current() } else { log.ring.first_needed() };
         bookmarks.segments = log.ring.live().take_while(|segment| segment.sequence <= start).collect();
         bookmarks.tail_segment = log.ring.tail_segment();
         self.newest_segment.set(log.ring.current());
-        Some((bookmarks, log.ring.live().last().map_or(0, |current| current.first_frame)))
+        (bookmarks, log.ring.live().last().map_or(0, |current| current.first_frame))
     }
 
     /// Commits a checkpoint once per segment, even during a long flush. Recovery then notices if that segment is lost,

@@ -146,10 +146,10 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
         let (mut manifest, incarnations, gone) = self.state.partitions.borrow_mut().begin_manifest();
         let trims = self.schedule.trims.take();
         let mut finished = self.finished.take();
-        let (bookmarks, frame) = self.bookmarks(&finished).unzip();
-        let frame = gone.iter().map(|gone| gone.frame).fold(frame.unwrap_or(0), u64::max);
+        let (bookmarks, frame) = self.bookmarks(&finished);
+        let frame = gone.iter().map(|gone| gone.frame).fold(frame, u64::max);
         let frame = trims.iter().map(|trim| trim.moved_frame).fold(frame, u64::max);
-        manifest.bookmarks.clone_from(&bookmarks);
+        manifest.bookmarks = Some(bookmarks.clone());
         let mut copy = self.manifest.take();
         let checkpointed = self.write_manifest(&mut copy, manifest, frame, &mut finished).await;
         self.manifest.set(copy);
@@ -157,13 +157,9 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
             Ok(sequence) => {
                 self.release(sequence, &trims, &gone, &slicer).await;
                 self.state.partitions.borrow_mut().set_listed(&incarnations);
-                if let Some(bookmarks) = bookmarks {
-                    self.schedule
-                        .replay_segment
-                        .set(bookmarks.segments.last().map_or(0, |start| start.sequence));
-                    self.scrubber.scrub_position_saved(bookmarks.scrub);
-                    self.state.pages.return_space();
-                }
+                self.schedule.replay_segment.set(bookmarks.segments.last().map_or(0, |start| start.sequence));
+                self.scrubber.scrub_position_saved(bookmarks.scrub);
+                self.state.pages.return_space();
                 if self.state.update_margin().is_capped() {
                     // Admission counts only blocks that are free.
                     self.state.pages.free_released().await;

@@ -5,7 +5,6 @@ use crate::engine::state::EngineState;
 use crate::limits::{SPACE_FLUSH_PARTITIONS, STALLED_PART};
 use crate::pace;
 use crate::partition::Partition;
-use crate::wal::frame::BOOKMARKS_FROM;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 use std::cell::{Cell, RefCell};
@@ -96,7 +95,7 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
             // If it is released, a start reads every file.
             bookmarked => bookmarked,
         };
-        log.ring.is_retaining() && log.version() >= BOOKMARKS_FROM && log.ring.first_needed() > start
+        log.ring.is_retaining() && log.ring.first_needed() > start
     }
 
     /// Whether a replay from `segment` would read more than twice the memtable budget.

@@ -1,4 +1,7 @@
 //! The WAL's format version. It stays unchanged, to allow rollback to the previous release, until explicitly upgraded.
+//!
+//! A WAL that is too old to be written migrates instead: the session's first frame has the latest version. Every start writes
+//! that frame and waits for it, so a migration needs no extra space, and a crash leaves either the old WAL or the new one.
 
 use super::{Class, Log};
 use crate::{
@@ -17,9 +20,10 @@ pub(super) struct Versions {
 }
 
 impl Versions {
-    /// The state of a WAL that continues in `version`.
-    pub(super) fn of(version: u16) -> Versions {
-        assert!((FRAME_VERSION_MIN..=FRAME_VERSION).contains(&version), "no other log is opened");
+    /// The state of a WAL whose last frame has the version `found`.
+    pub(super) fn of(found: u16) -> Versions {
+        assert!(found <= FRAME_VERSION, "no newer log is opened");
+        let version = if found < FRAME_VERSION_MIN { FRAME_VERSION } else { found };
         Versions { former: version, present: version, since: 0 }
     }
 

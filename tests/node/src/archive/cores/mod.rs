@@ -333,37 +333,6 @@ fn a_restore_from_lost_or_corrupt_objects_fails_within_seconds() {
     }
 }
 
-#[test]
-fn only_version_1_items_are_restored_before_adoption() {
-    for has_compact_items in [false, true] {
-        let world = World::without_checks(8);
-        world.topic.store.set_faults(StoreFaults::default());
-        world.write(25, "version 1");
-        if has_compact_items {
-            world.write_all("both formats");
-        }
-        let time = world.now();
-        let source =
-            Source { cluster: CLUSTER, table: TABLE, partition: world.archive_up_to(11, time), time };
-        let restore = || {
-            let begin = || world.core(1).archiver.loads.begin_with_content(&new_row(), &source);
-            assert!(matches!(begin(), Err(ArchiverError::InProgress(_) | ArchiverError::Loading(_))));
-            world.pass(5 * SECOND);
-            begin()
-        };
-        world.network.lacks_compact_items.set([true; 4]);
-        if has_compact_items {
-            let ended = restore();
-            assert!(
-                matches!(&ended, Err(ArchiverError::Failed(text)) if text.contains("rollout --finish")),
-                "{ended:?}"
-            );
-            world.network.lacks_compact_items.set([false; 4]);
-        }
-        restore().unwrap();
-    }
-}
-
 /// The manual states these numbers.
 #[test]
 fn a_written_partition_costs_at_most_one_put_per_interval_and_as_many_lists() {

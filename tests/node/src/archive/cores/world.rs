@@ -13,6 +13,7 @@ use evenkeel_host::Runtime;
 use evenkeel_host::memory::{CERTAIN_PPM, MemoryDisk, MemoryObjects, StoreFaults, TestRuntime};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
 use evenkeel_model::{ClusterId, PartitionId, ReplicaDescriptor, ShardAddr, TableId, Timestamp, encode_item};
+use evenkeel_partition::mutants::VERSION_1_ITEMS;
 use evenkeel_partition::{CoreConfig, Verifier};
 use evenkeel_storage::{DataKeys, EngineConfig, Position, WalConfig, item_hash};
 use evenkeel_wire::message::ArchiveUpTo;
@@ -119,7 +120,7 @@ impl World {
             let store = MemoryObjects::new(runtime.clone(), seed);
             Archiving { store, cores: BTreeMap::new(), mark_interval, upload_interval, keys }
         });
-        world.network.reads_compact_items.set(Some(false));
+        world.runtime.set_mutants(&[VERSION_1_ITEMS]);
         world.fail_half();
         (0..3).for_each(|core| world.start(core));
         (0..3).for_each(|core| world.create(core, descriptor(core)));
@@ -173,7 +174,9 @@ impl World {
     /// Writes many items. The first call switches to compact items midway, so that tables and archives hold both formats.
     pub fn write_all(&self, text: &str) {
         (11..=27).for_each(|key| self.write(key, text));
-        self.network.reads_compact_items.set(Some(true));
+        if self.runtime.mutant_enabled(VERSION_1_ITEMS) {
+            self.runtime.set_mutants(&[]);
+        }
         (28..=30).for_each(|key| self.write(key, text));
     }
 

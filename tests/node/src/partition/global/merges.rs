@@ -3,8 +3,9 @@
 use super::*;
 use evenkeel_host::Runtime;
 use evenkeel_model::changes::{self, FeedPosition};
+use evenkeel_model::compact::Format;
 use evenkeel_model::item::HEADER_BYTES;
-use evenkeel_model::{AttributeValue, ItemView, TableId};
+use evenkeel_model::{AttributeValue, TableId};
 use evenkeel_partition::{WriteOptions, mutants};
 
 async fn feed(partition: &TestPartition, after: Slot) -> Vec<Rc<[u8]>> {
@@ -181,23 +182,9 @@ fn a_row_that_loses_to_an_unchosen_write_is_not_acknowledged() {
 
 #[test]
 fn index_key_types_and_sizes_never_reject_a_remote_item() {
-    let (mut world, _) = start_in(Format::Archive, by_group(9), &[]);
-    world.network.lacks_packed_rows.set(true);
+    let (mut world, _) = start(by_group(9), &[]);
     on_leader(&mut world, async |partition| {
         assert_eq!(merge(partition, 1, 1, Some(&item_of(&[("group", number(1))]))).await.unwrap().applied, 1);
-        // A stored element takes 28 bytes, so the first item is as large as any can be.
-        for (time, count, is_whole) in [(2, 146_282, false), (3, 20_000, true)] {
-            let group = AttributeValue::S(format!("g{time}"));
-            let item = archive_of(&[("group", group), ("list", AttributeValue::L(vec![number(0); count]))]);
-            let before = partition.applied();
-            merge(partition, 1, time, Some(&item)).await.unwrap();
-            assert!(partition.get(&key(1)).await.unwrap().unwrap()[HEADER_BYTES..] == item[HEADER_BYTES..]);
-            let changes = feed(partition, before).await;
-            let (record, last) = (parse(&changes[0]), parse(changes.last().unwrap()));
-            assert_eq!((record.stream, record.old_is_whole, record.new_is_whole), (2, false, is_whole));
-            assert_eq!(ItemView::parse(record.old.unwrap()).unwrap().get("group").is_some(), time == 3);
-            assert_eq!(last.new.unwrap().len(), item.len(), "the index gets the complete item");
-        }
         let (keys, large): (Vec<_>, _) = ((2..10).map(key).collect(), item(&"x".repeat(409_000)));
         let rows = keys.iter().map(|key| RemoteRow { key, version: remote(1), item: Some(&large) });
         assert_eq!(partition.global().merge(&batch(rows.collect())).await.unwrap().applied, 8);
@@ -207,15 +194,15 @@ fn index_key_types_and_sizes_never_reject_a_remote_item() {
 }
 
 #[test]
-fn the_largest_packed_items_are_merged_with_complete_records_and_resynced_one_per_page() {
-    on_leader(&mut start_in(Format::Archive, by_group(9), &[]).0, async |partition| {
-        let (item, before) =
-            (archive_of(&[("list", AttributeValue::L(vec![number(0); 204_000]))]), partition.applied());
+fn the_largest_items_of_version_1_are_merged_with_complete_records_and_resynced_one_per_page() {
+    on_leader(&mut start(by_group(9), &[]).0, async |partition| {
+        let sent = archive_of(&[("list", AttributeValue::L(vec![number(0); 204_000]))]);
+        let (item, before) = (Format::Compact.convert(&sent), partition.applied());
         for number in [1, 2] {
-            merge(partition, number, 1, Some(&item)).await.unwrap();
+            merge(partition, number, 1, Some(&sent)).await.unwrap();
         }
         assert_eq!(parse(&feed(partition, before).await[0]).new.unwrap().len(), item.len());
-        let page = partition.global().scan(&[], None, 10, 1 << 20).await.unwrap();
+        let page = partition.global().scan(&[], None, 10, item.len() / 2).await.unwrap();
         assert!(page.rows.len() == 1 && page.next.is_some());
         assert!(page.rows[0].item.as_ref().unwrap()[HEADER_BYTES..] == item[HEADER_BYTES..]);
     });

@@ -1,10 +1,12 @@
 //! Tables with features, and keys as clients encode them.
 
 use super::{ID, Items, World, row};
+use evenkeel_host::Mutant;
 use evenkeel_model::catalogue::features::{
     Expiry, GlobalIndex, IndexKind, IndexStatus, LocalIndex, Stream, StreamView,
 };
 use evenkeel_model::catalogue::{TableFeatures, TableRow};
+use evenkeel_model::compact::Format;
 use evenkeel_model::index::{IndexKey, Projection};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::system_rows::SystemRange;
@@ -12,6 +14,7 @@ use evenkeel_model::{
     AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, KeyValue, TableId, compact, encode_item,
 };
 use evenkeel_partition::WriteError;
+use evenkeel_partition::mutants;
 use evenkeel_storage::RangeQuery;
 use std::time::Duration;
 
@@ -90,6 +93,11 @@ pub fn item_of(pairs: &[(&str, AttributeValue)]) -> Vec<u8> {
 /// The same in version 1.
 pub fn archive_of(pairs: &[(&str, AttributeValue)]) -> Vec<u8> {
     encode_item(&pairs.iter().cloned().collect::<Attributes>())
+}
+
+/// The mutants under which a leader stores items in this format.
+pub fn writing(format: Format) -> &'static [Mutant] {
+    if format == Format::Archive { &[mutants::VERSION_1_ITEMS] } else { &[] }
 }
 
 pub fn number(value: u64) -> AttributeValue {
