@@ -70,6 +70,7 @@ mod replicas;
 mod restores;
 mod resume;
 mod security;
+#[cfg(any(test, feature = "simulation"))]
 pub mod simulation;
 mod slices;
 mod splits;
