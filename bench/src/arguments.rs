@@ -1,4 +1,4 @@
-//! Arguments of `evenkeel bench`. Has no logic, to keep help text and defaults in one place.
+//! Arguments of `evenkeel bench`.
 
 use crate::harness::DataDirectory;
 use clap::{Args, Subcommand};
@@ -6,6 +6,9 @@ use std::path::PathBuf;
 
 /// Arguments of `evenkeel bench`.
 #[derive(Args, Debug)]
+#[command(
+    after_help = "Experiments on Evenkeel's design run from a checkout: `cargo xtask bench --help` lists them."
+)]
 pub struct BenchArguments {
     #[command(subcommand)]
     pub(crate) command: BenchCommand,
@@ -65,6 +68,23 @@ pub enum BenchCommand {
     Step(StepArguments),
 }
 
+/// What to run instead of a subcommand that `evenkeel bench` does not have.
+pub fn replacement(name: &str) -> Option<String> {
+    Some(match name {
+        "stalls" | "failover" | "heal" | "regions" | "control" | "scale" | "idle" | "throughput"
+        | "metadata" => {
+            format!("this experiment runs from a checkout of Evenkeel: `cargo xtask bench {name}`")
+        }
+        "quick" => {
+            "use `evenkeel bench budget` for latency, and `evenkeel bench run --rate max` for throughput"
+                .to_owned()
+        }
+        "leaf" => "use `evenkeel bench engine --leaf-bytes BYTES`".to_owned(),
+        "front" => "use two `evenkeel bench run`: one with gets, and one with scans or batches".to_owned(),
+        _ => return None,
+    })
+}
+
 /// Arguments of `evenkeel bench step`.
 #[derive(Args, Clone, Debug)]
 pub struct StepArguments {
@@ -90,7 +110,7 @@ pub struct EngineArguments {
     #[arg(long, value_name = "TIMES", default_value_t = 4)]
     pub(crate) ratio: u64,
     /// Size of each random value; its key adds 16 bytes.
-    #[arg(long, visible_alias = "item-bytes", value_name = "BYTES", default_value_t = 1024)]
+    #[arg(long, value_name = "BYTES", default_value_t = 1024)]
     pub(crate) value_bytes: usize,
     /// The values: random (incompressible), orders (nested items) or events (flat items).
     #[arg(long, value_name = "SHAPE", default_value = "random")]

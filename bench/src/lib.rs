@@ -45,7 +45,7 @@ pub mod target;
 pub mod unoptimised;
 mod verify;
 
-pub use arguments::BenchArguments;
+pub use arguments::{BenchArguments, replacement};
 
 use arguments::BenchCommand;
 use error::BenchError;

@@ -1,4 +1,4 @@
-//! `cargo xtask bench stalls` on a node that it starts itself.
+//! `cargo xtask bench stalls` on a node that it starts itself, and how experiments find their binary.
 
 use evenkeel_cluster_tests::{binary, data_directory};
 use serde_json::Value;
@@ -39,4 +39,18 @@ fn data_that_does_not_fit_on_the_disk_is_rejected_before_the_run() {
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && error.contains("of disk space"), "{output:?}");
     assert_eq!(directory.path().read_dir().unwrap().count(), 0);
+}
+
+#[test]
+fn the_environment_names_the_binary_and_other_names_run_its_benchmarks() {
+    let run = |path: &str| {
+        binary::experiment(&["disk", "--seconds", "1"]).env("EVENKEEL_BINARY", path).output().unwrap()
+    };
+    assert_eq!(run("/bin/echo").stdout, b"bench disk --seconds 1\n");
+    let missing = run("/no/evenkeel");
+    let error = String::from_utf8_lossy(&missing.stderr);
+    assert!(
+        !missing.status.success() && error.contains("EVENKEEL_BINARY: /no/evenkeel is not a file"),
+        "{error}"
+    );
 }

@@ -32,3 +32,16 @@ fn the_latency_page_matches_the_flags() {
     let run: BTreeSet<&str> = run.filter_map(|line| line.split_whitespace().next()).collect();
     assert!(run.len() > 20 && run.is_subset(&named), "docs/load.md lacks {:?}", run.difference(&named));
 }
+
+#[test]
+fn a_benchmark_that_is_not_shipped_says_what_to_run_instead() {
+    for (name, tip) in
+        [("stalls", "`cargo xtask bench stalls`"), ("leaf", "`evenkeel bench engine --leaf-bytes")]
+    {
+        let output =
+            Command::new(env!("CARGO_BIN_EXE_evenkeel")).args(["bench", name, "--data", "d"]).output();
+        let output = output.expect("the binary starts");
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(tip), "{output:?}");
+    }
+}

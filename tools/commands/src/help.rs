@@ -1,6 +1,7 @@
-//! Groups the commands in `evenkeel --help`. clap has headings only for options.
+//! What the help adds to clap's: groups of commands, because clap has headings only for options, and a tip.
 
 use clap::Command;
+use clap::error::{ContextKind, ContextValue};
 
 const GROUPS: [(&str, &str); 8] = [
     ("Run servers", "dev node router metadata canary console"),
@@ -31,6 +32,17 @@ pub fn grouped(root: Command) -> Command {
     root.help_template(format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{lists}{MANUAL}\n\nOptions:\n{{options}}{{after-help}}"
     ))
+}
+
+/// Adds to a usage error of `evenkeel bench NAME` what to run instead, if that is known.
+pub fn with_bench_tip(mut error: clap::Error) -> clap::Error {
+    let word = |index| std::env::args_os().nth(index).and_then(|word| word.into_string().ok());
+    let name = word(2).filter(|_| word(1).as_deref() == Some("bench"));
+    if let Some(tip) = name.as_deref().and_then(evenkeel_bench::replacement) {
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
 }
 
 #[cfg(test)]

@@ -209,7 +209,7 @@ pub fn run() -> ExitCode {
         help::grouped(<Arguments as clap::CommandFactory>::command())
             .try_get_matches()
             .err()
-            .unwrap_or(error)
+            .map_or(error, help::with_bench_tip)
             .exit()
     });
     telemetry::log_to_standard_error(match command {
