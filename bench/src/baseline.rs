@@ -9,24 +9,24 @@ use crate::machine;
 use crate::tally::{PhaseResult, Tally};
 use evenkeel_driver::{Core, CoreDisk, DiskConfig, SyncStrategy};
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Unpaced};
+use evenkeel_load::Span;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// The rate of back-to-back operations.
-pub const UNPACED: f64 = f64::INFINITY;
 const PHASE: &str = "log floor";
 const SEGMENT: FileId = FileId::Segment(1);
 /// The segment size of the cluster being compared.
 const SEGMENT_BYTES: u64 = 8 << 20;
+const REUSED: &str = "offsets wrap around, and a successful write returns its buffer";
 
-/// Measures sequential appends, at most `per_second`. Without a strategy, the self-test chooses.
+/// Measures sequential appends, at a rate or back to back. Without a strategy, the self-test chooses.
 ///
 /// # Errors
 /// If the core could not be started or the disk not be opened.
 pub fn measure(
     directory: PathBuf,
     frame_bytes: usize,
-    per_second: f64,
+    per_second: Option<f64>,
     lasts: Duration,
     strategy: Option<SyncStrategy>,
 ) -> Result<(PhaseResult, SyncStrategy), BenchError> {
@@ -42,7 +42,11 @@ pub fn measure(
 pub fn measure_parts(directory: PathBuf, lasts: Duration) -> Result<(PhaseResult, PhaseResult), BenchError> {
     // The strategy affects only appends, which are unused here, so skip the self-test.
     let strategy = Some(SyncStrategy::Linked);
-    with_disk(directory, strategy, move |_, disk| async move { write_and_flush(&disk, lasts).await })
+    with_disk(
+        directory,
+        strategy,
+        move |core, disk| async move { write_and_flush(&core, &disk, lasts).await },
+    )
 }
 
 /// Runs `work` on a dedicated core, with a disk that has one WAL segment.
@@ -69,71 +73,45 @@ async fn append(
     core: &Core,
     disk: &CoreDisk,
     frame_bytes: usize,
-    per_second: f64,
+    per_second: Option<f64>,
     lasts: Duration,
 ) -> PhaseResult {
-    let mut tally = Tally::default();
-    let mut buffer = disk.buffer(frame_bytes);
-    buffer.fill(0x5a);
-    let mut offset = 0;
+    let (mut tally, mut buffer) = (Tally::default(), Some(filled(disk, frame_bytes)));
+    let mut offsets = offsets(frame_bytes);
     let before = machine::now();
-    let start = Instant::now();
-    for append in 0u64.. {
-        let wait = Duration::from_secs_f64(append as f64 / per_second).saturating_sub(start.elapsed());
-        if !wait.is_zero() {
-            core.sleep(wait).await;
-        }
-        let began = Instant::now();
-        if began.duration_since(start) >= lasts {
-            break;
-        }
-        tally.attempt();
-        match disk.append(SEGMENT, offset, buffer, frame_bytes).await {
-            Ok(back) => {
-                tally.success(began);
-                buffer = back;
-            }
-            Err(error) => {
-                tally.error(error);
-                break;
-            }
-        }
-        offset += frame_bytes as u64;
-        if offset + frame_bytes as u64 > SEGMENT_BYTES {
-            offset = 0;
-        }
-    }
-    tally.measure(start.elapsed(), before.and_then(machine::CpuSample::until_now))
+    let span = Span::new(lasts).paced(per_second);
+    let append = async |_| {
+        let (offset, frame) = offsets.next().zip(buffer.take()).expect(REUSED);
+        let appended = tally.time(async || disk.append(SEGMENT, offset, frame, frame_bytes).await).await;
+        appended.map(|frame| buffer = Some(frame))
+    };
+    // The tally has the error.
+    let _ = span.repeat(async |time| core.sleep(time).await, append).await;
+    tally.measure(span.start.elapsed(), before.and_then(machine::CpuSample::until_now))
 }
 
-async fn write_and_flush(disk: &CoreDisk, lasts: Duration) -> (PhaseResult, PhaseResult) {
+async fn write_and_flush(core: &Core, disk: &CoreDisk, lasts: Duration) -> (PhaseResult, PhaseResult) {
     let (mut writes, mut flushes) = (Tally::default(), Tally::default());
-    let mut buffer = disk.buffer(BLOCK_BYTES);
-    buffer.fill(0x5a);
-    let mut offset = 0;
-    let start = Instant::now();
-    while start.elapsed() < lasts {
-        let began = Instant::now();
-        writes.attempt();
-        match disk.write(SEGMENT, offset, buffer).await {
-            Ok(back) => {
-                writes.success(began);
-                buffer = back;
-            }
-            Err(error) => {
-                writes.error(error);
-                break;
-            }
-        }
-        let began = Instant::now();
-        flushes.attempt();
-        if let Err(error) = disk.sync(SEGMENT).await {
-            flushes.error(error);
-            break;
-        }
-        flushes.success(began);
-        offset = (offset + BLOCK_BYTES as u64) % SEGMENT_BYTES;
-    }
-    let took = start.elapsed();
+    let (mut offsets, mut buffer) = (offsets(BLOCK_BYTES), Some(filled(disk, BLOCK_BYTES)));
+    let span = Span::new(lasts);
+    let write_and_flush = async |_| {
+        let (offset, block) = offsets.next().zip(buffer.take()).expect(REUSED);
+        buffer = Some(writes.time(async || disk.write(SEGMENT, offset, block).await).await?);
+        flushes.time(async || disk.sync(SEGMENT).await).await
+    };
+    // The tallies have the error.
+    let _ = span.repeat(async |time| core.sleep(time).await, write_and_flush).await;
+    let took = span.start.elapsed();
     (writes.measure(took, None), flushes.measure(took, None))
+}
+
+fn filled(disk: &CoreDisk, bytes: usize) -> <CoreDisk as Disk>::Buffer {
+    let mut buffer = disk.buffer(bytes);
+    buffer.fill(0x5a);
+    buffer
+}
+
+/// The offsets of consecutive writes, which wrap around at the end of the segment.
+fn offsets(bytes: usize) -> impl Iterator<Item = u64> {
+    (0..=SEGMENT_BYTES - bytes as u64).step_by(bytes).cycle()
 }

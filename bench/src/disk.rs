@@ -2,7 +2,6 @@
 //!
 //! Appends work as in a node's WAL. Reads use plain direct I/O.
 
-use crate::baseline::UNPACED;
 use crate::engine::{Blocks, Latencies};
 use crate::error::{BenchError, InPhase};
 use crate::harness::{DataDirectory, check_span};
@@ -92,8 +91,8 @@ struct Report {
 impl Report {
     fn measure(directory: &Path, lasts: Duration, read_from_bytes: u64) -> Result<Report, BenchError> {
         let log = || directory.join("log");
-        let (small, strategy) = baseline::measure(log(), SMALL_BYTES, UNPACED, lasts, None)?;
-        let (large, _) = baseline::measure(log(), LARGE_BYTES, UNPACED, lasts, Some(strategy))?;
+        let (small, strategy) = baseline::measure(log(), SMALL_BYTES, None, lasts, None)?;
+        let (large, _) = baseline::measure(log(), LARGE_BYTES, None, lasts, Some(strategy))?;
         let (write, flush) = baseline::measure_parts(log(), lasts)?;
         let blocks = Blocks::create(&directory.join("blocks"), read_from_bytes)?;
         Ok(Report {
@@ -102,8 +101,8 @@ impl Report {
             large_append: Row::of("durable append", Some(LARGE_BYTES), large)?,
             write: Row { per_second: None, ..Row::of("write, not flushed", Some(SMALL_BYTES), write)? },
             flush: Row { per_second: None, ..Row::of("flush after it", None, flush)? },
-            read: Row::of_reads(1, &blocks.read(UNPACED, 1, u64::MAX, lasts)?),
-            reads: Row::of_reads(READERS, &blocks.read(UNPACED, READERS, u64::MAX, lasts)?),
+            read: Row::of_reads(1, &blocks.read(None, 1, u64::MAX, lasts)?),
+            reads: Row::of_reads(READERS, &blocks.read(None, READERS, u64::MAX, lasts)?),
         })
     }
 

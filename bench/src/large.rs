@@ -12,6 +12,7 @@ use crate::random::Random;
 use clap::{Args, value_parser};
 use cluster::{Cluster, MIB, Settings};
 use evenkeel_client_core::Client;
+use evenkeel_load::Span;
 use evenkeel_model::text::size::size;
 use futures_util::future::try_join_all;
 use report::{Counts, Outcome, Output, count};
@@ -21,7 +22,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use table::{IN_FLIGHT, Shape, Table};
-use tokio::time::{MissedTickBehavior, interval_at, sleep};
+use tokio::time::sleep;
 
 const GB: f64 = 1e9;
 const GIGABYTES: RangeInclusive<f64> = 0.001..=1000.0;
@@ -40,8 +41,6 @@ const REBUILD_BYTES_PER_SECOND_MIN: u64 = 2_000_000;
 /// The length of each step of the capacity measurement.
 const CAPACITY_STEP: Duration = Duration::from_secs(30);
 const QUICK_CAPACITY_STEP: Duration = Duration::from_secs(1);
-/// Puts per second at which no writer waits for its turn.
-const SATURATING_RATE: u32 = 1_000_000;
 
 /// Arguments of `evenkeel bench large`.
 #[derive(Args, Clone, Debug)]
@@ -81,11 +80,16 @@ struct Plan {
 }
 
 /// The state that the steady writers share.
-#[derive(Default)]
 struct Writes {
-    is_over: Cell<bool>,
+    span: Span,
     acknowledged: Cell<u64>,
     longest: Cell<Duration>,
+}
+
+impl Writes {
+    fn start() -> Writes {
+        Writes { span: Span::endless(), acknowledged: Cell::new(0), longest: Cell::default() }
+    }
 }
 
 /// Runs it and prints the report. Progress goes to stderr.
@@ -170,15 +174,15 @@ impl Plan {
         let rate = capacity.map_or(self.rate, |capacity| (capacity / 3).max(1));
         // The load runs at saturation, where rejections are expected.
         table.failures.take();
-        let (loaded, writes) = (Instant::now(), Writes::default());
-        let writers = try_join_all((0..IN_FLIGHT).map(|writer| self.write(&table, writer, rate, &writes)));
+        let writes = Writes::start();
+        let writers = self.write(&table, Some(rate), &writes);
         let operate = async {
             let durations = self.restart_and_replace(cluster, client).await;
-            writes.is_over.set(true);
+            writes.span.stop();
             durations
         };
         let (_, durations) = tokio::try_join!(writers, operate)?;
-        let (puts, seconds) = (writes.acknowledged.get() as f64, loaded.elapsed().as_secs_f64());
+        let (puts, seconds) = (writes.acknowledged.get() as f64, writes.span.start.elapsed().as_secs_f64());
         // The final read runs at saturation too.
         let failures = table.failures.take();
         failures.lines().for_each(|line| eprintln!("{line}"));
@@ -214,14 +218,13 @@ impl Plan {
 
     /// Puts per second in a closed loop. Takes three steps: the memtables fill, puts are counted, and flushes catch up.
     async fn capacity(&self, table: &Table, step: Duration) -> Result<u32, BenchError> {
-        let writes = Writes::default();
-        let writers =
-            try_join_all((0..IN_FLIGHT).map(|writer| self.write(table, writer, SATURATING_RATE, &writes)));
+        let writes = Writes::start();
+        let writers = self.write(table, None, &writes);
         let measure = async {
             sleep(step).await;
             writes.acknowledged.set(0);
             sleep(step).await;
-            writes.is_over.set(true);
+            writes.span.stop();
             Ok(writes.acknowledged.get() / step.as_secs())
         };
         let (_, per_second) = tokio::try_join!(writers, measure)?;
@@ -249,22 +252,34 @@ impl Plan {
         ])
     }
 
-    /// Overwrites random items of one residue class. Reads each first, or the overwrite would hide a lost write.
-    async fn write(&self, table: &Table, writer: u32, rate: u32, writes: &Writes) -> Result<(), BenchError> {
-        let gap = Duration::from_secs(1) / rate;
-        let mut ticks = interval_at((Instant::now() + gap * writer).into(), gap * IN_FLIGHT);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let mut random = Random(u64::from(rate) << 32 | u64::from(writer));
-        while !writes.is_over.get() {
-            ticks.tick().await;
-            let number = random.uniform((self.shape.items / IN_FLIGHT).into()) as u32 * IN_FLIGHT + writer;
-            let began = Instant::now();
-            table.check(number).await?;
-            table.put(number).await?;
-            writes.acknowledged.update(|count| count + 1);
-            writes.longest.update(|longest| longest.max(began.elapsed()));
-        }
-        Ok(())
+    /// Overwrites random items until the span is over, at a rate or in a closed loop. Each writer has one residue class,
+    /// and reads an item first, or the overwrite would hide a lost write.
+    async fn write(&self, table: &Table, rate: Option<u32>, writes: &Writes) -> Result<(), BenchError> {
+        let period = rate.map_or(Duration::MAX, |rate| Duration::from_secs(IN_FLIGHT.into()) / rate);
+        let writer = async |writer: u32| {
+            let mut random = Random(u64::from(rate.unwrap_or(0)) << 32 | u64::from(writer));
+            let write = async |due: Instant| {
+                // Making up for a pause would saturate the cluster, and rejections would then be expected.
+                if due.elapsed() > period {
+                    return Ok(());
+                }
+                let number =
+                    random.uniform((self.shape.items / IN_FLIGHT).into()) as u32 * IN_FLIGHT + writer;
+                let began = Instant::now();
+                table.check(number).await?;
+                table.put(number).await?;
+                writes.acknowledged.update(|count| count + 1);
+                writes.longest.update(|longest| longest.max(began.elapsed()));
+                Ok(())
+            };
+            writes
+                .span
+                .clone()
+                .paced_in_turn(rate.map(f64::from), writer, IN_FLIGHT)
+                .repeat(sleep, write)
+                .await
+        };
+        try_join_all((0..IN_FLIGHT).map(writer)).await.map(drop)
     }
 }
 

@@ -6,6 +6,7 @@ use crate::error::{BenchError, InPhase};
 use crate::harness::{DataDirectory, block_on, check_seconds, write_report};
 use crate::program::{self, Cluster};
 use clap::Args;
+use evenkeel_load::results::Percentiles;
 use serde::Serialize;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -107,13 +108,11 @@ async fn measure(arguments: &RegionsArguments, data: &Path) -> Result<Measuremen
     let rate = result.saturating_per_second / 3.0;
     let phases = async {
         let lags = workload.sample_lag(duration, one_way).await?;
-        let percentile = |percent| {
-            lags.get(lags.len() * percent / 100).map_or(f64::NAN, |lag: &Duration| lag.as_secs_f64() * 1e3)
-        };
-        (result.lag_samples, result.lag_p50_ms, result.lag_p99_ms) =
-            (lags.len(), percentile(50), percentile(99));
+        result.lag_samples = lags.len();
+        let lags = Percentiles::of_times(lags).ok_or("no write was sampled; raise --seconds").phase(PHASE)?;
+        (result.lag_p50_ms, result.lag_p99_ms) = (lags.p50_us / 1e3, lags.p99_us / 1e3);
         // If the lag misses its target even without a backlog, the drain ends when it is back at that level.
-        let lag_max = lag_max.max(lags.get(lags.len() * 99 / 100).copied().unwrap_or_default());
+        let lag_max = lag_max.max(Duration::from_secs_f64(lags.p99_us / 1e6));
         change_link("cut", data).await?;
         let before = workload.written();
         tokio::time::sleep(Duration::from_secs_f64(arguments.outage_seconds)).await;

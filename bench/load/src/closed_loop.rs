@@ -1,14 +1,14 @@
 //! Closed-loop load: a fixed number of opaque operations in flight, each followed by the next.
 //!
-//! All run as tasks on the calling thread, with no think time unless the workload adds it.
+//! All run as tasks on the calling thread, with no think time.
 
-use crate::machine;
 use crate::tally::{PhaseResult, Tally};
+use crate::{Span, machine};
 use std::cell::RefCell;
 use std::future::Future;
 use std::io;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 
@@ -35,17 +35,7 @@ impl Outcome {
 
 /// A worker with one operation in flight.
 pub trait Slot {
-    /// Think time before the next operation; none by default.
-    fn rest(&mut self) -> impl Future<Output = ()> {
-        std::future::ready(())
-    }
-
     fn operate(&mut self) -> impl Future<Output = Outcome>;
-
-    /// Whether the slot stops after the operation that has just ended.
-    fn is_finished(&self) -> bool {
-        false
-    }
 }
 
 /// A slot whose operation is a closure.
@@ -63,8 +53,6 @@ pub enum RunLength {
     Time(Duration),
     /// This many operations per slot.
     Operations(u32),
-    /// Until every slot [is finished](Slot::is_finished).
-    UntilFinished,
 }
 
 /// Creates a runtime on the calling thread.
@@ -77,30 +65,21 @@ pub async fn run<S: Slot + 'static>(slots: Vec<S>, lasting: RunLength) -> PhaseR
     let tally = Rc::new(RefCell::new(Tally::default()));
     let local = LocalSet::new();
     let before = machine::now();
-    let start = Instant::now();
+    let span = match lasting {
+        RunLength::Time(time) => Span::new(time),
+        RunLength::Operations(operations) => Span::endless().at_most(operations.into()),
+    };
     for slot in slots {
-        local.spawn_local(run_slot(slot, start, lasting, Rc::clone(&tally)));
+        local.spawn_local(run_slot(slot, span.clone(), Rc::clone(&tally)));
     }
     local.await;
-    let took = start.elapsed();
+    let took = span.start.elapsed();
     let busy = before.and_then(machine::CpuSample::until_now);
-    tally.replace(Tally::default()).measure(took, busy)
+    tally.take().measure(took, busy)
 }
 
-async fn run_slot<S: Slot>(mut slot: S, start: Instant, lasting: RunLength, tally: Rc<RefCell<Tally>>) {
-    let mut done = 0;
-    loop {
-        slot.rest().await;
-        let began = Instant::now();
-        let is_over = match lasting {
-            RunLength::Time(time) => began - start >= time,
-            RunLength::Operations(operations) => done == u64::from(operations),
-            RunLength::UntilFinished => false,
-        };
-        if is_over {
-            return;
-        }
-        done += 1;
+async fn run_slot<S: Slot>(mut slot: S, span: Span, tally: Rc<RefCell<Tally>>) {
+    let operate = async |began| {
         tally.borrow_mut().attempt();
         let outcome = slot.operate().await;
         let mut tally = tally.borrow_mut();
@@ -108,11 +87,12 @@ async fn run_slot<S: Slot>(mut slot: S, start: Instant, lasting: RunLength, tall
             Outcome::Right => tally.success(began),
             Outcome::Wrong(reason) => tally.wrong(reason),
             Outcome::Failed(reason) => tally.error(reason),
-            Outcome::Broken(reason) => return tally.error(reason),
+            Outcome::Broken(reason) => return Err(reason),
         }
-        if slot.is_finished() {
-            return;
-        }
+        Ok(())
+    };
+    if let Err(reason) = span.repeat(tokio::time::sleep, operate).await {
+        tally.borrow_mut().error(reason);
     }
 }
 

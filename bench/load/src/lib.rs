@@ -7,7 +7,8 @@
 //! - [`run()`]: executes a plan. [`serve()`] does so for another process.
 //! - [`interval`]: the results of a time interval. [`results`] summarizes, merges and compares them.
 //! - [`experiment`], [`recording`]: the same generator on the calling thread, beside a scenario.
-//! - [`closed_loop`]: workers that own a connection or a share of the keys, and verify their responses.
+//! - [`Span`]: the loop of a worker with one operation in flight. [`tally`] counts its outcomes.
+//! - [`closed_loop`]: such workers that own a connection or a share of the keys, and verify their responses.
 //! - [`open_loop`]: the same workers at a fixed rate.
 //! - [`steady`], [`cgroup`]: the workload with more data than memory, and the limit on that memory.
 //! - [`history`]: the workload of linearizability checks.
@@ -39,6 +40,7 @@ pub mod recording;
 pub mod results;
 pub mod run;
 mod serve;
+mod span;
 mod stall_detector;
 pub mod steady;
 pub mod steps;
@@ -58,4 +60,5 @@ pub use plan::{Arrivals, Keys, Pace, Plan, Stage, Workload};
 pub use probe::MachineStalls;
 pub use run::{LoadError, run};
 pub use serve::serve;
+pub use span::Span;
 pub use values::Shape;

@@ -294,6 +294,13 @@ impl Percentiles {
         }
     }
 
+    /// The same for times that were kept one by one; `None` if there are none.
+    pub fn of_times(times: impl IntoIterator<Item = Duration>) -> Option<Percentiles> {
+        let mut times_ns = crate::interval::histogram();
+        times.into_iter().for_each(|time| crate::interval::record(&mut times_ns, time));
+        (!times_ns.is_empty()).then(|| Percentiles::of(&times_ns))
+    }
+
     fn max(self, other: Percentiles) -> Percentiles {
         Percentiles {
             min_us: self.min_us.max(other.min_us),

@@ -6,26 +6,25 @@
 
 mod data;
 
+pub use crate::Span;
 pub use crate::random::Random;
+pub use crate::tally::Latencies;
 pub use crate::values::Shape;
 pub use data::{Data, ITEMS_MAX, KEY_BYTES, VALUE_BYTES_MIN, is_value_of, key};
 
 use crate::machine::proc_bytes;
 use crate::random::mix;
 use crate::steady::Background;
-use hdrhistogram::Histogram;
+use crate::tally::LatencyRecorder;
 use serde::{Deserialize, Serialize};
+use std::fmt::Display;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
 /// Acknowledged writes that a step records for the next step to verify.
 const WITNESSES_MAX: usize = 1024;
-/// Longer latencies are clamped to this.
-const LATENCY_NS_MAX: u64 = 60_000_000_000;
 /// The unit of `st_blocks`.
 const STAT_BLOCK_BYTES: u64 = 512;
 
@@ -153,17 +152,6 @@ pub struct Outcome {
     pub notes: Vec<String>,
 }
 
-/// Latencies of one kind of operation.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct Latencies {
-    pub count: u64,
-    pub per_second: f64,
-    pub p50_us: f64,
-    pub p99_us: f64,
-    pub p999_us: f64,
-    pub max_us: f64,
-}
-
 /// A process's device I/O.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Io {
@@ -256,34 +244,6 @@ pub fn bytes_on_disk(directory: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// The latency histogram of one operation kind.
-struct LatencyRecorder(Histogram<u64>);
-
-impl Default for LatencyRecorder {
-    fn default() -> LatencyRecorder {
-        let made = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3);
-        LatencyRecorder(made.expect("the bounds are in order and three digits are supported"))
-    }
-}
-
-impl LatencyRecorder {
-    fn record(&mut self, began: Instant) {
-        self.0.saturating_record(u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX));
-    }
-
-    fn summary(&self, took: Duration) -> Option<Latencies> {
-        let at = |quantile| self.0.value_at_quantile(quantile) as f64 / 1000.0;
-        (!self.0.is_empty()).then(|| Latencies {
-            count: self.0.len(),
-            per_second: self.0.len() as f64 / took.as_secs_f64(),
-            p50_us: at(0.5),
-            p99_us: at(0.99),
-            p999_us: at(0.999),
-            max_us: self.0.max() as f64 / 1000.0,
-        })
-    }
-}
-
 /// Statistics of one writer or reader.
 #[derive(Default)]
 pub struct Tally {
@@ -336,10 +296,17 @@ impl Tally {
         self.first_fault.get_or_insert(reason);
     }
 
+    /// Records the error that ended the worker's loop, if one did.
+    pub fn ended(mut self, result: Result<u64, impl Display>) -> Tally {
+        if let Err(error) = result {
+            self.fault(error.to_string());
+        }
+        self
+    }
+
     fn add(&mut self, other: Tally) {
-        let same = "all histograms have the same bounds";
-        self.puts.0.add(&other.puts.0).expect(same);
-        self.gets.0.add(&other.gets.0).expect(same);
+        self.puts.add(&other.puts);
+        self.gets.add(&other.gets);
         self.refused += other.refused;
         self.wrong += other.wrong;
         self.first_fault = self.first_fault.take().or(other.first_fault);
@@ -389,34 +356,6 @@ pub fn describe(value: Option<&[u8]>) -> String {
     }
 }
 
-/// A measurement period. Its clones stop together.
-#[derive(Clone)]
-pub struct Span {
-    pub start: Instant,
-    lasts: Duration,
-    is_stopped: Arc<AtomicBool>,
-}
-
-impl Span {
-    /// A period that starts now.
-    pub fn of(seconds: f64) -> Span {
-        Span { start: Instant::now(), lasts: Duration::from_secs_f64(seconds), is_stopped: Arc::default() }
-    }
-
-    /// A period that lasts until it is stopped.
-    pub fn endless() -> Span {
-        Span::of(f64::from(u32::MAX))
-    }
-
-    pub fn stop(&self) {
-        self.is_stopped.store(true, Ordering::Relaxed);
-    }
-
-    pub fn is_over(&self) -> bool {
-        self.is_stopped.load(Ordering::Relaxed) || self.start.elapsed() >= self.lasts
-    }
-}
-
 /// An item to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pick {
@@ -427,7 +366,6 @@ pub struct Pick {
 /// Picks items at random for one of several writers; each writer has the numbers of one residue class.
 pub struct Picker {
     random: Random,
-    owed: u64,
     items: u64,
     of: u64,
     at: u64,
@@ -435,17 +373,11 @@ pub struct Picker {
 }
 
 impl Picker {
-    /// Whether this writer has yet to make its share of the step's puts.
-    pub fn owes_puts(&self) -> bool {
-        self.owed > 0
-    }
-
     /// For writer `at` of `of`.
     pub fn new(request: &Request, at: u64, of: u64) -> Picker {
         let seed = (u64::from(request.epoch) << 32) | at;
         Picker {
             random: Random(mix(seed)),
-            owed: if let Step::Overwrite { puts, .. } = request.step { puts / of } else { 0 },
             items: request.data.items,
             of,
             at,
@@ -455,13 +387,23 @@ impl Picker {
 
     pub fn pick(&mut self) -> Pick {
         self.version += 1;
-        self.owed = self.owed.saturating_sub(1);
         let number = self.random.uniform(self.items / self.of) * self.of + self.at;
         Pick { number, version: self.version }
     }
 }
 
 impl Request {
+    /// The span of one of `writers` writers, which must also make its share of the step's puts.
+    pub fn writer_span(&self, span: &Span, writers: u64) -> Span {
+        let puts = if let Step::Overwrite { puts, .. } = self.step { puts / writers } else { 0 };
+        span.clone().at_least(puts).paced(self.per_second)
+    }
+
+    /// The span of a reader.
+    pub fn reader_span(&self, span: &Span, gets_max: u64) -> Span {
+        span.clone().at_most(gets_max).paced(self.per_second)
+    }
+
     /// The generator of reader `at`.
     pub fn random(&self, at: u64) -> Random {
         Random(mix((u64::from(self.epoch) << 32) | (1 << 31) | at))

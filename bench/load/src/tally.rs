@@ -4,6 +4,7 @@
 //! checks this.
 
 use crate::machine::CpuUsage;
+use crate::results::Percentiles;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
@@ -12,27 +13,54 @@ use std::time::{Duration, Instant};
 /// Longer latencies are clamped to this.
 const LATENCY_NS_MAX: u64 = 60_000_000_000;
 
-/// Counts of one phase.
+/// Latencies of one kind of operation.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Latencies {
+    pub count: u64,
+    pub per_second: f64,
+    pub p50_us: f64,
+    pub p99_us: f64,
+    pub p999_us: f64,
+    pub max_us: f64,
+}
+
+/// The latency histogram of one operation kind. It has its full size from the start, so that recording never allocates.
 #[derive(Debug)]
+pub(crate) struct LatencyRecorder(Histogram<u64>);
+
+impl Default for LatencyRecorder {
+    fn default() -> LatencyRecorder {
+        let made = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3);
+        LatencyRecorder(made.expect("the bounds are in order and three digits are supported"))
+    }
+}
+
+impl LatencyRecorder {
+    pub fn record(&mut self, began: Instant) {
+        self.0.saturating_record(u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX));
+    }
+
+    pub fn add(&mut self, other: &LatencyRecorder) {
+        self.0.add(&other.0).expect("all histograms have the same bounds");
+    }
+
+    /// `None` if nothing was recorded.
+    pub fn summary(&self, took: Duration) -> Option<Latencies> {
+        let (count, Percentiles { p50_us, p99_us, p999_us, max_us, .. }) =
+            (self.0.len(), Percentiles::of(&self.0));
+        let per_second = count as f64 / took.as_secs_f64();
+        (count > 0).then_some(Latencies { count, per_second, p50_us, p99_us, p999_us, max_us })
+    }
+}
+
+/// Counts of one phase.
+#[derive(Debug, Default)]
 pub struct Tally {
-    latencies: Histogram<u64>,
+    latencies: LatencyRecorder,
     attempts: u64,
     errors: u64,
     wrong: u64,
     first_fault: Option<String>,
-}
-
-impl Default for Tally {
-    fn default() -> Tally {
-        let latencies = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3);
-        Tally {
-            latencies: latencies.expect("the bounds are in order and three digits are supported"),
-            attempts: 0,
-            errors: 0,
-            wrong: 0,
-            first_fault: None,
-        }
-    }
 }
 
 impl Tally {
@@ -42,8 +70,7 @@ impl Tally {
 
     /// Records a correct response to an operation started at `began`.
     pub fn success(&mut self, began: Instant) {
-        let ns = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        self.latencies.saturating_record(ns);
+        self.latencies.record(began);
     }
 
     pub fn error(&mut self, reason: impl Display) {
@@ -57,20 +84,27 @@ impl Tally {
         self.first_fault.get_or_insert_with(|| reason.to_string());
     }
 
-    pub fn successes(&self) -> u64 {
-        self.latencies.len()
+    /// Counts and times an operation. Its error is returned too.
+    pub async fn time<T, E: Display>(
+        &mut self,
+        operation: impl AsyncFnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.attempt();
+        let began = Instant::now();
+        operation().await.inspect(|_| self.success(began)).inspect_err(|error| self.error(error))
     }
 
     /// Summarizes the phase.
     pub fn measure(self, took: Duration, busy: Option<CpuUsage>) -> PhaseResult {
-        let percentile = |quantile| self.latencies.value_at_quantile(quantile) as f64 / 1000.0;
+        let Latencies { count, per_second, p50_us, p99_us, p999_us, max_us } =
+            self.latencies.summary(took).unwrap_or_default();
         PhaseResult {
-            p50_us: percentile(0.50),
-            p99_us: percentile(0.99),
-            p999_us: percentile(0.999),
-            max_us: self.latencies.max() as f64 / 1000.0,
-            per_second: self.successes() as f64 / took.as_secs_f64(),
-            successes: self.successes(),
+            p50_us,
+            p99_us,
+            p999_us,
+            max_us,
+            per_second,
+            successes: count,
             errors: self.errors,
             wrong: self.wrong,
             attempts: self.attempts,

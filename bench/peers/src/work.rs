@@ -164,19 +164,13 @@ fn writer<'a>(
     move || {
         let mut tally = Tally::default();
         let mut picker = Picker::new(request, at, of);
-        while !span.is_over() || picker.owes_puts() {
+        let result = request.writer_span(span, of).repeat_blocking(|| {
             let pick = picker.pick();
             let value = request.data.value(pick.number, pick.version);
             let began = Instant::now();
-            match peer.put(&steps::key(pick.number), &value) {
-                Ok(()) => tally.put(span.start, began, pick),
-                Err(fault) => {
-                    tally.fault(fault.to_string());
-                    break;
-                }
-            }
-        }
-        tally
+            peer.put(&steps::key(pick.number), &value).map(|()| tally.put(span.start, began, pick))
+        });
+        tally.ended(result)
     }
 }
 
@@ -191,19 +185,11 @@ fn reader<'a>(
     move || {
         let mut tally = Tally::default();
         let mut random = request.random(at);
-        for _ in 0..gets_max {
-            if span.is_over() {
-                break;
-            }
-            let number = random.uniform(among);
-            let began = Instant::now();
-            let got = peer.get(&steps::key(number), &mut |value| tally.get(began, number, value));
-            if let Err(fault) = got {
-                tally.fault(fault.to_string());
-                break;
-            }
-        }
-        tally
+        let result = request.reader_span(span, gets_max).repeat_blocking(|| {
+            let (number, began) = (random.uniform(among), Instant::now());
+            peer.get(&steps::key(number), &mut |value| tally.get(began, number, value))
+        });
+        tally.ended(result)
     }
 }
 

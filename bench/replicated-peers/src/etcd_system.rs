@@ -8,8 +8,9 @@ use crate::{Fault, ONLY_THREAD, Peer, Put};
 use etcd_client::{Client, KvClient};
 use evenkeel_load::steady::{Background, IN_FLIGHT, Plan};
 use evenkeel_load::{Dataset, Target};
-use std::io::{self, Write};
-use std::net::TcpStream;
+use http_body_util::BodyExt;
+use hyper_util::client::legacy::Client as HttpClient;
+use hyper_util::rt::TokioExecutor;
 use std::path::Path;
 use std::process::Command;
 use std::rc::Rc;
@@ -87,12 +88,11 @@ impl Peer for Etcd {
     }
 
     async fn background(&self) -> Result<Background, Fault> {
+        let client = HttpClient::builder(TokioExecutor::new()).build_http::<String>();
         let mut totals = Background::new();
         for endpoint in &self.endpoints {
-            let mut stream = TcpStream::connect(address(endpoint))?;
-            stream.set_read_timeout(Some(crate::STUCK_AFTER))?;
-            stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
-            let page = io::read_to_string(stream)?;
+            let response = client.get(format!("{endpoint}/metrics").parse()?).await?;
+            let page = String::from_utf8(response.into_body().collect().await?.to_bytes().into())?;
             for (name, metric) in BACKGROUND {
                 let count = page.lines().find_map(|line| line.strip_prefix(metric)?.parse::<u64>().ok());
                 *totals.entry(name.to_owned()).or_default() += count.ok_or(format!("no metric {metric}"))?;

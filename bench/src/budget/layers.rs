@@ -129,14 +129,14 @@ impl Layers {
     /// See [`BenchError`], as for all layers.
     pub fn append(&self) -> Result<Cost, BenchError> {
         let log = self.directory.join("log");
-        let (appends, _) = baseline::measure(log, FRAME_BYTES, self.per_second, self.lasts, None)?;
+        let (appends, _) = baseline::measure(log, FRAME_BYTES, Some(self.per_second), self.lasts, None)?;
         let appends = appends.checked().phase(PHASE)?;
         Ok(Cost::below("disk: a durable append", appends.p50_us, appends.p99_us, appends.p999_us))
     }
 
     /// A read of one block.
     pub fn read(&self) -> Result<Cost, BenchError> {
-        let reads = self.blocks.read(self.per_second, 1, GETS_MAX, self.lasts)?;
+        let reads = self.blocks.read(Some(self.per_second), 1, GETS_MAX, self.lasts)?;
         Ok(Cost::of_latencies("disk: a read, if it is not in memory", &reads))
     }
 

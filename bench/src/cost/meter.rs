@@ -11,6 +11,7 @@ use crate::load::{Outcome, Slot};
 use crate::native::{Access, NativeSlot};
 use evenkeel_client_core::Client;
 use evenkeel_http::Connections;
+use evenkeel_load::Span;
 use futures_util::future::try_join_all;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -179,11 +180,10 @@ impl Workers {
             Load::Waves(waves) => (waves, Duration::ZERO),
             Load::ClosedLoop(lasts) => (1, lasts),
         };
-        let (end, mut requests) = (Instant::now() + lasts, 0);
+        let (span, mut requests) = (Span::new(lasts).at_least(1), 0);
         for _ in 0..waves {
             // Tokio's task budget would split the wave.
-            let wave =
-                unconstrained(try_join_all(self.workers.iter_mut().map(|worker| worker.run_until(end))));
+            let wave = unconstrained(try_join_all(self.workers.iter_mut().map(|worker| worker.run(&span))));
             requests +=
                 timeout(lasts + STUCK_AFTER, wave).await.phase(PHASE)?.phase(PHASE)?.iter().sum::<u64>();
         }
@@ -194,14 +194,9 @@ impl Workers {
 }
 
 impl Worker {
-    /// Sends at least one request, and returns how many.
-    async fn run_until(&mut self, end: Instant) -> Result<u64, String> {
-        let mut requests = 0;
-        while requests == 0 || Instant::now() < end {
-            self.operate().await.into_result()?;
-            requests += 1;
-        }
-        Ok(requests)
+    /// Returns the number of requests.
+    async fn run(&mut self, span: &Span) -> Result<u64, String> {
+        span.repeat(sleep, async |_| self.operate().await.into_result()).await
     }
 
     async fn operate(&mut self) -> Outcome {

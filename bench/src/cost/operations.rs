@@ -4,6 +4,7 @@ use super::Request;
 use crate::error::{BenchError, InPhase};
 use crate::{http, tables};
 use evenkeel_client_core::Client;
+use evenkeel_http::{Connections, Endpoint};
 use evenkeel_model::catalogue::TableStatus;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -79,8 +80,8 @@ fn item(number: u32) -> Value {
 impl Table {
     /// Creates and fills it.
     pub async fn create(self, client: &Client, address: SocketAddr) -> Result<(), BenchError> {
-        let mut slot = OperationSlot::connect(address, self, 0).await?;
-        let (name, attributes) = (slot.table.clone(), [("pk", "S"), ("sk", "N"), ("status", "S")]);
+        let router = Connections::lazy(Endpoint::plain(address), 1);
+        let (name, attributes) = (format!("{self:?}"), [("pk", "S"), ("sk", "N"), ("status", "S")]);
         let attributes =
             attributes.map(|(name, kind)| json!({ "AttributeName": name, "AttributeType": kind }));
         let key = |name, kind| json!({ "AttributeName": name, "KeyType": kind });
@@ -98,14 +99,17 @@ impl Table {
             Table::NewImage => table["StreamSpecification"] = stream("NEW_IMAGE"),
             Table::Indexed => table["GlobalSecondaryIndexes"] = json!([index]),
         }
-        slot.call("CreateTable", &table, "TableDescription").await.phase(PHASE)?;
+        router.manage("CreateTable", &table).await.phase(PHASE)?;
         tables::wait_until(client, &name, tables::ACTIVE_TIMEOUT, |row| row.status == TableStatus::Active)
             .await?;
         for first in (0..ITEMS).step_by(BATCH_WRITE_ITEMS as usize) {
             let puts = (first..first + BATCH_WRITE_ITEMS)
                 .map(|number| json!({ "PutRequest": { "Item": item(number) } }));
             let batch = json!({ "RequestItems": { &name: Value::from_iter(puts) } });
-            slot.call("BatchWriteItem", &batch, r#""UnprocessedItems":{}"#).await.phase(PHASE)?;
+            let response = router.manage("BatchWriteItem", &batch).await.phase(PHASE)?;
+            if response["UnprocessedItems"] != json!({}) {
+                return Err(format!("BatchWriteItem left items of {name} unprocessed")).phase(PHASE);
+            }
         }
         Ok(())
     }
@@ -150,10 +154,6 @@ impl OperationSlot {
             }
             _ => ("PutItem", put(number), "{}"),
         };
-        self.call(operation, &body, expected).await
-    }
-
-    async fn call(&mut self, operation: &str, body: &Value, expected: &str) -> Result<(), String> {
         let mut request = http::post(self.address, operation, &body.to_string());
         let result = http::exchange(&mut self.stream, request.fill(0, 0), &mut self.response).await;
         let (is_ok, text) =

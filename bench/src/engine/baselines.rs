@@ -3,9 +3,8 @@
 //! Reads use plain direct I/O from threads, so they measure only the device and the kernel.
 
 use super::children::Settings;
-use super::steps::{Latencies, Random, Tally};
+use super::steps::{Latencies, Random, Span, Tally};
 use crate::baseline;
-use crate::baseline::UNPACED;
 use crate::error::{BenchError, InPhase};
 use crate::tally::PhaseResult;
 use std::cell::Cell;
@@ -45,12 +44,12 @@ impl Baselines {
     pub(super) fn measure(&mut self, seconds: f64, reads_max: u64) -> Result<(), BenchError> {
         let lasts = Duration::from_secs_f64(seconds);
         let (append, strategy) =
-            baseline::measure(self.directory.join("log"), FRAME_BYTES, UNPACED, lasts, None)?;
+            baseline::measure(self.directory.join("log"), FRAME_BYTES, None, lasts, None)?;
         self.strategy = format!("{strategy:?}");
         self.appends.push(append);
         // As many reads as the engines' cold gets, with no time limit.
-        self.reads.push(self.blocks.read(UNPACED, 1, reads_max, Duration::MAX)?);
-        self.many_reads.push(self.blocks.read(UNPACED, super::MANY, reads_max, Duration::MAX)?);
+        self.reads.push(self.blocks.read(None, 1, reads_max, Duration::MAX)?);
+        self.many_reads.push(self.blocks.read(None, super::MANY, reads_max, Duration::MAX)?);
         Ok(())
     }
 }
@@ -82,57 +81,41 @@ impl Blocks {
         Ok(Blocks { file, count: bytes / BLOCK_BYTES as u64, rounds: Cell::new(0) })
     }
 
-    /// Reads blocks from several threads, each at most `per_second`, up to a count or time limit.
+    /// Reads blocks from several threads, each at a rate or back to back, up to a count or time limit.
     ///
     /// # Errors
     /// The first read that failed.
     pub(crate) fn read(
         &self,
-        per_second: f64,
+        per_second: Option<f64>,
         readers: u64,
         reads_max: u64,
         lasts: Duration,
     ) -> Result<Latencies, BenchError> {
         let round = self.rounds.replace(self.rounds.get() + 1);
         let (file, count) = (&self.file, self.count);
-        let start = Instant::now();
+        let span = Span::new(lasts).at_most(reads_max / readers).paced(per_second);
         let tallies: Vec<Tally> = thread::scope(|scope| {
             let read = |reader| {
-                let random = Random(round * super::MANY + reader);
-                scope.spawn(move || read_some(file, count, random, per_second, reads_max / readers, lasts))
+                let (random, span) = (Random(round * super::MANY + reader), span.clone());
+                scope.spawn(move || read_some(file, count, random, span))
             };
             let threads: Vec<_> = (0..readers).map(read).collect();
             threads.into_iter().map(|thread| thread.join().expect("a reader does not panic")).collect()
         });
-        Tally::summary_of_gets(tallies, start.elapsed()).phase(PHASE)
+        Tally::summary_of_gets(tallies, span.start.elapsed()).phase(PHASE)
     }
 }
 
-fn read_some(
-    file: &File,
-    blocks: u64,
-    mut random: Random,
-    per_second: f64,
-    reads: u64,
-    lasts: Duration,
-) -> Tally {
-    let start = Instant::now();
+fn read_some(file: &File, blocks: u64, mut random: Random, span: Span) -> Tally {
     let mut tally = Tally::default();
     // Direct I/O needs a block-aligned buffer.
     let mut memory = vec![0; 2 * BLOCK_BYTES];
     let at = memory.as_ptr().align_offset(BLOCK_BYTES);
     let block = &mut memory[at..at + BLOCK_BYTES];
-    for read in 0..reads {
-        thread::sleep(Duration::from_secs_f64(read as f64 / per_second).saturating_sub(start.elapsed()));
-        let offset = random.uniform(blocks) * BLOCK_BYTES as u64;
-        let began = Instant::now();
-        if began.duration_since(start) >= lasts {
-            break;
-        }
-        match file.read_exact_at(block, offset) {
-            Ok(()) => tally.read(began),
-            Err(error) => tally.fault(error.to_string()),
-        }
-    }
-    tally
+    let result = span.repeat_blocking(|| {
+        let (offset, began) = (random.uniform(blocks) * BLOCK_BYTES as u64, Instant::now());
+        file.read_exact_at(block, offset).map(|()| tally.read(began))
+    });
+    tally.ended(result)
 }

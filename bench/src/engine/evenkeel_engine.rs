@@ -213,14 +213,16 @@ impl EvenkeelEngine {
 
     async fn query(&self, outcome: &mut Outcome, seconds: f64) -> Result<(), String> {
         let (span, mut random, mut tally) = (Span::of(seconds), self.request.random(0), Tally::default());
-        while !span.is_over() {
+        let query = async |_| {
             let (number, began) = (random.uniform(self.request.data.items), Instant::now());
             let (lower, items_max) = (steps::key(number).to_vec(), QUERY_ITEMS);
             let query =
                 RangeQuery { lower, upper: None, reverse: false, items_max, bytes_max: SCAN_PAGE_BYTES };
             let page = self.engine.reader().range(partition(&query.lower), query).await.map_err(text)?;
             tally.get(began, number, page.items.first().map(|(_, value)| &value[..]));
-        }
+            Ok::<(), String>(())
+        };
+        span.repeat(async |time| self.core.sleep(time).await, query).await?;
         outcome.take(vec![tally], span.start.elapsed());
         Ok(())
     }
@@ -293,66 +295,40 @@ impl EvenkeelEngine {
     }
 
     fn writer(self: &Rc<Self>, at: u64, of: u64, span: &Span) -> Work {
-        Box::pin(Rc::clone(self).overwrite(at, of, span.clone()))
+        Box::pin(Rc::clone(self).overwrite(at, of, self.request.writer_span(span, of)))
     }
 
     fn reader(self: &Rc<Self>, at: u64, among: u64, gets_max: u64, span: &Span) -> Work {
-        Box::pin(Rc::clone(self).read(at, among, gets_max, span.clone()))
-    }
-
-    /// Waits for the scheduled time of the operation that follows `preceded` others.
-    async fn wait_for_turn(&self, span: &Span, preceded: u64) {
-        let Some(per_second) = self.request.per_second else { return };
-        let due = Duration::from_secs_f64(preceded as f64 / per_second);
-        self.core.sleep(due.saturating_sub(span.start.elapsed())).await;
+        Box::pin(Rc::clone(self).read(at, among, self.request.reader_span(span, gets_max)))
     }
 
     /// Overwrites items until the span is over.
     async fn overwrite(self: Rc<Self>, at: u64, of: u64, span: Span) -> Tally {
-        let mut tally = Tally::default();
-        let mut picker = Picker::new(&self.request, at, of);
-        for put in 0.. {
-            self.wait_for_turn(&span, put).await;
-            if span.is_over() && !picker.owes_puts() {
-                break;
-            }
-            let pick = picker.pick();
-            let began = Instant::now();
-            match self.put(pick, &mut tally).await {
-                Ok(()) => tally.put(span.start, began, pick),
-                Err(reason) => {
-                    tally.fault(reason);
-                    break;
-                }
-            }
-        }
-        tally
+        let (mut tally, mut picker) = (Tally::default(), Picker::new(&self.request, at, of));
+        let put = async |_| {
+            let (pick, began) = (picker.pick(), Instant::now());
+            self.put(pick, &mut tally).await.map(|()| tally.put(span.start, began, pick))
+        };
+        let result = span.repeat(async |time| self.core.sleep(time).await, put).await;
+        tally.ended(result)
     }
 
-    /// Gets some of the first items until the span is over, at most `gets_max` times.
-    async fn read(self: Rc<Self>, at: u64, among: u64, gets_max: u64, span: Span) -> Tally {
-        let mut tally = Tally::default();
-        let mut random = self.request.random(at);
-        for get in 0..gets_max {
-            self.wait_for_turn(&span, get).await;
-            if span.is_over() {
-                break;
-            }
+    /// Gets some of the first items until the span is over.
+    async fn read(self: Rc<Self>, at: u64, among: u64, span: Span) -> Tally {
+        let (mut tally, mut random, mut gets) = (Tally::default(), self.request.random(at), 0);
+        let get = async |_| {
             let number = random.uniform(among);
-            let key = steps::key(number);
-            let began = Instant::now();
-            match self.engine.reader().get(partition(&key), &key).await {
-                Ok(found) => tally.get(began, number, found.as_deref()),
-                Err(error) => {
-                    tally.fault(text(error));
-                    break;
-                }
-            }
-            if get % OPERATIONS_PER_TURN == 0 {
+            let (key, began) = (steps::key(number), Instant::now());
+            let found = self.engine.reader().get(partition(&key), &key).await.map_err(text)?;
+            tally.get(began, number, found.as_deref());
+            if gets % OPERATIONS_PER_TURN == 0 {
                 self.core.yield_now().await;
             }
-        }
-        tally
+            gets += 1;
+            Ok::<(), String>(())
+        };
+        let result = span.repeat(async |time| self.core.sleep(time).await, get).await;
+        tally.ended(result)
     }
 
     /// Reads some items, so that their pages are in memory.

@@ -7,11 +7,12 @@ use super::transport::Transport;
 use crate::random::Random;
 use evenkeel_history::final_state::FINAL_CLIENT;
 use evenkeel_history::{Consistency, History, Outcome, Request};
+use evenkeel_load::Span;
 use evenkeel_load::history::{Chooser, Clock, Failure, Mix, Recorder};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::sleep;
 
@@ -55,9 +56,10 @@ pub async fn run<W: Transport>(transport: W, plan: Plan, stop: Arc<AtomicBool>) 
         let (_, _, outcome, _) = recorder.record(client, key, request, response).await;
         outcome
     };
+    let span = Span::new(plan.lasts).stopped_by(stop).at_least(1);
     let client = async |number: u64| {
         let (mut random, mut chooser) = (Random(number), Chooser::default());
-        loop {
+        let operate = async |_| {
             let era = recorder.clock.now().as_secs() / KEY_LIFETIME.as_secs();
             let key = format!("{prefix:x}-{era}-{}", random.uniform(plan.keys.into()));
             let request = chooser.request(&recorder, MIX, &key, random.uniform(16));
@@ -67,10 +69,9 @@ pub async fn run<W: Transport>(transport: W, plan: Plan, stop: Arc<AtomicBool>) 
                 sleep(FAILURE_BACKOFF).await;
             }
             let is_full = recorder.history.borrow().operations().len() >= OPERATIONS_MAX;
-            if is_full || recorder.clock.now() >= plan.lasts || stop.load(Ordering::Relaxed) {
-                return;
-            }
-        }
+            if is_full { Err(()) } else { Ok(()) }
+        };
+        span.repeat(sleep, operate).await
     };
     join_all((0..u64::from(plan.clients)).map(|number| client(number))).await;
     let (took, keys) = (recorder.clock.now(), recorder.history.borrow().keys());

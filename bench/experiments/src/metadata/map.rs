@@ -4,11 +4,13 @@ use super::world::{World, name, table_id};
 use crate::random::Random;
 use crate::report::Goal;
 use bytes::Bytes;
+use evenkeel_load::Span;
 use evenkeel_metadata::{Comparison, Map};
 use evenkeel_model::Slot;
 use evenkeel_wire::message::{LookUps, Lookup, LookupTarget, MapPart, PartitionLocation};
 use evenkeel_wire::{Frame, decode, encode, frame};
 use serde::Serialize;
+use std::convert::Infallible;
 use std::fmt;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -109,12 +111,12 @@ fn measure_one(world: World) -> Figures {
 
 /// Operations per second, where each call of `work` does `at_once`.
 fn rate(at_once: usize, mut work: impl FnMut()) -> f64 {
-    let (began, mut done) = (Instant::now(), 0);
-    while began.elapsed() < DURATION {
+    let span = Span::new(DURATION);
+    let Ok(calls) = span.repeat_blocking(|| {
         work();
-        done += at_once;
-    }
-    done as f64 / began.elapsed().as_secs_f64()
+        Ok::<(), Infallible>(())
+    });
+    calls as f64 * at_once as f64 / span.start.elapsed().as_secs_f64()
 }
 
 fn lookups_per_second(map: &Map, world: World) -> f64 {

@@ -124,7 +124,8 @@ impl WatchedCluster {
                 Outcome::Right
             })
         };
-        let writers = spawn_local(load::run((0..WRITERS).map(writer).collect(), RunLength::UntilFinished));
+        let writers =
+            spawn_local(load::run((0..WRITERS).map(writer).collect(), RunLength::Time(Duration::MAX)));
         let is_split = async || match self.partitions(HOT_TABLE).await {
             Ok(partitions) => partitions.iter().all(|partition| partition.partition != parent.partition),
             Err(_) => false,

@@ -5,6 +5,7 @@ use crate::error::{BenchError, InPhase};
 use crate::{items, native, tables};
 use evenkeel_client_core::global_tables::{Overrides, ReplicaChange};
 use evenkeel_client_core::{Client, Consistency, CreateTable, TableRow, VerifyOptions};
+use evenkeel_load::Span;
 use futures_util::future::try_join_all;
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -67,30 +68,24 @@ impl Workload {
         rate: Option<f64>,
         work: impl Future<Output = Result<(), BenchError>>,
     ) -> Result<f64, BenchError> {
-        let (began, first, scheduled, is_over) =
-            (Instant::now(), self.written(), Cell::new(0u32), Cell::new(false));
-        let writer = async || {
+        let (span, first) = (Span::endless(), self.written());
+        let writers = WRITERS.min(IN_FLIGHT_BYTES_MAX / self.item_bytes) as u32;
+        let writer = async |writer: u32| {
             let mut item = items::encoded_item_of(self.item_bytes);
-            loop {
-                if let Some(rate) = rate {
-                    let turn = f64::from(scheduled.replace(scheduled.get() + 1));
-                    sleep_until(began + Duration::from_secs_f64(turn / rate)).await;
-                }
-                if is_over.get() {
-                    return Ok::<(), BenchError>(());
-                }
+            let write = async |_| {
                 let (number, sampler) = (self.written.replace(self.written() + 1), self.sampler.take());
                 self.put(number, item.fill(number, 0)).await?;
                 let _ = sampler.map(|sampler| sampler.send((number, Instant::now())));
-            }
+                Ok::<(), BenchError>(())
+            };
+            span.clone().paced_in_turn(rate, writer, writers).repeat(sleep, write).await
         };
         let work = async {
             work.await?;
-            is_over.set(true);
-            Ok(f64::from(self.written() - first) / began.elapsed().as_secs_f64())
+            span.stop();
+            Ok(f64::from(self.written() - first) / span.start.elapsed().as_secs_f64())
         };
-        let writers = (0..WRITERS.min(IN_FLIGHT_BYTES_MAX / self.item_bytes)).map(|_| writer());
-        Ok(tokio::try_join!(work, try_join_all(writers))?.0)
+        Ok(tokio::try_join!(work, try_join_all((0..writers).map(writer)))?.0)
     }
 
     /// Overload is retried, and so shows in the achieved rate.
@@ -103,7 +98,7 @@ impl Workload {
         .await
     }
 
-    /// For a sample of writes, the time from the acknowledgement until a read in the other region returns it; sorted.
+    /// For a sample of writes, the time from the acknowledgement until a read in the other region returns it.
     pub async fn sample_lag(
         &self,
         duration: Duration,
@@ -126,7 +121,6 @@ impl Workload {
         for sample in samples {
             lags.extend(sample.await.phase(PHASE)??);
         }
-        lags.sort_unstable();
         Ok(lags)
     }
 

@@ -4,6 +4,7 @@
 
 use crate::pace::{self, Success};
 use crate::plot::Series;
+use evenkeel_load::results::Percentiles;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -77,10 +78,7 @@ impl Responses {
 
     /// p99 latency of a period in milliseconds; `None` without successes.
     pub fn p99_ms(&self, period: &Range<Duration>) -> Option<f64> {
-        let mut took: Vec<Duration> = self.of(period).map(|success| success.took).collect();
-        took.sort_unstable();
-        let at = (took.len() * 99).div_ceil(100).checked_sub(1)?;
-        Some(took[at].as_secs_f64() * 1000.0)
+        Some(Percentiles::of_times(self.of(period).map(|success| success.took))?.p99_us / 1000.0)
     }
 
     /// Successes in each full second.
@@ -121,7 +119,7 @@ pub mod tests {
         assert_eq!(answers.longest_gap(&(ms(100)..ms(1_000))), ms(10));
         assert_eq!(answers.longest_gap(&(ms(1_000)..ms(3_000))), ms(510));
         assert_eq!(answers.longest_gap(&(ms(3_000)..ms(5_000))), ms(1_010), "to the end of the period");
-        assert_eq!(answers.p99_ms(&(ms(0)..ms(1_000))), Some(0.98));
+        assert_eq!(format!("{:.3}", answers.p99_ms(&(ms(0)..ms(1_000))).unwrap()), "0.980");
         assert_eq!(answers.p99_ms(&(ms(5_000)..ms(6_000))), None);
         let rates = answers.rates("").points;
         assert_eq!((rates[0], rates[4], rates.last()), ((0.0, 100.0), (2.0, 50.0), Some(&(3.0, 50.0))));

@@ -8,19 +8,22 @@ use crate::error::{BenchError, InPhase};
 use crate::harness::Background;
 use crate::http;
 use crate::items::{self, Template};
-use crate::load::{self, Outcome, RunLength, Slot};
+use crate::load;
 use crate::native::Access;
 use crate::pace::Success;
 use crate::random::Random;
 use crate::templates::{KEY_NAME, NUMBER_MARK};
+use evenkeel_load::Span;
 use std::cell::RefCell;
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::task::LocalSet;
+use tokio::time::{sleep, timeout};
 
 const PHASE: &str = "clients";
 const SEED: u64 = 27;
@@ -101,11 +104,9 @@ async fn work(
     began: Instant,
 ) -> Responses {
     let (plan, answers) = (Rc::new(plan), Rc::new(RefCell::new(Responses::default())));
-    let start = Instant::now();
+    let (span, tasks) = (Span::endless().stopped_by(stop).at_least(1), LocalSet::new());
     let client = |number| Client {
         began,
-        // Staggered, so that requests arrive evenly.
-        due: start + plan.interval().unwrap_or_default() * number / plan.clients,
         number,
         connections: plan.routers.iter().map(|_| None).collect(),
         request: plan.request(),
@@ -113,10 +114,12 @@ async fn work(
         random: Random(SEED + u64::from(number)),
         plan: Rc::clone(&plan),
         control: Arc::clone(&control),
-        stop: Arc::clone(&stop),
         answers: Rc::clone(&answers),
     };
-    load::run((0..plan.clients).map(client).collect(), RunLength::UntilFinished).await;
+    for number in 0..plan.clients {
+        tasks.spawn_local(client(number).run(span.clone()));
+    }
+    tasks.await;
     answers.take()
 }
 
@@ -132,10 +135,9 @@ impl ClientPlan {
         http::post(router, "PutItem", &body)
     }
 
-    /// The time between two requests of one client, if they have a rate.
-    fn interval(&self) -> Option<Duration> {
+    fn per_second(&self) -> Option<f64> {
         match self.pace {
-            Pace::PerSecond(rate) => Some(Duration::from_secs_f64(f64::from(self.clients) / rate)),
+            Pace::PerSecond(rate) => Some(rate),
             Pace::ClosedLoop => None,
         }
     }
@@ -144,8 +146,6 @@ impl ClientPlan {
 struct Client {
     number: u32,
     began: Instant,
-    /// When the next request is due, if there is a rate.
-    due: Instant,
     /// One per router, opened on first use.
     connections: Vec<Option<TcpStream>>,
     request: Template,
@@ -153,33 +153,25 @@ struct Client {
     random: Random,
     plan: Rc<ClientPlan>,
     control: Arc<ControlState>,
-    stop: Arc<AtomicBool>,
     answers: Rc<RefCell<Responses>>,
 }
 
-impl Slot for Client {
-    async fn operate(&mut self) -> Outcome {
-        let interval = self.plan.interval();
-        let since = if interval.is_some() { when_due(self.due).await } else { Instant::now() };
-        self.due += interval.unwrap_or_default();
-        if self.send().await {
-            self.answers.borrow_mut().add(Success { at: self.began.elapsed(), took: since.elapsed() });
-            self.control.done.fetch_add(1, Ordering::Relaxed);
-            return Outcome::Right;
-        }
-        if interval.is_none() {
-            sleep(REJECTION_BACKOFF).await;
-        }
-        // The reason is in `answers`.
-        Outcome::Failed(String::new())
-    }
-
-    fn is_finished(&self) -> bool {
-        self.stop.load(Ordering::Relaxed)
-    }
-}
-
 impl Client {
+    async fn run(mut self, span: Span) {
+        let per_second = self.plan.per_second();
+        let span = span.paced_in_turn(per_second, self.number, self.plan.clients);
+        let request = async |since: Instant| {
+            if self.send().await {
+                self.answers.borrow_mut().add(Success { at: self.began.elapsed(), took: since.elapsed() });
+                self.control.done.fetch_add(1, Ordering::Relaxed);
+            } else if per_second.is_none() {
+                sleep(REJECTION_BACKOFF).await;
+            }
+            Ok::<(), Infallible>(())
+        };
+        let Ok(_) = span.repeat(sleep, request).await;
+    }
+
     /// Sends a request and returns whether it succeeded.
     async fn send(&mut self) -> bool {
         let router = match self.control.router.load(Ordering::Relaxed) {
@@ -217,16 +209,6 @@ impl Client {
         answers.fail(reason);
         false
     }
-}
-
-/// Waits until `due`. Returns the start time for latency: `due` if the client was still busy, otherwise now, because
-/// timers fire up to a millisecond late.
-async fn when_due(due: Instant) -> Instant {
-    if due <= Instant::now() {
-        return due;
-    }
-    sleep_until(due.into()).await;
-    Instant::now()
 }
 
 /// Whether an error body indicates throttling.
@@ -267,16 +249,6 @@ mod tests {
         let answers = Clients::start(plan(router, Pace::ClosedLoop), Instant::now()).unwrap().end();
         assert!(answers.failures().contains("first: connection: "), "{answers:?}");
         assert_eq!(answers.throttled(), 0);
-    }
-
-    #[test]
-    fn latency_includes_waiting_for_a_busy_client() {
-        load::runtime().unwrap().block_on(async {
-            let now = Instant::now();
-            assert_eq!(when_due(now).await, now);
-            let later = now + Duration::from_millis(5);
-            assert!(when_due(later).await >= later);
-        });
     }
 
     #[test]
