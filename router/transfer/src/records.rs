@@ -49,6 +49,11 @@ enum NotationError {
         "the header is not UTF-8; save the file as UTF-8, or name its encoding, as in --encoding windows-1252"
     )]
     HeaderNotUtf8,
+    #[error(
+        "no header was found, and the file has NUL bytes; if it is UTF-16 without a byte order mark, save it as UTF-8, \
+         or add --encoding utf-16le"
+    )]
+    NotText,
     #[error("a quote is opened in the header and not closed")]
     HeaderOpen,
     #[error("in the header: {0}")]
@@ -355,6 +360,9 @@ fn find_header(text: &mut Text, is_csv: bool, keys: &[&str]) -> io::Result<Optio
             return Ok(None);
         }
         if is_last || buffered.len() > SEARCHED_BYTES_MAX {
+            if buffered.contains(&0) {
+                return invalid(NotationError::NotText);
+            }
             // The keys may be there, beside a name in another encoding.
             if Header::find(String::from_utf8_lossy(buffered).as_bytes(), is_last, keys, None).is_some() {
                 return invalid(NotationError::HeaderNotUtf8);

@@ -162,7 +162,8 @@ fn a_header_that_cannot_be_used_is_refused_before_anything_is_read() {
 #[test]
 fn formats_mistaken_for_csv_suggest_a_remedy() {
     let archive = ["ports.csv", &"\0".repeat(248), "ustar\0", &"\0".repeat(249), "pk,n\na,1\n"].concat();
-    let cases: [(&[u8], &str); 6] = [
+    let cases: [(&[u8], &str); 7] = [
+        (b"\x39\x82,\0p\0k\0,\0n\0\n\0", "UTF-16 without a byte order mark"),
         (b"pk;n;Gr\xF6\xDFe\na;1;3\n", "the header is not UTF-8"),
         (archive.as_bytes(), "a tar archive"),
         (b"None\t2\t2\nITEMS\nPK\ta\nN\t1\n", "--output json"),
