@@ -307,7 +307,7 @@ mod tests {
 
     #[test]
     fn only_a_full_wal_queue_is_reported_as_one() {
-        let errors: [(WriteError, Cause); 6] = [
+        let errors: [(WriteError, Cause); 5] = [
             (Refused::QueueFull.into(), Cause::WalQueueFull),
             (Refused::Sealed.into(), Cause::ReplicaNotDurable),
             (NotReady::TtlPaused.into(), Cause::TtlPaused),

@@ -30,8 +30,6 @@ async fn a_cluster_lists_its_nodes_and_keeps_required_ones() {
     // The catalogue has one partition, and the table one for each shard.
     let whole = json!({ "none": 0, "one": 0, "two": 0, "three": 4 });
     until_status(&dev, |status| status["partitions"] == whole);
-    let client = native::connect(&dev.client_file()).await;
-    let health = evenkeel_client_core::health::describe(&client).await.expect("the cluster answers");
     assert_eq!(dev.json_of(&["status"])["problems"]["jobs"], json!([]));
 
     let listed = dev.run(&["node", "list"]);
