@@ -11,7 +11,7 @@ use evenkeel_host::Runtime;
 use evenkeel_host::memory::Random;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexKind, IndexStatus, Role, index_table};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableFeatures, TableRow};
-use evenkeel_model::compact::{Format, Item};
+use evenkeel_model::compact::Item;
 use evenkeel_model::index::{IndexKey, Projection, project};
 use evenkeel_model::key::encode_item_key;
 use evenkeel_model::system_rows::split_key;

@@ -1,6 +1,6 @@
 //! Replication messages between cores, with faults and counters.
 
-use super::{TestPartition, TestShard, core_at, place};
+use super::{TestPartition, TestShard, core_at};
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::{Random, TestRuntime};
 use evenkeel_model::ShardAddr;

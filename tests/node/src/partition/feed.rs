@@ -6,7 +6,7 @@ use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableFeatures};
 use evenkeel_model::changes::{Backfill, Cause, Change, FeedPosition, Head, Origin};
 use evenkeel_model::system_rows::SystemRow;
 use evenkeel_model::{PartitionId, Slot, TableId, Timestamp, encode_item};
-use evenkeel_partition::{ChangePage, NotReady, RangeRequest, ReadError, WriteError};
+use evenkeel_partition::{ChangePage, RangeRequest, ReadError, WriteError};
 use std::rc::Rc;
 
 /// All table features that need a feed.

@@ -4,14 +4,14 @@ use crate::partition::world::{
     GENERATION, ID, TestPartition, TestShard, descriptor, engine_config, item, place, row, text, text_is,
 };
 use evenkeel_expression::{Action, ConditionView, Path, SetOperand, Update, UpdateView};
+use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
-use evenkeel_host::{FileId, Runtime};
-use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
+use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::compact::Item;
 use evenkeel_model::item::ReturnContent;
 use evenkeel_model::{AttributeValue, Attributes, PartitionId, Slot, encode_item};
 use evenkeel_partition::{
-    Change, CoreConfig, Counts, CreateError, NotReady, Outcome, RangeRequest, ReadError, RecoverError, Shard,
+    Change, CoreConfig, Counts, CreateError, Outcome, RangeRequest, ReadError, RecoverError, Shard,
     WriteError, WriteOptions, Written,
 };
 use evenkeel_paxos::{Member, MemberId, MemberKind};
