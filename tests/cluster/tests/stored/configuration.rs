@@ -10,8 +10,9 @@ pub async fn check_files(data: &Path) {
         ("router.toml", "http.listen"),
         ("client.toml", "seeds"),
     ] {
-        let shown = printed(&["config", "show", data.join(file).to_str().unwrap(), "-o", "json"]).await;
-        let entries: Vec<Value> = serde_json::from_str(&shown).unwrap();
+        let shown =
+            printed(&["config", "show", data.join(file).to_str().expect("it is text"), "-o", "json"]).await;
+        let entries: Vec<Value> = serde_json::from_str(&shown).expect("it is JSON");
         let source = entries.iter().find(|entry| entry["key"] == key).map(|entry| &entry["from"]);
         assert_eq!(source, Some(&json!("file")), "{file}: {shown}");
     }
