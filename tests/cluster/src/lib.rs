@@ -23,6 +23,7 @@ pub mod processes;
 pub mod regions;
 pub mod replacement;
 pub mod router;
+pub mod samples;
 pub mod wait;
 
 pub use cluster::Cluster;

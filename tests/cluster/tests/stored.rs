@@ -9,17 +9,16 @@ mod global;
 mod orders;
 mod recovery;
 mod regions;
-mod sample;
 mod stuck;
 
 use evenkeel_authentication::AccessKey;
 use evenkeel_cluster_tests::http::{list_tables, now_s};
-use evenkeel_cluster_tests::{Dev, Http, binary, data_directory};
-use hyper::StatusCode;
-use sample::{
+use evenkeel_cluster_tests::samples::{
     assert_same, assign_free_ports, content, expected, extract, found, items_in, items_of, scanned, stored,
     unpack,
 };
+use evenkeel_cluster_tests::{Dev, Http, binary, data_directory};
+use hyper::StatusCode;
 use serde_json::json;
 use std::fs;
 use std::io::Read;

@@ -5,8 +5,6 @@
 //! cycle repeats; it runs at least once.
 
 mod migration;
-#[path = "../stored/sample.rs"]
-mod sample;
 
 use evenkeel_client_core::{Distance, KeyType, TableDefinition, VectorIndex};
 use evenkeel_cluster_tests::applications::{Applications, TABLE};

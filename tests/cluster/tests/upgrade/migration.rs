@@ -1,12 +1,12 @@
 //! Clusters that are too old for a rolling upgrade: the former release on older data, without `rollout --finish`.
 
-use crate::sample::{
-    assert_same, assign_free_ports, content, expected, extract, found, items_in, stored, unpack,
-};
 use crate::{command, former, output};
 use evenkeel_client_core::Client;
 use evenkeel_cluster_tests::cluster::{change_file, node_file, read_toml, until_synced};
 use evenkeel_cluster_tests::processes::ChildGuard;
+use evenkeel_cluster_tests::samples::{
+    assert_same, assign_free_ports, content, expected, extract, found, items_in, stored, unpack,
+};
 use evenkeel_cluster_tests::{Dev, binary, data_directory, free_port, native, until};
 use serde_json::json;
 use std::ffi::OsStr;

@@ -1,9 +1,9 @@
 //! Unpacks the stored data directories, and compares what a cluster holds with their expected items.
 
+use crate::cluster::{change_file, node_file};
+use crate::{Dev, Http, free_port};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use evenkeel_cluster_tests::cluster::{change_file, node_file};
-use evenkeel_cluster_tests::{Dev, Http, free_port};
 use evenkeel_model::hex::Hex;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
