@@ -366,6 +366,11 @@ pub const COUNTERS: &[(Metric, Read)] = &[
     counter("evenkeel_replica_differences_total", "Replicas found to differ from their local leader.", |s| {
         s.shard.comparison_counts().1
     }),
+    gauge(
+        "evenkeel_replica_comparison_age_seconds",
+        "The longest time for which a partition led from here has been waiting for a complete comparison of its replicas.",
+        |s| s.shard.comparison_age().as_secs(),
+    ),
     counter("evenkeel_index_changes_sent_total", "Changes delivered to global indexes.", |s| {
         s.changes.sent.get()
     }),

@@ -320,7 +320,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         Ok(durable)
     }
 
-    /// Number and size of the items in a partition; zero if it is not here.
+    /// Whether a partition is known to have no items. An [estimate](Self::counts) of zero does not show that.
+    pub fn is_empty(&self, id: PartitionId) -> bool {
+        self.inner.state.partitions.borrow().get(id).is_none_or(|partition| partition.content.is_empty())
+    }
+
+    /// Number and size of the items in a partition; zero if it is not here. Unflushed changes and blind runs are estimated.
     pub fn counts(&self, id: PartitionId) -> Counts {
         self.inner
             .state

@@ -1,6 +1,7 @@
 //! All of the crate's tests in one binary, so that the generic code is compiled once.
 
 mod background;
+mod blind_runs;
 mod bounded_replay;
 mod checkpoints;
 mod common;

@@ -2,6 +2,7 @@
 
 mod allocations;
 mod batches;
+mod blind_runs;
 mod catch_up;
 mod catch_up_cost;
 mod change_images;

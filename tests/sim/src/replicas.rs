@@ -446,7 +446,7 @@ impl Replicas {
             part: part(partition.row()),
             applied: report.applied.0,
             content,
-            mark: report.point.map(|point| (point.slot.0, point.content_hash)),
+            mark: report.point.and_then(|point| Some((point.slot.0, point.content_hash?))),
             member: member.0,
             end: report.end.0,
             promised: (report.ballot.round, report.ballot.replica),

@@ -139,19 +139,17 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
 
     /// Rebuilds the content at a consistency point and returns its size.
     async fn check(self: &Rc<Self>, agreed: Agreement) -> Result<u64, RebuildError> {
-        let Agreement { partition: id, generation, point: mark, copies } = agreed;
+        let Agreement { partition: id, generation, point, ranges, content_hash, copies } = agreed;
         let Some(partition) = self.context.led_here(id, generation) else { return Ok(0) };
-        let is_sent = self
-            .context
-            .runtime
-            .within(UPLOAD_TIMEOUT, self.waiters.until_archived(&partition, mark.slot))
-            .await;
-        let wanted = self.context.wanted(partition.row(), RebuildLimit::Slot(mark.slot));
+        let is_sent =
+            self.context.runtime.within(UPLOAD_TIMEOUT, self.waiters.until_archived(&partition, point)).await;
+        let wanted = self.context.wanted(partition.row(), RebuildLimit::Slot(point));
         drop(partition);
         if is_sent.is_none() {
             return Ok(0);
         }
-        let rebuilt = match self.context.store_proxy.hash_in_background(wanted.clone()).await {
+        let as_compared = RebuildRequest { range_limits: ranges, ..wanted.clone() };
+        let rebuilt = match self.context.store_proxy.hash_in_background(as_compared).await {
             // The archive starts after the consistency point.
             Err(RebuildError::Missing(MissingData::Earlier { from: Some(_), .. })) => return Ok(0),
             Err(RebuildError::Missing(_) | RebuildError::Corrupt { .. }) => {
@@ -162,7 +160,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
         };
         add(&self.context.counts.references, 1);
         let base = rebuilt.base.filter(|_| !rebuilt.is_verified);
-        if rebuilt.hash == mark.content_hash {
+        if rebuilt.hash == content_hash {
             // A single replica verifies nothing, and a child covers only part of its parent's snapshot.
             if let Some(base) = base.filter(|(folder, _)| copies > 1 && folder.partition == id) {
                 self.context.store_proxy.confirm(base).await?;
@@ -177,10 +175,10 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
             add(&self.context.counts.differences, 1);
             tracing::error!(
                 partition = id.0,
-                slot = mark.slot.0,
+                slot = point.0,
                 "the archive differs from all replicas; run `evenkeel partition scrub --reference` for details"
             );
-            self.keep_archived(wanted, generation, mark.slot).await?;
+            self.keep_archived(wanted, generation, point).await?;
             self.snapshots.start_local(id, generation, LostInterval::Nothing);
         }
         Ok(rebuilt.bytes)

@@ -11,6 +11,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_partition::{Answer, Verifier};
+use evenkeel_storage::tree::compare::KeyRange;
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
@@ -37,18 +38,22 @@ impl<D: Disk, R: Runtime> ArchiveVerifier<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Verifier for ArchiveVerifier<D, R> {
-    fn hash_at<'a>(&'a self, row: &'a PartitionRow, point: Slot) -> Answer<'a, Option<u128>> {
+    fn hash_at<'a>(
+        &'a self,
+        row: &'a PartitionRow,
+        point: Slot,
+        range: &'a KeyRange,
+    ) -> Answer<'a, Option<u128>> {
         Box::pin(async move {
             let archiver = self.archiver()?;
             let partition = archiver.context.shard.serving(row.id, row.generation)?;
             let known = async {
                 let sent = archiver.waiters.until_archived(&partition, point);
                 archiver.context.runtime.within(UPLOAD_TIMEOUT, sent).await?;
-                let rebuilt = self
-                    .store_proxy
-                    .hash(archiver.context.wanted(row, RebuildLimit::Slot(point)))
-                    .await
-                    .ok()?;
+                let mut wanted = archiver.context.wanted(row, RebuildLimit::Slot(point));
+                wanted.lower = wanted.lower.max(range.lower.clone());
+                wanted.upper = wanted.upper.into_iter().chain(range.upper.clone()).min();
+                let rebuilt = self.store_proxy.hash(wanted).await.ok()?;
                 let is_trusted = rebuilt.is_verified
                     || archiver.context.runtime.mutant_enabled(mutants::UNCONFIRMED_TRUSTED);
                 is_trusted.then_some(rebuilt.hash)

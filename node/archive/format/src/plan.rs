@@ -189,7 +189,9 @@ impl<O: Objects> Search<'_, O> {
     fn usable(&self, folder: Folder, bases: &[SnapshotName]) -> Vec<SnapshotName> {
         let is_early = |base: &SnapshotName| match self.wanted.until {
             RebuildLimit::End => true,
-            RebuildLimit::Slot(slot) => base.slot <= slot,
+            RebuildLimit::Slot(slot) => {
+                base.slot <= slot && self.wanted.range_limits.iter().all(|(_, limit)| base.slot <= *limit)
+            }
             RebuildLimit::Time(time) => base.time <= time,
         };
         let is_whole = |base: &SnapshotName| !self.wanted.without.contains(&base.in_folder(folder));

@@ -17,6 +17,8 @@ pub struct RebuildRequest {
     pub lower: Vec<u8>,
     /// Exclusive upper bound; `None` if unbounded.
     pub upper: Option<Vec<u8>>,
+    /// Key ranges that end earlier than `until`, which must be a slot: the lower bound of each, ascending, and its last slot.
+    pub range_limits: Vec<(Vec<u8>, Slot)>,
     /// Names of corrupt objects to avoid.
     pub without: BTreeSet<String>,
 }
@@ -35,7 +37,14 @@ pub enum RebuildLimit {
 impl RebuildRequest {
     /// A partition's full key range.
     pub fn all(folder: Folder, until: RebuildLimit) -> RebuildRequest {
-        RebuildRequest { folder, until, lower: Vec::new(), upper: None, without: BTreeSet::new() }
+        RebuildRequest {
+            folder,
+            until,
+            lower: Vec::new(),
+            upper: None,
+            range_limits: Vec::new(),
+            without: BTreeSet::new(),
+        }
     }
 
     /// A key range of a source.

@@ -161,7 +161,7 @@ pub async fn member_state<D: Disk, R: Runtime>(
 ) -> Option<MemberState> {
     let partition = shard.serving(id, generation)?;
     let (state, members) = (partition.confirmed_report().await, partition.redirect().members);
-    let items = partition.counts().items;
+    let items = partition.items_unless_empty();
     Some(MemberState {
         member: state.member,
         leased: state.leased,

@@ -11,6 +11,7 @@ use evenkeel_partition::{
 };
 use evenkeel_paxos::{Anchor, Answer, EntryKind, MemberId, MemberKind, Message, Support, Time, Vote};
 use evenkeel_storage::space::{Extent, PageKind, PageReference, RootReference};
+use evenkeel_storage::tree::{DividedRange, compare::KeyRange};
 use evenkeel_storage::{ConsistencyPoint, DiskReport, Entry, Fullness, LogEnd, Operation};
 use evenkeel_wire::message::Members;
 use evenkeel_wire::{Frame, HEADER_BYTES, encode, frame};
@@ -97,7 +98,7 @@ fn bodies() -> Vec<Body> {
         last,
     };
     let page = PageReference { extent: Extent { first_block: 99, blocks: 4 }, checksum: 7 << 50 };
-    let point = ConsistencyPoint { slot: Slot(44), content_hash: 5 << 100 };
+    let point = ConsistencyPoint { slot: Slot(44), content_hash: Some(5 << 100) };
     let root = RootReference {
         page,
         height: 2,
@@ -129,6 +130,20 @@ fn bodies() -> Vec<Body> {
         Body::Piece(piece(Some(end))),
         Body::Damaged,
         Body::Differs,
+        Body::Digest(ConsistencyDigest {
+            point: ConsistencyPoint { content_hash: None, ..point },
+            root: None,
+            passed: Slot(45),
+        }),
+        Body::HashRequest {
+            point: Slot(44),
+            range: Rc::new(DividedRange {
+                range: KeyRange { lower: vec![1], upper: Some(vec![9]) },
+                cuts: vec![vec![2, 3]],
+            }),
+        },
+        Body::Hashes { point: Slot(44), hashes: Some([3 << 100, 4].into()) },
+        Body::Hashes { point: Slot(44), hashes: None },
         Body::DigestRequest { keep: true },
         Body::Digest(ConsistencyDigest { point, root: None, passed: Slot(99) }),
         Body::Digest(ConsistencyDigest { point, root: Some(root), passed: point.slot }),

@@ -5,6 +5,7 @@ use evenkeel_model::Slot;
 use evenkeel_partition::{Body, ConsistencyDigest};
 use evenkeel_storage::ConsistencyPoint;
 use evenkeel_storage::space::{Extent, PageKind, PageReference, RootReference};
+use evenkeel_storage::tree::{DividedRange, compare::KeyRange};
 use evenkeel_wire::BODY_BYTES_MAX;
 use rkyv::{Archive, Serialize};
 use std::rc::Rc;
@@ -49,6 +50,12 @@ pub enum Finding {
     },
     /// The bytes that the sender's memtables can still take; `None` if they have plenty of room again.
     Room(Option<u64>),
+    /// Like `Marked`, for a tree whose blind runs leave the content hash unknown. From WAL version 10 on, like the next two.
+    MarkedBlind { slot: Slot, passed: Slot },
+    /// Requests the hashes of the parts of a key range at a consistency point.
+    HashesWanted { point: Slot, lower: Vec<u8>, cuts: Vec<Vec<u8>>, upper: Option<Vec<u8>> },
+    /// Those hashes, if the sender has them.
+    Hashes { point: Slot, hashes: Option<Vec<u128>> },
 }
 
 /// Where a page of a tree is, and its checksum.
@@ -80,12 +87,21 @@ pub fn finding(body: &Body) -> Finding {
         Body::Damaged => Finding::Damaged,
         Body::Differs => Finding::Differs,
         Body::DigestRequest { keep } => Finding::MarkWanted { keep: *keep },
-        Body::Digest(ConsistencyDigest { point, root, passed }) => Finding::Marked {
-            slot: point.slot,
-            content_hash: point.content_hash,
-            root: root.as_ref().map(tree_root),
-            passed: *passed,
-        },
+        &Body::Digest(ConsistencyDigest { point: ConsistencyPoint { slot, content_hash }, root, passed }) => {
+            match content_hash {
+                Some(content_hash) => {
+                    Finding::Marked { slot, content_hash, root: root.as_ref().map(tree_root), passed }
+                }
+                None => Finding::MarkedBlind { slot, passed },
+            }
+        }
+        Body::HashRequest { point, range } => {
+            let DividedRange { range: KeyRange { lower, upper }, cuts } = DividedRange::clone(range);
+            Finding::HashesWanted { point: *point, lower, cuts, upper }
+        }
+        Body::Hashes { point, hashes } => {
+            Finding::Hashes { point: *point, hashes: hashes.as_deref().map(<[u128]>::to_vec) }
+        }
         Body::PageWanted { page, kind } => {
             Finding::PageWanted { page: tree_page(page), is_leaf: *kind == PageKind::Leaf }
         }
@@ -106,12 +122,25 @@ pub fn read(finding: &ArchivedFinding) -> Option<Body> {
         ArchivedFinding::Differs => Body::Differs,
         ArchivedFinding::MarkWanted { keep } => Body::DigestRequest { keep: *keep },
         ArchivedFinding::Marked { slot, content_hash, root, passed } => {
-            let point = ConsistencyPoint { slot: slot.into(), content_hash: (*content_hash).into() };
+            let point = ConsistencyPoint { slot: slot.into(), content_hash: Some((*content_hash).into()) };
             let root = match root.as_ref() {
                 Some(root) => Some(read_root(root)?),
                 None => None,
             };
             Body::Digest(ConsistencyDigest { point, root, passed: passed.into() })
+        }
+        ArchivedFinding::MarkedBlind { slot, passed } => {
+            let point = ConsistencyPoint { slot: slot.into(), content_hash: None };
+            Body::Digest(ConsistencyDigest { point, root: None, passed: passed.into() })
+        }
+        ArchivedFinding::HashesWanted { point, lower, cuts, upper } => {
+            let range = KeyRange { lower: lower.to_vec(), upper: upper.as_ref().map(|upper| upper.to_vec()) };
+            let cuts = cuts.iter().map(|cut| cut.to_vec()).collect();
+            Body::HashRequest { point: point.into(), range: Rc::new(DividedRange { range, cuts }) }
+        }
+        ArchivedFinding::Hashes { point, hashes } => {
+            let hashes = hashes.as_ref().map(|hashes| hashes.iter().map(|&hash| u128::from(hash)).collect());
+            Body::Hashes { point: point.into(), hashes }
         }
         ArchivedFinding::PageWanted { page, is_leaf } => {
             let kind = if *is_leaf { PageKind::Leaf } else { PageKind::Inner };

@@ -313,6 +313,12 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         }
     }
 
+    /// Whether the applied table row has local indexes.
+    pub(crate) fn has_local_indexes(self) -> bool {
+        let features = &self.partition.group.borrow().meta.features;
+        features.table.as_ref().is_some_and(|table| !table.row.features.local.is_empty())
+    }
+
     /// The feature state as of the last log entry.
     fn logged_features(self) -> FeatureState {
         let id = self.id();

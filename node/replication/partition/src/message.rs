@@ -8,6 +8,7 @@ use crate::hub::witness::WalReport;
 use evenkeel_model::{Generation, PartitionId, ShardAddr, Slot, TableId, Timestamp};
 use evenkeel_paxos::{Anchor, MemberId, Message, Support, Vote};
 use evenkeel_storage::space::{PageKind, PageReference, RootReference};
+use evenkeel_storage::tree::DividedRange;
 use evenkeel_storage::{ConsistencyPoint, DiskReport, Entry, Operation};
 use std::rc::Rc;
 use std::time::Duration;
@@ -45,6 +46,11 @@ pub trait Outbox {
 
     /// Closes the link to a core, if any. The next message opens it again.
     fn release(&self, _to: ShardAddr) {}
+
+    /// The WAL version that a core has adopted, if its link has reported one.
+    fn wal_version(&self, _of: ShardAddr) -> Option<u16> {
+        None
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -117,6 +123,16 @@ pub enum Body {
     },
     /// The bytes of such a page.
     Page(Rc<[u8]>),
+    /// Requests the hashes of a range at a consistency point, which the receiver may not have reached yet.
+    HashRequest {
+        point: Slot,
+        range: Rc<DividedRange>,
+    },
+    /// The hash of each of its parts; `None` if the sender has skipped the point, or could not read the range.
+    Hashes {
+        point: Slot,
+        hashes: Option<Rc<[u128]>>,
+    },
     /// The receiver's data differs from the majority's, and it must rebuild from a snapshot.
     Differs,
     /// Two storage replicas hold the log durably up to here, so a log replica may trim that far.

@@ -11,9 +11,12 @@
 //! pages it needs. Members retain the trees until the leader finishes or times out. A verifier may then decide which
 //! replica is right; otherwise the majority wins.
 //!
+//! A tree with blind runs has no such hash, and is [compared by reading it](ranges).
+//!
 //! Unreachable and known-damaged members are skipped.
 
 pub(crate) mod consistency_points;
+mod ranges;
 pub(crate) mod repair;
 pub(crate) mod verifier;
 
@@ -27,7 +30,7 @@ use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::MemberId;
 use evenkeel_storage::space::{self, PageKind, PageReference};
 use evenkeel_storage::tree::compare::{KeyRange, PageSource, Side, differences};
-use evenkeel_storage::{ConsistencyPoint, ConsistencyTree, TreeError};
+use evenkeel_storage::{BLIND_RUNS_FROM, ConsistencyPoint, ConsistencyTree, TreeError};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::{Rc, Weak};
@@ -48,6 +51,9 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 const PIN_TIMEOUT_NS: u64 = 90_000_000_000;
 /// Maximum unreported differences kept.
 const DIFFERENCES_MAX: usize = 100;
+
+/// Stands for the last consistency point of a member that has none.
+const NO_POINT: ConsistencyPoint = ConsistencyPoint { slot: Slot(0), content_hash: Some(0) };
 
 /// A mismatch between two members at a consistency point.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,6 +94,7 @@ pub(crate) struct ScrubResults {
     differences: RefCell<Vec<Difference>>,
     agreed: verifier::Agreements,
     repaired: Cell<u64>,
+    passes: Rc<ranges::Passes>,
 }
 
 impl ScrubResults {
@@ -118,6 +125,9 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 pub(crate) struct ScrubState {
     last: Comparison,
     is_in_flight: bool,
+    /// Whether an operator waits for the comparison in flight.
+    is_requested: bool,
+    ranges: ranges::RangeState,
     /// Digests received since this was last read.
     digests: Vec<(MemberId, ConsistencyDigest)>,
     /// The page of another member's tree that arrived last.
@@ -140,6 +150,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
             return None;
         }
         self.begin_comparing(None);
+        self.comparing.borrow_mut().is_requested = true;
         Some(self.comparison().number)
     }
 
@@ -172,10 +183,37 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         members
     }
 
+    /// Whether a member is known to have a WAL version without blind runs. It may run a release that cannot compare them.
+    pub(crate) fn has_old_member(self) -> bool {
+        let outbox = &self.hub().config.outbox;
+        let is_old = |&address| outbox.wal_version(address).is_some_and(|version| version < BLIND_RUNS_FROM);
+        self.partition.redirect().members.addresses.iter().any(is_old)
+    }
+
+    fn report(self, difference: Difference) {
+        let mut reported = self.hub().scrub.differences.borrow_mut();
+        if reported.len() < DIFFERENCES_MAX {
+            reported.push(difference.clone());
+        }
+        self.comparing.borrow_mut().last.differences.push(difference);
+    }
+
+    /// An agreement of `copies` replicas on all keys at one point.
+    fn agreement(self, point: Slot, content_hash: u128, copies: usize) -> Agreement {
+        let generation = self.partition.row.generation;
+        Agreement { partition: self.id(), generation, point, ranges: Vec::new(), content_hash, copies }
+    }
+
+    fn record_agreement(self, agreement: Agreement) {
+        if self.hub().config.verifier.is_some() {
+            self.hub().scrub.agreed.add(agreement);
+        }
+    }
+
     /// This member's digest at its last consistency point, with the tree if retained.
     fn last_digest(self) -> ConsistencyDigest {
         let id = self.id();
-        let point = self.engine().trees().last_consistency_point(id).unwrap_or_default();
+        let point = self.engine().trees().last_consistency_point(id).unwrap_or(NO_POINT);
         let kept = self.engine().trees().consistency_tree(id).filter(|tree| tree.point == point);
         let passed = if self.engine().trees().may_reach_consistency_point(id) {
             point.slot
@@ -192,11 +230,10 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         } else {
             self.unpin_trees();
         }
-        self.partition.replication().send_body(
-            &self.partition.group.borrow(),
-            to,
-            Body::Digest(self.last_digest()),
-        );
+        let digest = self.last_digest();
+        if digest.point.content_hash.is_some() || !self.has_old_member() {
+            self.partition.replication().send_body(&self.partition.group.borrow(), to, Body::Digest(digest));
+        }
     }
 
     pub(crate) fn handle_digest(self, from: MemberId, digest: ConsistencyDigest) {
@@ -286,6 +323,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         let mut comparing = this.scrub().comparing.borrow_mut();
         assert!(comparing.is_in_flight, "one comparison runs at a time");
         comparing.is_in_flight = false;
+        comparing.is_requested = false;
         comparing.last.is_over = true;
         comparing.digests = Vec::new();
         comparing.page = None;
@@ -299,12 +337,14 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
 
     async fn compare(&self, point: Option<Slot>) -> Result<(), ScrubError> {
         if let Some(point) = point {
-            let sums = self.digests_at(point).await?;
-            if self.agree(&sums.ok_or("not all replicas have flushed at the consistency point")?) {
-                return Ok(());
+            let digests = self.digests_at(point).await?;
+            match sums_of(&digests.ok_or("not all replicas have flushed at the consistency point")?) {
+                Some(sums) if self.agree(point, &sums) => return Ok(()),
+                Some(_) => {}
+                None => return self.compare_ranges().await,
             }
         }
-        self.find_differences().await
+        if self.find_differences().await? { Ok(()) } else { self.compare_ranges().await }
     }
 
     /// The partition, as long as this member leads.
@@ -315,7 +355,8 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         if leads { Ok(this) } else { Err("leadership is being transferred; retry shortly".to_owned()) }
     }
 
-    async fn find_differences(&self) -> Result<(), ScrubError> {
+    /// Compares the trees by their sums. Returns whether it could, which takes trees without blind runs.
+    async fn find_differences(&self) -> Result<bool, ScrubError> {
         let found = self.find_differences_in_kept_trees().await;
         if let Some(this) = self.partition.upgrade() {
             let group = this.group.borrow();
@@ -330,15 +371,20 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         found
     }
 
-    async fn find_differences_in_kept_trees(&self) -> Result<(), ScrubError> {
+    async fn find_differences_in_kept_trees(&self) -> Result<bool, ScrubError> {
         for _ in 0..POINTS_MAX {
             self.request_pins().await?;
             let Some(point) = self.leader()?.scrub().propose_point() else {
                 self.runtime.sleep(RETRY_INTERVAL).await;
                 continue;
             };
-            if let Some(sums) = self.digests_at(point).await? {
-                return if self.agree(&sums) { Ok(()) } else { self.narrow(point, &sums).await };
+            if let Some(digests) = self.digests_at(point).await? {
+                let Some(sums) = sums_of(&digests) else { return Ok(false) };
+                if !self.agree(point, &sums) {
+                    self.narrow(point, &digests).await?;
+                    self.rebuild_wrong(point, &KeyRange { lower: Vec::new(), upper: None }, &sums).await?;
+                }
+                return Ok(true);
             }
         }
         Err(format!("the replicas did not all flush at any of {POINTS_MAX} consistency points"))
@@ -386,7 +432,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
                 let last = &mut this.scrub().comparing.borrow_mut().last;
                 last.point = point;
                 last.member_count = members.len();
-                last.sums = sums.iter().map(|(id, digest)| (*id, digest.point.content_hash)).collect();
+                last.sums = sums_of(&sums).unwrap_or_default();
             }
             if sums.len() == members.len() {
                 return Ok(Some(sums));
@@ -407,7 +453,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         Ok(None)
     }
 
-    /// Finds the ranges in which members differ from the leader, and triggers a rebuild of those that are wrong.
+    /// Finds the ranges in which members differ from the leader.
     async fn narrow(&self, point: Slot, sums: &[(MemberId, ConsistencyDigest)]) -> Result<(), ScrubError> {
         let this = self.leader()?;
         let own = this.member();
@@ -417,20 +463,25 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         drop(this);
         for (member, digest) in sums.iter().filter(|(_, digest)| digest.point != tree.point) {
             let ranges = self.ranges(&tree, *member, digest).await?;
-            let difference = Difference { partition, point, members: [own, *member], ranges };
-            let this = self.leader()?;
-            let mut reported = this.hub.scrub.differences.borrow_mut();
-            if reported.len() < DIFFERENCES_MAX {
-                reported.push(difference.clone());
-            }
-            this.scrub().comparing.borrow_mut().last.differences.push(difference);
+            self.leader()?.scrub().report(Difference { partition, point, members: [own, *member], ranges });
         }
-        let right = match self.verified(point, sums).await {
+        Ok(())
+    }
+
+    /// Triggers a rebuild of the members whose hash of a range is wrong.
+    async fn rebuild_wrong(
+        &self,
+        point: Slot,
+        range: &KeyRange,
+        sums: &[(MemberId, u128)],
+    ) -> Result<(), ScrubError> {
+        let right = match self.verified(point, range, sums).await {
             Some(right) => right,
-            None => self.majority_digest(sums)?,
+            None => self.majority_hash(sums)?,
         };
         let this = self.leader()?;
-        let wrong = sums.iter().filter(|(_, digest)| digest.point != right).map(|(member, _)| *member);
+        let own = this.member();
+        let wrong = sums.iter().filter(|(_, hash)| *hash != right).map(|(member, _)| *member);
         let wrong: Vec<MemberId> = wrong.collect();
         this.scrub().comparing.borrow_mut().last.copying.clone_from(&wrong);
         for &member in wrong.iter().filter(|&&member| member != own) {
@@ -441,52 +492,35 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             this.replication().send_body(&this.group.borrow(), member, Body::Differs);
         }
         if wrong.contains(&own) {
-            this.engine.damage().mark_diverged(partition);
+            this.engine.damage().mark_diverged(this.row.id);
         }
         Ok(())
     }
 
-    /// The members' digest that the verifier confirms, if any.
-    async fn verified(
-        &self,
-        point: Slot,
-        sums: &[(MemberId, ConsistencyDigest)],
-    ) -> Option<ConsistencyPoint> {
+    /// The members' hash that the verifier confirms, if any.
+    async fn verified(&self, point: Slot, range: &KeyRange, sums: &[(MemberId, u128)]) -> Option<u128> {
         let (verifier, row) = {
             let this = self.partition.upgrade()?;
             (this.hub.config.verifier.clone()?, this.row.clone())
         };
-        let known = self.runtime.within(VERIFIER_TIMEOUT, verifier.hash_at(&row, point)).await.flatten()?;
-        sums.iter().map(|(_, digest)| digest.point).find(|point| point.content_hash == known)
+        let known =
+            self.runtime.within(VERIFIER_TIMEOUT, verifier.hash_at(&row, point, range)).await.flatten();
+        known.filter(|known| sums.iter().any(|(_, hash)| hash == known))
     }
 
-    /// The digest shared by a majority of all members, counting those not compared.
-    fn majority_digest(
-        &self,
-        sums: &[(MemberId, ConsistencyDigest)],
-    ) -> Result<ConsistencyPoint, ScrubError> {
+    /// The hash shared by a majority of all members, counting those not compared.
+    fn majority_hash(&self, sums: &[(MemberId, u128)]) -> Result<u128, ScrubError> {
         let total = self.leader()?.group.borrow().replica.configuration().ids().len();
-        let count =
-            |point: &ConsistencyPoint| sums.iter().filter(|(_, digest)| digest.point == *point).count();
-        let most = sums.iter().map(|(_, digest)| digest.point).find(|point| count(point) > total / 2);
+        let count = |hash: &u128| sums.iter().filter(|(_, other)| other == hash).count();
+        let most = sums.iter().map(|(_, hash)| *hash).find(|hash| count(hash) > total / 2);
         Ok(most.ok_or("no majority of replicas agrees on the data: automatic repair skipped")?)
     }
 
-    /// Whether all digests are equal. Records an agreement for the verifier.
-    fn agree(&self, sums: &[(MemberId, ConsistencyDigest)]) -> bool {
-        let is_one = sums.windows(2).all(|pair| pair[0].1.point == pair[1].1.point);
-        if is_one
-            && let (Some(this), Some((_, digest))) = (self.partition.upgrade(), sums.first())
-            && this.hub.config.verifier.is_some()
-        {
-            let partition = this.row.id;
-            let generation = this.row.generation;
-            this.hub.scrub.agreed.add(Agreement {
-                partition,
-                generation,
-                point: digest.point,
-                copies: sums.len(),
-            });
+    /// Whether all hashes are equal. Records an agreement for the verifier.
+    fn agree(&self, point: Slot, sums: &[(MemberId, u128)]) -> bool {
+        let is_one = sums.windows(2).all(|pair| pair[0].1 == pair[1].1);
+        if is_one && let (Some(this), Some(&(_, hash))) = (self.partition.upgrade(), sums.first()) {
+            this.scrub().record_agreement(this.scrub().agreement(point, hash, sums.len()));
         }
         is_one
     }
@@ -497,12 +531,17 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         member: MemberId,
         digest: &ConsistencyDigest,
     ) -> Result<Vec<KeyRange>, ScrubError> {
-        if digest.root.is_none() && digest.point.content_hash != 0 {
+        if digest.root.is_none() && digest.point.content_hash != Some(0) {
             return Err(format!("replica {member} no longer has its snapshot"));
         }
         let other = Side { pages: &RemotePages { comparer: self, member }, root: digest.root };
         differences(&tree.side(), &other).await.map_err(|error| error.to_string())
     }
+}
+
+/// The members' content hashes, if all have one.
+fn sums_of(digests: &[(MemberId, ConsistencyDigest)]) -> Option<Vec<(MemberId, u128)>> {
+    digests.iter().map(|(member, digest)| Some((*member, digest.point.content_hash?))).collect()
 }
 
 /// The pages of the tree that another member keeps.

@@ -383,6 +383,14 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
     }
 
+    /// Whether a partition can do without exact sums. The limit of an item collection cannot.
+    fn allows_blind_runs(&self, id: PartitionId) -> bool {
+        let allows = |partition: &Rc<Partition<D, R>>| {
+            !partition.changelog().has_local_indexes() && !partition.scrub().has_old_member()
+        };
+        self.partitions.borrow().get(&id).is_some_and(allows)
+    }
+
     /// A copy of the partition list, safe to iterate while it changes.
     pub fn all(&self) -> Vec<Rc<Partition<D, R>>> {
         let mut all: Vec<_> = self.partitions.borrow().values().cloned().collect();
@@ -580,6 +588,7 @@ async fn run_checkpoints<D: Disk, R: Runtime>(
                 failed = true;
                 continue;
             };
+            engine.trees().allow_blind_runs(id, core.allows_blind_runs(id));
             let checkpoint = engine.trees().checkpoint(id, &state);
             drop(core);
             let flushed = checkpoint.await;

@@ -33,6 +33,8 @@ pub(crate) async fn partition_state<D: Disk, R: Runtime>(
     let request = decode::<PartitionState>(frame)?;
     let partition = context.partition((&request.partition).into(), (&request.generation).into())?;
     let (state, counts) = (partition.confirmed_report().await, partition.counts());
+    let hashed = state.point.and_then(|point| Some((point.slot, point.content_hash?)));
+    let (marked, content_hash) = hashed.unwrap_or_default();
     let answer = ReplicaState {
         member: state.member.0,
         leads: state.leads,
@@ -42,9 +44,9 @@ pub(crate) async fn partition_state<D: Disk, R: Runtime>(
         applied: state.applied,
         end: state.end,
         timestamp_ns: state.timestamp.0,
-        marked: state.point.map_or(Slot(0), |point| point.slot),
-        content_hash: state.point.map_or(0, |point| point.content_hash),
-        items: counts.items,
+        marked,
+        content_hash,
+        items: partition.items_unless_empty(),
         bytes: counts.bytes,
         redirect: redirect_of(&partition.redirect()),
     };

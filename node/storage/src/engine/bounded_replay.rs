@@ -143,7 +143,7 @@ impl<D: Disk, R: Runtime> BoundedReplay<D, R> {
             if !memtable.is_empty() {
                 let policy = LayoutPolicy::new(&self.pages, self.limits, &self.partitions);
                 root = policy.flush(id, &mut batch, &pace, None).run(root, &memtable, &|| ()).await?;
-                batch.make_readable().await?;
+                batch.make_all_readable().await?;
             }
             memtables.push(memtable);
         }

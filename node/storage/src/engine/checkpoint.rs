@@ -33,6 +33,7 @@ use crate::{
     partition::Partition,
     space::{Batch, FinishedBatch, ManifestRow, Pin, RootReference},
     tree::{self},
+    wal::frame::BLIND_RUNS_FROM,
 };
 use commit::Committer;
 use error::CheckpointError;
@@ -50,6 +51,7 @@ struct ActiveFlush<D: Disk, R: Runtime> {
     tree: Option<RootReference>,
     /// Where tombstones in its runs slow reads.
     purged: Option<tree::compare::KeyRange>,
+    may_be_blind: bool,
     /// The previous flush's manifest row, if any.
     replaced: Option<ManifestRow>,
     /// Pins the pages that the flush reads, even if the partition is dropped.
@@ -116,6 +118,13 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         }
     }
 
+    /// Sets whether a partition's next flushes may write blind runs, which make its counts estimates. They do not by default.
+    pub fn allow_blind_runs(&self, id: PartitionId, is_allowed: bool) {
+        if let Some(partition) = self.state.partitions.borrow_mut().get_mut(id) {
+            partition.status.allows_blind_runs = is_allowed;
+        }
+    }
+
     /// Follow-up work after a flush or physical split.
     pub(super) async fn after_flush(&self, flushed: &Result<(), CheckpointError>) {
         self.state.count_failure(flushed);
@@ -147,6 +156,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
                 frozen,
                 tree: partition.content.tree(),
                 purged: partition.content.memtable().skips().in_runs.take().map(|range| *range),
+                may_be_blind: partition.status.allows_blind_runs && log.version() >= BLIND_RUNS_FROM,
                 replaced: partition.content.checkpoint().cloned(),
                 pin: self.state.pages.pin_partition(id),
             })
@@ -191,7 +201,12 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         {
             flushing.tree
         } else {
-            let flush = tree::Flush { purged, ..self.tree_flush(flushing.of.id, &mut batch, &pace, budget) };
+            let may_be_blind = flushing.may_be_blind;
+            let flush = tree::Flush {
+                purged,
+                may_be_blind,
+                ..self.tree_flush(flushing.of.id, &mut batch, &pace, budget)
+            };
             flush.run(flushing.tree, &flushing.frozen.memtable, &|| progress.pass()).await?
         };
         self.schedule.rewrite_bytes.update(|bytes| bytes.max(batch.rewrite_bytes));
@@ -238,7 +253,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let ContentVersion { id, incarnation, .. } = of;
         let segment = checkpoint.log.segment;
         let root = checkpoint.root;
-        let content_hash = root.map_or(0, |root| root.content_hash);
+        let content_hash = root.map_or(Some(0), |root| root.is_exact().then_some(root.content_hash));
         let mut point =
             is_consistency_point.then_some(ConsistencyPoint { slot: checkpoint.applied, content_hash });
         // The partition may have been split, dropped or replaced by a snapshot during the flush.
@@ -256,7 +271,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         self.schedule.add_trim(Trim { id, incarnation, segment, moved_frame, logged_bytes });
         self.committer.add_finished(finished);
         if let Some(point) = point {
-            self.pin_if_wanted(id, point, root);
+            self.pin_if_wanted(of, point, root);
         }
         self.state.count(|counts| {
             counts.flushes += 1;

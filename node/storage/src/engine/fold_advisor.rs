@@ -64,7 +64,7 @@ impl FoldAdvisor {
             }
             // The count starts again with each flush, so steady writes keep their own schedule of folds.
             let wasted_bytes = content.memtable().skips().extra_leaves() * BYTES_PER_LEAF_READ;
-            let is_slow = wasted_bytes > root.item_bytes.max(state.limits.runs.base_bytes_min);
+            let is_slow = wasted_bytes > root.counts().bytes.max(state.limits.runs.base_bytes_min);
             if (is_slow || now_ns - *since_ns >= idle_ns) && can_fold(id) {
                 return Some(id);
             }

@@ -15,6 +15,7 @@
 use super::checkpoint::TreeWriter;
 use super::checkpoint::error::CheckpointError;
 use super::consistency_trees::ConsistencyTree;
+use super::damage::ContentVersion;
 use super::records::move_pending;
 use crate::partition::frozen::{ConsistencyPoint, Frozen};
 use crate::space::RootReference;
@@ -47,13 +48,14 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     /// Pins the tree just flushed at a consistency point, if requested.
     pub(super) fn pin_if_wanted(
         &self,
-        id: PartitionId,
+        of: ContentVersion,
         point: ConsistencyPoint,
         root: Option<RootReference>,
     ) {
+        let id = of.id;
         if let Some(kept) = self.consistency_trees.borrow_mut().get_mut(&id) {
             let pages = self.state.pages.clone();
-            *kept = Some(Rc::new(ConsistencyTree { point, root, _pin: pages.pin_partition(id), pages }));
+            *kept = Some(Rc::new(ConsistencyTree { point, root, of, pin: pages.pin_partition(id), pages }));
         }
     }
 

@@ -49,7 +49,16 @@ impl<'a, D: Disk, R: Runtime> LayoutPolicy<'a, D, R> {
         let is_large =
             plain_bytes >= self.memtable_bytes_max.saturating_mul(layout.limits.runs.size_ratio_min);
         let budget = rewrite_bytes.map_or(RewriteBudget::UNLIMITED, RewriteBudget::of);
-        Flush { pages: self.pages, batch, layout, pace, starts_runs: is_large, purged: None, budget }
+        Flush {
+            pages: self.pages,
+            batch,
+            layout,
+            pace,
+            starts_runs: is_large,
+            may_be_blind: false,
+            purged: None,
+            budget,
+        }
     }
 
     fn stored_bytes(&self) -> u64 {

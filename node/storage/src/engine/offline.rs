@@ -107,10 +107,12 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
         Ok((OfflineShard { cluster, addr: ShardAddr { node, shard }, pages, partitions }, recovery))
     }
 
-    /// The estimated size of a replica; `None` for a log replica.
+    /// The estimated size of a replica; `None` for a log replica. It has 0 items only if that is certain.
     pub fn counts(&self, id: PartitionId) -> Option<Counts> {
         let content = &self.partitions.get(id)?.content;
-        if content.is_log_replica() { None } else { Some(content.counts()) }
+        let Counts { items, bytes } = content.counts();
+        (!content.is_log_replica())
+            .then(|| Counts { items: items.max(u64::from(!content.is_empty())), bytes })
     }
 
     /// The last entry in a replica's tree. `None` if it is unknown, as when a child still shares its parent's tree.
@@ -120,7 +122,7 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
         Some(Position { slot: row.applied, checksum: row.checksum })
     }
 
-    /// The sum of the hashes of all rows in a replica's tree.
+    /// The sum of the hashes of all rows in a replica's tree, and of the versions that its blind runs hide.
     pub fn flushed_hash(&self, id: PartitionId) -> u128 {
         let root = self.partitions.get(id).and_then(|partition| partition.content.tree());
         root.map_or(0, |root| root.content_hash)

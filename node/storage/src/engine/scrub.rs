@@ -97,6 +97,8 @@ pub(super) struct ScrubState {
     /// The position of the continuous scrub, and its value in the last checkpoint.
     position: ScrubPosition,
     saved: ScrubPosition,
+    /// The configured rate of the continuous scrub's current round; `None` if it has not run.
+    bytes_per_second: Option<u64>,
     closed: bool,
     sleeper: Option<Waker>,
 }
@@ -151,6 +153,7 @@ impl<D: Disk, R: Runtime> Scrubber<D, R> {
                 let _ = round.sleep(SCRUB_PAUSED_POLL_NS).await;
                 continue;
             }
+            self.progress.borrow_mut().bytes_per_second = Some((round.bytes_per_second)());
             let began_ns = self.state.runtime.now_ns();
             let from = self.scrub_position();
             // It is not known when a resumed round began, so the next one follows at once.
@@ -159,6 +162,12 @@ impl<D: Disk, R: Runtime> Scrubber<D, R> {
                 round.sleep(SCRUB_ROUND_NS.saturating_sub(spent_ns)).await;
             }
         }
+    }
+
+    /// The rate at which the scrub reads; the default if it is turned off.
+    pub fn bytes_per_second(&self) -> u64 {
+        let configured = self.progress.borrow().bytes_per_second.filter(|&rate| rate > 0);
+        self.state.pages.background().rate(PacedWork::Scrub, configured.unwrap_or(DEFAULT_RATE))
     }
 
     /// Checks everything once.

@@ -27,7 +27,7 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
             let content = &partition.content;
             (self.pin_tree(id, partition), content.memtable().bounds().clone(), content.counts().bytes)
         };
-        if let Some(tree) = tree.filter(|tree| tree.root.item_bytes >= bytes / 2) {
+        if let Some(tree) = tree.filter(|tree| tree.root.counts().bytes >= bytes / 2) {
             let found = tree::split_key(&self.state.pages, &tree.root, &bounds).await;
             let found = found.inspect_err(|error| self.damage.on_error(tree.epoch, error))?;
             if found.is_some() || !tree.root.has_runs() {

@@ -22,6 +22,8 @@ pub(crate) type MemtableEntry = Option<Rc<[u8]>>;
 pub(crate) struct CountsChange {
     items: i64,
     bytes: i64,
+    /// The deletes in `items` that may have removed nothing.
+    assumed_deletes: i64,
 }
 
 /// Keys with their entries.
@@ -49,7 +51,8 @@ impl Counts {
             Some(None) | None => (0, 0),
         };
         let (items, bytes) = image.map_or((0, 0), count);
-        CountsChange { items: items - items_before, bytes: bytes - bytes_before }
+        let assumed_deletes = if known.is_none() { items_before } else { 0 };
+        CountsChange { items: items - items_before, bytes: bytes - bytes_before, assumed_deletes }
     }
 }
 
@@ -103,6 +106,7 @@ impl Generation {
     pub(super) fn count(&mut self, change: CountsChange) {
         self.change.items += change.items;
         self.change.bytes += change.bytes;
+        self.change.assumed_deletes += change.assumed_deletes;
     }
 
     pub(super) fn take_counts(&mut self, other: &Generation) {
@@ -116,6 +120,11 @@ impl Generation {
             items: below.items.saturating_add_signed(part(self.change.items)),
             bytes: below.bytes.saturating_add_signed(part(self.change.bytes)),
         }
+    }
+
+    /// The most by which it raises the number of items.
+    pub(super) fn added_items_max(&self) -> i64 {
+        self.change.items + self.change.assumed_deletes
     }
 
     /// The part in a range, unless the range is empty.

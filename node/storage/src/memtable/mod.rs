@@ -228,6 +228,12 @@ impl Memtable {
         self.active.counts_over(self.frozen.iter().fold(share, over), 0)
     }
 
+    /// Whether it certainly shows no item over a tree that has none.
+    pub(crate) fn adds_no_items(&self) -> bool {
+        let frozen = self.frozen.iter().map(|layer| layer.generation.added_items_max());
+        self.active.added_items_max() + frozen.sum::<i64>() <= 0
+    }
+
     /// Moves a few items into the newest frozen generation, unless it is shared.
     fn fold(&mut self) {
         let bottom = self.frozen.len() == 1 && !self.has_tree;

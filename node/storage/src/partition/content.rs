@@ -78,9 +78,14 @@ impl Content {
         self.memtable.counts_over(self.tree_counts())
     }
 
+    /// Whether it certainly has no items. Deleted ones may count until they are flushed and folded.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tree_counts().items == 0 && self.memtable.adds_no_items()
+    }
+
     /// Item count and size of the tree alone.
     pub(crate) fn tree_counts(&self) -> Counts {
-        self.tree.map_or(Counts::default(), |root| Counts { items: root.item_count, bytes: root.item_bytes })
+        self.tree.map_or(Counts::default(), |root| root.counts())
     }
 
     /// Maximum number of bytes that `operations` add; 0 if they only remove or shrink.

@@ -11,8 +11,9 @@ use std::rc::Rc;
 pub struct ConsistencyPoint {
     /// The last slot in the tree.
     pub slot: Slot,
-    /// The sum of the items' hashes, modulo 2^128; equal for equal content, whatever the tree's shape.
-    pub content_hash: u128,
+    /// The sum of the items' hashes, modulo 2^128; equal for equal content, whatever the tree's shape. `None` if the tree
+    /// has blind runs.
+    pub content_hash: Option<u128>,
 }
 
 /// The input state of a flush.

@@ -25,6 +25,7 @@ pub(crate) struct PartitionStatus {
     stage: Stage,
     remembered_bytes: u64,
     pub(crate) isolation: Isolation,
+    pub(crate) allows_blind_runs: bool,
 }
 
 impl PartitionStatus {
@@ -38,6 +39,7 @@ impl PartitionStatus {
             stage: Stage::Recorded,
             remembered_bytes: 0,
             isolation: Isolation::InService,
+            allows_blind_runs: false,
         }
     }
 

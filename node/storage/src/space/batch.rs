@@ -3,6 +3,9 @@
 //! A burst is at most [`BURST_BYTES`], because the WAL shares the device and its syncs wait for all unsynced data. The
 //! next burst is buffered while one is written, so a batch holds at most two in memory.
 //!
+//! A burst is one write only if its pages are neighbours. So a *sequential* batch reserves a burst's worth of a long free extent
+//! at a time, and stays in that extent. What it writes together is later read and freed together.
+//!
 //! Pages are opaque bytes here.
 
 use super::{
@@ -18,7 +21,7 @@ use crate::background::IoClass;
 use crate::{encryption::has_trailer_space, mutants};
 use evenkeel_host::{BLOCK_BYTES, BURST_BYTES, Disk, DiskError, FileId, Runtime};
 use evenkeel_model::PartitionId;
-use std::{cell::RefCell, rc::Rc};
+use std::{cell::RefCell, ops::Range, rc::Rc};
 
 /// Pages that are written together. Those that they replace are released together.
 ///
@@ -37,6 +40,10 @@ pub struct Batch<D: Disk, R: Runtime> {
     margin_bytes: u64,
     /// If it only measures: the blocks that it would have written.
     measured_blocks: Option<u64>,
+    /// Blocks that are allocated for the next sequential pages.
+    reserved: Range<u64>,
+    /// Whether the next pages belong to a long sequence. Other pages fill the gaps between those.
+    pub(crate) is_sequential: bool,
     /// Bytes of unchanged leaves that a flush may still rewrite because their key is old.
     pub(crate) rewrite_bytes: u64,
     /// The blocks of unchanged pages that a flush must rewrite. They include the ancestors of each.
@@ -73,6 +80,8 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
             key_lease,
             margin_bytes: 0,
             measured_blocks: None,
+            reserved: 0..0,
+            is_sequential: false,
             rewrite_bytes: 0,
             moved_pages: ExtentSet::new(),
         }
@@ -132,15 +141,8 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
             *measured += u64::from(blocks);
             return Ok(PageReference { extent: Extent { first_block: *measured, blocks }, checksum: 0 });
         }
+        let extent = self.allocate(blocks).await?;
         let inner = &self.pages.inner;
-        if self.allocated_bytes() + stored_bytes as u64 > self.margin_bytes {
-            inner.check_margin(blocks.into()).await?;
-        }
-        let mut take = |extent: Extent| {
-            self.blocks.borrow_mut().allocated.insert(extent.into());
-        };
-        let extent =
-            inner.allocate(blocks, &mut take).await.inspect_err(|_| self.pages.want_extent(stored_bytes))?;
         let stored = self.burst.push(extent, bytes);
         if let Some(cipher) = &inner.cipher {
             cipher.encrypt_extent(extent, stored);
@@ -153,6 +155,45 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         }
         inner.count(|counts| counts.pages += 1);
         Ok(reference)
+    }
+
+    async fn allocate(&mut self, blocks: u32) -> Result<Extent, SpaceError> {
+        let bytes = blocks as usize * BLOCK_BYTES;
+        let is_reserved = self.is_sequential && self.reserved.end - self.reserved.start >= blocks.into();
+        if !is_reserved {
+            if self.allocated_bytes() + bytes as u64 > self.margin_bytes {
+                self.pages.inner.check_margin(blocks.into()).await?;
+            }
+            if !(self.is_sequential && self.reserve(blocks).await?) {
+                let mut take = |extent: Extent| {
+                    self.blocks.borrow_mut().allocated.insert(extent.into());
+                };
+                let allocated = self.pages.inner.allocate(blocks, &mut take).await;
+                return allocated.inspect_err(|_| self.pages.want_extent(bytes));
+            }
+        }
+        let extent = Extent { first_block: self.reserved.start, blocks };
+        self.reserved.start += u64::from(blocks);
+        self.blocks.borrow_mut().allocated.insert(extent.into());
+        Ok(extent)
+    }
+
+    /// Replaces the reserved blocks by at least `blocks`, at the same place if possible. Returns whether there are any.
+    async fn reserve(&mut self, blocks: u32) -> Result<bool, SpaceError> {
+        let inner = Rc::clone(&self.pages.inner);
+        inner.reclaim_all().await;
+        inner.check()?;
+        let from = self.reserved.start;
+        self.end_reservation();
+        self.reserved = inner.allocate_sequential(from, blocks).unwrap_or_default();
+        Ok(!self.reserved.is_empty())
+    }
+
+    fn end_reservation(&mut self) {
+        let unused = std::mem::take(&mut self.reserved);
+        if !unused.is_empty() {
+            self.pages.inner.space.borrow_mut().extents.abandon_extent(unused);
+        }
     }
 
     /// Releases a page, possibly one written by this batch. Its blocks are freed once the batch's checkpoint is durable
@@ -177,14 +218,25 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         self.wait().await
     }
 
+    /// Makes a tree readable if this batch has written its root, which is its last page.
+    pub(crate) async fn make_readable(&mut self, root: PageReference) -> Result<(), SpaceError> {
+        let blocks = Range::from(root.extent);
+        if self.burst.extents.iter().any(|&extent| Range::from(extent).contains(&blocks.start)) {
+            return self.make_all_readable().await;
+        }
+        let is_own = self.blocks.borrow().allocated.overlaps(&blocks);
+        if is_own { self.wait().await } else { Ok(()) }
+    }
+
     /// Makes everything written readable. The small steps of a flush can thus share one sync.
-    pub(crate) async fn make_readable(&mut self) -> Result<(), SpaceError> {
+    pub(crate) async fn make_all_readable(&mut self) -> Result<(), SpaceError> {
         self.send(self.burst.bytes.len() >= BURST_BYTES).await?;
         self.wait().await
     }
 
     /// Syncs the batch and readies it for a checkpoint commit.
     pub async fn finish(mut self) -> Result<FinishedBatch<D, R>, SpaceError> {
+        self.end_reservation();
         self.flush().await?;
         // A failed sync by another caller may have lost what was written here.
         self.pages.inner.check()?;
@@ -231,6 +283,7 @@ impl<D: Disk, R: Runtime> Drop for Batch<D, R> {
         if self.is_finished {
             return;
         }
+        self.end_reservation();
         let inner = Rc::clone(&self.pages.inner);
         let allocated = self.blocks.take().allocated;
         let Some(writing) = self.writing.take() else {
@@ -316,18 +369,13 @@ pub(super) struct Chunk<D: Disk> {
     buffer: D::Buffer,
 }
 
-/// Copies the bytes of an extent into device writes the size of a burst, or of at most half of one. For
-/// these sizes a disk can reuse memory.
-pub(super) fn cut<D: Disk>(disk: &D, extent: Extent, mut bytes: &[u8], chunks: &mut Vec<Chunk<D>>) {
-    let mut offset = extent.offset();
-    while !bytes.is_empty() {
-        let chunk_bytes = if bytes.len() < BURST_BYTES { BURST_BYTES / 2 } else { BURST_BYTES };
-        let (piece, rest) = bytes.split_at(chunk_bytes.min(bytes.len()));
-        bytes = rest;
+/// Copies the bytes of an extent into device writes of at most a burst.
+pub(super) fn cut<D: Disk>(disk: &D, extent: Extent, bytes: &[u8], chunks: &mut Vec<Chunk<D>>) {
+    let offsets = (extent.offset()..).step_by(BURST_BYTES);
+    for (offset, piece) in offsets.zip(bytes.chunks(BURST_BYTES)) {
         let mut buffer = disk.page_buffer(piece.len());
         buffer.copy_from_slice(piece);
         chunks.push(Chunk { offset, buffer });
-        offset += piece.len() as u64;
     }
 }
 
@@ -349,9 +397,11 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 bytes += chunk.buffer.len();
                 burst.push(chunk);
             }
-            let turn = self.background.admit_writes(class, bytes, burst.len()).await;
+            let writes = burst.len();
+            let turn = self.background.admit_writes(class, bytes, writes).await;
             turn.measure(self.write_burst(burst, syncs)).await?;
             self.count(|counts| {
+                counts.writes += writes as u64;
                 counts.bursts += u64::from(syncs);
                 counts.bytes += bytes as u64;
             });

@@ -25,6 +25,8 @@ use std::ops::Range;
 
 /// Preferred size of the free extent to allocate from, so that bursts are contiguous.
 const BURST_EXTENT_BLOCKS: u64 = 64;
+/// Each long allocation forgets 1/N of the longest before it.
+const LONGEST_DECAY_PART: u64 = 16;
 /// A free extent of this length fits any page except the leaf of a large item.
 pub(super) const USABLE_EXTENT_BLOCKS: u64 = 8;
 /// Maximum number of blocks freed in one step, so that no step takes long.
@@ -56,6 +58,10 @@ pub struct Extents {
     current: Range<u64>,
     /// The longest free extents, up to this many blocks, are used only for what fits nowhere else.
     pub(super) margin_blocks: u64,
+    /// What [sequential allocation](Self::allocate_sequential) leaves in extents that fit a state; `None` turns it off.
+    pub(super) withheld_blocks: Option<u64>,
+    /// About the longest recent allocation.
+    longest_blocks: u64,
     unpublished: ExtentSet,
     /// The free map to persist: the blocks that the next checkpoint does not reference. Only checkpoint commits change
     /// it, so they can encode it in steps while blocks are allocated, abandoned and reclaimed, and the file grows.
@@ -96,6 +102,8 @@ impl Extents {
             free: FreeMap::new(free),
             current: 0..0,
             margin_blocks: 0,
+            withheld_blocks: Some(0),
+            longest_blocks: 0,
             unpublished: ExtentSet::new(),
             released: Vec::new(),
             committing: None,
@@ -133,6 +141,9 @@ impl Extents {
         assert!(blocks > 0, "an extent has blocks");
         self.reclaim();
         let needed = u64::from(blocks);
+        if needed > BURST_EXTENT_BLOCKS {
+            self.longest_blocks = needed.max(self.longest_blocks - self.longest_blocks / LONGEST_DECAY_PART);
+        }
         while self.current.end - self.current.start < needed {
             self.end_extent();
             if let Some(extent) = self.take_extent(needed) {
@@ -151,6 +162,28 @@ impl Extents {
         assert!(!self.is_referenced(extent), "{extent} is both free and in use");
         self.unpublished.insert(extent.into());
         Some(extent)
+    }
+
+    /// Allocates at least `blocks` and up to a burst: at block `from` if that is free, or else in one of the longest extents.
+    /// Short extents thus stay free until their neighbours are freed and join them. `None` for a page that is not suited to this.
+    pub(super) fn allocate_sequential(&mut self, from: u64, blocks: u64) -> Option<Range<u64>> {
+        let withheld = self.withheld_blocks.filter(|_| blocks <= BURST_EXTENT_BLOCKS)?;
+        self.end_extent();
+        let long = self.longest_blocks.max(BURST_EXTENT_BLOCKS);
+        let has_spare = self.free.blocks_in_extents_of(long) >= withheld + BURST_EXTENT_BLOCKS;
+        let below = if has_spare || withheld == 0 { u64::MAX } else { long };
+        let is_suitable = |extent: &Range<u64>| (blocks..below).contains(&(extent.end - extent.start));
+        let continued = self.free.set().extent_at(from).map(|extent| from..extent.end).filter(is_suitable);
+        let extent = continued.or_else(|| self.free.longest_below(below).filter(is_suitable))?;
+        let taken = extent.start..extent.end.min(extent.start + BURST_EXTENT_BLOCKS);
+        assert!(
+            !self
+                .is_referenced(Extent { first_block: taken.start, blocks: (taken.end - taken.start) as u32 }),
+            "{taken:?} is both free and in use"
+        );
+        self.free.remove(taken.clone());
+        self.unpublished.insert(taken.clone());
+        Some(taken)
     }
 
     /// Whether any block of `extent` is published and not yet released.
@@ -247,11 +280,13 @@ impl Extents {
 
     /// Immediately frees unpublished blocks. No write to them may be in flight.
     pub fn abandon(&mut self, unpublished: &ExtentSet) {
-        for extent in unpublished.iter() {
-            self.unpublished.remove(extent.clone());
-            self.free.insert(extent.clone());
-            self.freed.push(extent);
-        }
+        unpublished.iter().for_each(|extent| self.abandon_extent(extent));
+    }
+
+    pub(super) fn abandon_extent(&mut self, extent: Range<u64>) {
+        self.unpublished.remove(extent.clone());
+        self.free.insert(extent.clone());
+        self.freed.push(extent);
     }
 
     /// Adds these blocks to the next checkpoint.

@@ -105,7 +105,8 @@ impl ExtentSet {
         Some(first.max(range.start)..(first + blocks).min(range.end)).filter(|part| !part.is_empty())
     }
 
-    fn extent_at(&self, block: u64) -> Option<Range<u64>> {
+    /// The extent that contains a block.
+    pub(super) fn extent_at(&self, block: u64) -> Option<Range<u64>> {
         let (&first, &blocks) = self.extents.range(..=block).next_back()?;
         (block < first + blocks).then_some(first..first + blocks)
     }
@@ -252,6 +253,12 @@ impl FreeMap {
         let extent = first..first + self.set.extents[&first];
         self.remove(extent.clone());
         Some(extent)
+    }
+
+    /// One of the longest extents in the size classes whose extents all have less than `blocks`.
+    pub(super) fn longest_below(&self, blocks: u64) -> Option<Range<u64>> {
+        let first = *self.classes[..class(blocks)].iter().rev().find_map(BTreeSet::first)?;
+        Some(first..first + self.set.extents[&first])
     }
 
     /// Takes out between `min` and `max` adjacent blocks, from one of the longest extents.

@@ -21,6 +21,12 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         self.inner.restore_margin();
     }
 
+    /// Sets the bytes in long extents that sequential pages must leave to the partitions' states. With `None` they take
+    /// any free block, as other pages do.
+    pub(crate) fn withhold_for_states(&self, bytes: Option<u64>) {
+        self.inner.space.borrow_mut().extents.withheld_blocks = bytes.map(|bytes| bytes.div_ceil(BLOCK));
+    }
+
     /// Free bytes, without the gaps that are too short for some ordinary pages.
     pub(crate) fn usable_bytes(&self) -> u64 {
         self.usable_bytes_for(0)
@@ -66,10 +72,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
 
     /// Frees all released blocks that no pin holds. Otherwise allocations do that gradually.
     pub(crate) async fn free_released(&self) {
-        let slicer = self.slicer();
-        while self.inner.free_some() {
-            slicer.yield_if_due().await;
-        }
+        self.inner.reclaim_all().await;
     }
 
     /// Whether a lasting pin would hold the pages that this partition releases. Under load, some read always spans the
@@ -126,7 +129,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         Ok(())
     }
 
-    fn free_some(&self) -> bool {
+    pub(super) fn free_some(&self) -> bool {
         let has_freed = self.space.borrow_mut().extents.reclaim();
         self.evict_freed();
         has_freed

@@ -31,6 +31,7 @@ use evenkeel_model::{ClusterId, NodeId, PartitionId, ShardId};
 use std::{
     cell::{Cell, RefCell},
     io,
+    ops::Range,
     rc::Rc,
 };
 
@@ -75,6 +76,8 @@ pub struct WriteCounts {
     pub pages: u64,
     /// Page and manifest bytes written.
     pub bytes: u64,
+    /// The device writes of those bytes.
+    pub writes: u64,
     /// Bursts synced.
     pub bursts: u64,
     /// Checkpoints committed.
@@ -351,6 +354,10 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         if can_grow { u64::MAX } else { self.used().free_blocks * BLOCK_BYTES as u64 }
     }
 
+    pub(crate) fn runtime(&self) -> &R {
+        &self.inner.runtime
+    }
+
     pub(crate) fn disk(&self) -> &D {
         &self.inner.disk
     }
@@ -509,6 +516,22 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 return Ok(extent);
             }
             self.grow(u64::from(blocks)).done().await?;
+        }
+    }
+
+    /// See [`Extents::allocate_sequential`].
+    pub(super) fn allocate_sequential(self: &Rc<Self>, from: u64, blocks: u32) -> Option<Range<u64>> {
+        let reserved = self.space.borrow_mut().extents.allocate_sequential(from, blocks.into());
+        self.evict_freed();
+        self.grow_ahead();
+        reserved
+    }
+
+    /// Frees all released blocks that no pin holds.
+    pub(super) async fn reclaim_all(&self) {
+        let slicer = Slicer::new(&self.runtime, Urgency::High);
+        while self.free_some() {
+            slicer.yield_if_due().await;
         }
     }
 

@@ -47,13 +47,15 @@ enum LeftBound {
     Separator(Vec<u8>),
 }
 
-pub(super) struct Builder<'a, D: Disk, R: Runtime> {
-    batch: &'a mut Batch<D, R>,
+/// Every call must be given the same batch. Other trees can be written to it in between.
+pub(super) struct Builder {
     partition: PartitionId,
     limits: Limits,
     is_run: bool,
     leaf: Packer,
     left: LeftBound,
+    /// The bytes of the leaves that were written since the last unchanged subtree.
+    adjacent_bytes: usize,
     /// Children for the pages of level 1, of level 2, and so on.
     inner: Vec<Children>,
 }
@@ -100,25 +102,37 @@ impl Children {
     }
 }
 
-impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
-    pub(super) fn new(batch: &'a mut Batch<D, R>, layout: TreeLayout) -> Self {
+impl Builder {
+    pub(super) fn new<D: Disk, R: Runtime>(batch: &Batch<D, R>, layout: TreeLayout) -> Self {
         let TreeLayout { partition, mut limits, is_run } = layout;
         let trailer_bytes = if batch.key_id() == 0 { 0 } else { TRAILER_BYTES };
         limits.inner_bytes -= trailer_bytes;
         let leaf = Packer::new(layout, trailer_bytes);
-        Builder { batch, partition, limits, is_run, leaf, left: LeftBound::Nothing, inner: Vec::new() }
+        Builder {
+            partition,
+            limits,
+            is_run,
+            leaf,
+            left: LeftBound::Nothing,
+            adjacent_bytes: 0,
+            inner: Vec::new(),
+        }
     }
 
-    /// The batch that the pages go into.
-    pub(super) fn batch(&mut self) -> &mut Batch<D, R> {
-        self.batch
-    }
-
-    /// Appends an item.
-    pub(super) async fn add(&mut self, key: &[u8], image: &[u8]) -> Result<(), SpaceError> {
-        self.leaf.push(key, image);
+    /// Appends an entry of a leaf.
+    pub(super) async fn add<D: Disk, R: Runtime>(
+        &mut self,
+        batch: &mut Batch<D, R>,
+        key: &[u8],
+        change: Change<'_>,
+    ) -> Result<(), SpaceError> {
+        match change.image {
+            _ if self.is_run => self.leaf.push(key, |value| change.encode(value)),
+            Some(image) => self.leaf.push(key, |value| value.extend_from_slice(image)),
+            None => return Ok(()),
+        }
         while let Some(count) = self.leaf.pack_if_full() {
-            self.write_leaf(count).await?;
+            self.write_leaf(batch, count).await?;
         }
         Ok(())
     }
@@ -139,22 +153,36 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
     }
 
     /// Appends an unchanged subtree.
-    pub(super) async fn take(&mut self, subtree: Subtree) -> Result<(), SpaceError> {
+    pub(super) async fn take<D: Disk, R: Runtime>(
+        &mut self,
+        batch: &mut Batch<D, R>,
+        subtree: Subtree,
+    ) -> Result<(), SpaceError> {
         for level in 0..=subtree.level {
-            self.close(level).await?;
+            self.close(batch, level).await?;
         }
         assert!(self.is_closed_through(subtree.level), "buffered entries would end up after greater keys");
         let separator = match &self.left {
             LeftBound::Nothing => Vec::new(),
             LeftBound::Key(_) | LeftBound::Separator(_) => subtree.lower,
         };
+        self.adjacent_bytes = 0;
         // Nothing follows a subtree without an upper bound.
         self.left = subtree.upper.map_or(LeftBound::Nothing, LeftBound::Separator);
-        self.push_child(subtree.level, Entry { separator, child: subtree.child, filter: subtree.filter })
-            .await
+        self.push_child(
+            batch,
+            subtree.level,
+            Entry { separator, child: subtree.child, filter: subtree.filter },
+        )
+        .await
     }
 
-    async fn push_child(&mut self, level: usize, entry: Entry) -> Result<(), SpaceError> {
+    async fn push_child<D: Disk, R: Runtime>(
+        &mut self,
+        batch: &mut Batch<D, R>,
+        level: usize,
+        entry: Entry,
+    ) -> Result<(), SpaceError> {
         if self.inner.len() <= level {
             self.inner.resize_with(level + 1, || Children::new(self.limits));
         }
@@ -163,7 +191,7 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
         for level in level..self.inner.len() {
             while self.inner[level].cost >= 2 * self.limits.inner_bytes {
                 let count = self.inner[level].first_of_cost(usable_bytes(self.limits.inner_bytes));
-                let entry = self.write_inner(level, count).await?;
+                let entry = self.write_inner(batch, level, count).await?;
                 if self.inner.len() == level + 1 {
                     self.inner.push(Children::new(self.limits));
                 }
@@ -174,11 +202,15 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
     }
 
     /// Writes everything gathered for pages of `level`.
-    async fn close(&mut self, level: usize) -> Result<(), SpaceError> {
+    async fn close<D: Disk, R: Runtime>(
+        &mut self,
+        batch: &mut Batch<D, R>,
+        level: usize,
+    ) -> Result<(), SpaceError> {
         if level == 0 {
             while self.leaf.cost() > 0 {
                 let count = self.leaf.pack_rest();
-                self.write_leaf(count).await?;
+                self.write_leaf(batch, count).await?;
             }
             return Ok(());
         }
@@ -189,8 +221,8 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
                 children.cost > usable_bytes(self.limits.inner_bytes) && children.list.len() > 1;
             let count =
                 children.first_of_cost(if needs_two_pages { children.cost / 2 } else { children.cost });
-            let entry = self.write_inner(at, count).await?;
-            self.push_child(level, entry).await?;
+            let entry = self.write_inner(batch, at, count).await?;
+            self.push_child(batch, level, entry).await?;
         }
         Ok(())
     }
@@ -201,13 +233,20 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
     }
 
     /// Writes the leaf that was just packed, which has the first `count` items.
-    async fn write_leaf(&mut self, count: usize) -> Result<(), SpaceError> {
+    async fn write_leaf<D: Disk, R: Runtime>(
+        &mut self,
+        batch: &mut Batch<D, R>,
+        count: usize,
+    ) -> Result<(), SpaceError> {
         assert!(count > 0, "a reader rejects an empty leaf");
-        let page = self.batch.write(self.leaf.page(), PageKind::Leaf).await?;
+        self.adjacent_bytes += self.leaf.page().len();
+        // So many neighbours will probably be read and replaced together.
+        batch.is_sequential |= self.adjacent_bytes > BURST_BYTES;
+        let page = batch.write(self.leaf.page(), PageKind::Leaf).await?;
         let items = (0..count).map(|index| self.leaf.item(index));
         let sums = items.clone().map(|(key, value)| Change::of_value(value, self.is_run).sums(key));
-        let child = Child { page, sums: sums.fold(Sums::default(), Sums::plus), key_id: self.batch.key_id() };
-        let omitted = usize::from(self.batch.pages().mutant_enabled(mutants::KEY_NOT_IN_FILTER));
+        let child = Child { page, sums: sums.fold(Sums::default(), Sums::plus), key_id: batch.key_id() };
+        let omitted = usize::from(batch.pages().mutant_enabled(mutants::KEY_NOT_IN_FILTER));
         let filter =
             if self.is_run { filter::build(items.skip(omitted).map(|(key, _)| key)) } else { Vec::new() };
         let first = self.leaf.item(0).0;
@@ -218,11 +257,16 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
         };
         self.left = LeftBound::Key(self.leaf.item(count - 1).0.to_vec());
         self.leaf.drop_first(count);
-        self.push_child(0, Entry { separator, child, filter }).await
+        self.push_child(batch, 0, Entry { separator, child, filter }).await
     }
 
     /// Writes an inner page with the first `count` children gathered at `at`.
-    async fn write_inner(&mut self, at: usize, count: usize) -> Result<Entry, SpaceError> {
+    async fn write_inner<D: Disk, R: Runtime>(
+        &mut self,
+        batch: &mut Batch<D, R>,
+        at: usize,
+        count: usize,
+    ) -> Result<Entry, SpaceError> {
         assert!(count > 0, "a reader rejects an empty inner page");
         let level = u8::try_from(at + 1).expect("trees are shallow");
         let header = PageHeader { partition: self.partition, level };
@@ -232,16 +276,19 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
         children.has_written = true;
         let page =
             inner::encode(header, list.iter().map(|one| (&one.separator[..], one.child, &one.filter[..])));
-        let page = self.batch.write(&page, PageKind::Inner).await?;
+        let page = batch.write(&page, PageKind::Inner).await?;
         let sums = list.iter().fold(Sums::default(), |sums, entry| sums.plus(entry.child.sums));
-        let key_id = list.iter().map(|entry| entry.child.key_id).fold(self.batch.key_id(), u32::min);
+        let key_id = list.iter().map(|entry| entry.child.key_id).fold(batch.key_id(), u32::min);
         let separator = list.into_iter().next().expect("there is at least one child").separator;
         Ok(Entry { separator, child: Child { page, sums, key_id }, filter: Vec::new() })
     }
 
     /// Finishes the tree and returns its root; `None` if nothing was added.
-    pub(super) async fn finish(mut self) -> Result<Option<RootReference>, SpaceError> {
-        self.close(0).await?;
+    pub(super) async fn finish<D: Disk, R: Runtime>(
+        mut self,
+        batch: &mut Batch<D, R>,
+    ) -> Result<Option<RootReference>, SpaceError> {
+        self.close(batch, 0).await?;
         let mut level = 0;
         while level < self.inner.len() {
             let is_empty = |children: &Children| children.list.is_empty() && !children.has_written;
@@ -251,7 +298,7 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
                 assert!(self.is_closed_through(level), "the root covers everything that was added");
                 return Ok(Some(Subtree::unbounded(self.inner[level].list[0].child, level).root()));
             }
-            self.close(level + 1).await?;
+            self.close(batch, level + 1).await?;
             level += 1;
         }
         assert!(self.inner.is_empty(), "a tree with pages has a root");

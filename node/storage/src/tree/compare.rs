@@ -4,7 +4,7 @@
 //! *guide*, is bisected. The other tree's sum over the same range is the difference of two prefix sums; if they match,
 //! the range is skipped. Each difference costs one path per bisection step. Equal trees need no reads.
 //!
-//! The trees may be on different nodes.
+//! The trees may be on different nodes. Their sums must be [exact](RootReference::is_exact).
 
 use super::inner::{InnerView, Sums};
 use super::leaf::LeafView;
@@ -123,14 +123,14 @@ async fn guided<A: PageSource, B: PageSource>(
             let pages = page.below(&inner(&bytes, page.child.page)?);
             rest.push(Span { pages, before, upto });
         } else {
-            add(&mut found, KeyRange { lower: page.lower, upper: page.upper });
+            coalesce(&mut found, KeyRange { lower: page.lower, upper: page.upper });
         }
     }
     Ok(found)
 }
 
 /// Appends a range, coalescing it with the previous one if adjacent.
-fn add(found: &mut Vec<KeyRange>, range: KeyRange) {
+pub fn coalesce(found: &mut Vec<KeyRange>, range: KeyRange) {
     match found.last_mut() {
         Some(last) if last.upper.as_ref() == Some(&range.lower) => last.upper = range.upper,
         _ => found.push(range),

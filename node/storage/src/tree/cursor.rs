@@ -94,15 +94,6 @@ impl<D: Disk, R: Runtime> Cursor<D, R> {
         Cursor { layers: vec![Layer::new(root, ahead, None)], item_bytes: 0 }
     }
 
-    /// A cursor over some runs, oldest first.
-    pub(super) fn of_runs(
-        ahead: &ReadAhead<D, R>,
-        runs: impl ExactSizeIterator<Item = RootReference>,
-    ) -> Self {
-        let part = Some(runs.len() as u64);
-        Cursor { layers: runs.map(|root| Layer::new(root, ahead.sibling(), part)).collect(), item_bytes: 0 }
-    }
-
     /// The window in which the rest of the range begins.
     pub(crate) async fn next(&mut self, wanted: RangeHint<'_>) -> Result<Leaf, TreeError> {
         self.seek(wanted).await?;
@@ -141,8 +132,9 @@ impl<D: Disk, R: Runtime> Cursor<D, R> {
     async fn open_stack(&mut self) -> Result<(), TreeError> {
         let Layer { root, ahead, .. } = &self.layers[0];
         let Stack { base, runs } = Stack::read(ahead.pages(), Some(*root)).await?;
-        self.item_bytes = root.item_bytes / root.item_count.max(1);
-        let runs = runs.iter().map(|run| (run.root, Some(root.item_bytes / run.weight.max(1) + 1)));
+        let counts = root.counts();
+        self.item_bytes = counts.bytes / counts.items.max(1);
+        let runs = runs.iter().map(|run| (run.root, Some(counts.bytes / run.weight.max(1) + 1)));
         let layers = base.map(|base| (base, None)).into_iter().chain(runs);
         self.layers = layers.map(|(root, part)| Layer::new(root, ahead.sibling(), part)).collect();
         Ok(())

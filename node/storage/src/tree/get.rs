@@ -1,7 +1,6 @@
 //! Point reads. They search the runs from the newest, then the base, and read only leaves whose filter passes.
 
 use super::filter::Probe;
-use super::inner::STACK_LEVEL;
 use super::pages::{LeafPage, RoutingPage, TreeError, TreePage, leaf_page, routing_page};
 use crate::space::{PageKind, PageReference, Pages, RootReference};
 use evenkeel_host::{Disk, Runtime};
@@ -92,11 +91,4 @@ pub(crate) fn try_get<D: Disk, R: Runtime, T>(
     }
     pages.cache().count_cached_path(inner_pages);
     Some(read(None))
-}
-
-impl RootReference {
-    /// Whether the root page lists a base and its runs.
-    pub fn has_runs(&self) -> bool {
-        self.height == u32::from(STACK_LEVEL)
-    }
 }

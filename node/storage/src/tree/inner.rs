@@ -30,6 +30,8 @@ use evenkeel_model::item::{is_system_row, stored_item_bytes};
 
 /// The level of a page whose children are a base and its runs.
 pub(super) const STACK_LEVEL: u8 = u8::MAX;
+/// The same if a run has [blind](super::change) entries.
+pub(super) const BLIND_STACK_LEVEL: u8 = STACK_LEVEL - 1;
 const LAYER_FIELDS_BYTES: usize = 11;
 
 /// Bytes of a child reference.
@@ -99,7 +101,9 @@ impl<'a> InnerView<'a> {
             let (_, child) = view.entry(index);
             let blocks = u32_at(child, 8);
             let has_valid_extra = match (header.level, &child[CHILD_BYTES..]) {
-                (STACK_LEVEL, fields) => fields.len() == LAYER_FIELDS_BYTES && fields[0] != STACK_LEVEL,
+                (BLIND_STACK_LEVEL.., fields) => {
+                    fields.len() == LAYER_FIELDS_BYTES && fields[0] < BLIND_STACK_LEVEL
+                }
                 (level, filter) => level == 1 || filter.is_empty(),
             };
             let fits = has_valid_extra && u64_at(child, 0).checked_add(blocks.into()).is_some();

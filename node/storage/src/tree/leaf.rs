@@ -68,7 +68,12 @@ impl<'a> LeafView<'a> {
         self.get(key).map(|value| Change::of_value(value, self.is_run()))
     }
 
-    /// The entry at an index. Its key replaces the content of `key`.
+    /// The entry at an index.
+    pub(super) fn value(&self, index: usize) -> Change<'a> {
+        Change::of_value(self.0.entry(index).1, self.is_run())
+    }
+
+    /// The same. Its key replaces the content of `key`.
     pub(super) fn change(&self, index: usize, key: &mut Vec<u8>) -> Change<'a> {
         let (prefix, rest, value) = self.item(index);
         key.clear();

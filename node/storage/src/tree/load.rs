@@ -1,6 +1,6 @@
 //! Builds a tree bottom-up from sorted items, without a memtable.
 
-use super::{TreeLayout, builder::Builder};
+use super::{TreeLayout, builder::Builder, change::Change};
 use crate::{
     engine::KeyAndImage,
     pace::Pacer,
@@ -34,9 +34,9 @@ pub(crate) async fn load<D: Disk, R: Runtime>(
         if last.as_ref().is_some_and(|last| *last >= key) {
             return Err(LoadFault::OutOfOrder(key));
         }
-        builder.add(&key, &image).await?;
+        builder.add(batch, &key, Change::plain(Some(&image))).await?;
         last = Some(key);
         pace.yield_if_due().await;
     }
-    Ok(builder.finish().await?)
+    Ok(builder.finish(batch).await?)
 }

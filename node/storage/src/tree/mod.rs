@@ -14,6 +14,7 @@
 
 mod builder;
 mod change;
+mod changes;
 pub mod compare;
 pub mod compression;
 mod correction;
@@ -27,6 +28,7 @@ mod merge;
 mod packer;
 pub mod page;
 mod pages;
+mod range_hash;
 mod read;
 mod read_ahead;
 mod remove;
@@ -38,13 +40,15 @@ mod subtree;
 #[cfg(test)]
 mod tests;
 pub mod verify;
+mod versions;
 
 pub use correction::PageCorrector;
 pub(crate) use cursor::{Cursor, Leaf};
 pub use cursor::{DamagedRange, UncertainEntry, UnreadablePage};
 pub(crate) use get::{get, try_get};
 pub(crate) use load::{LoadFault, load};
-use merge::merge;
+pub use range_hash::DividedRange;
+pub(crate) use range_hash::{divide, hash_parts};
 pub(crate) use read::{RangeHint, release};
 pub(crate) use routes::Condensed;
 pub use runs::RunLimits;

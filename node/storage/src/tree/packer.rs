@@ -101,8 +101,9 @@ impl Packer {
         }
     }
 
-    pub(super) fn push(&mut self, key: &[u8], value: &[u8]) {
-        self.items.push(key, value);
+    /// Adds an item. `write_value` appends its value.
+    pub(super) fn push(&mut self, key: &[u8], write_value: impl FnOnce(&mut Vec<u8>)) {
+        self.items.push(key, write_value);
     }
 
     pub(super) fn item(&self, index: usize) -> (&[u8], &[u8]) {
@@ -338,11 +339,12 @@ struct Items {
 }
 
 impl Items {
-    fn push(&mut self, key: &[u8], image: &[u8]) {
-        let span = Span { start: self.bytes.len(), key_bytes: key.len(), image_bytes: image.len() };
-        self.spans.push(span);
+    fn push(&mut self, key: &[u8], write_value: impl FnOnce(&mut Vec<u8>)) {
+        let start = self.bytes.len();
         self.bytes.extend(key);
-        self.bytes.extend(image);
+        write_value(&mut self.bytes);
+        let span = Span { start, key_bytes: key.len(), image_bytes: self.bytes.len() - start - key.len() };
+        self.spans.push(span);
         self.cost += span.cost();
     }
 
@@ -391,7 +393,7 @@ mod tests {
             let limits = Limits { leaf_bytes: leaf_blocks * BLOCK_BYTES, ..Limits::SMALL };
             let mut packer = Packer::new(TreeLayout { partition: PartitionId(1), limits, is_run: false }, 0);
             let count = blocks * 39;
-            (0..count).for_each(|key| packer.push(&key.to_be_bytes(), &[0; 86]));
+            (0..count).for_each(|key| packer.push(&key.to_be_bytes(), |value| value.extend([0; 86])));
             packer.pack_rest() == count
         };
         let largest = |leaf_blocks| (1..2 * leaf_blocks).filter(|blocks| is_one(leaf_blocks, *blocks)).max();

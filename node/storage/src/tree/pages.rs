@@ -93,4 +93,10 @@ impl<D: Disk> LeafPage<D> {
     pub(crate) fn view(&self) -> Result<LeafView<'_>, TreeError> {
         self.0.view()
     }
+
+    /// The same, after [`view`](Self::view) has succeeded.
+    pub(super) fn validated_view(&self) -> LeafView<'_> {
+        let page = &self.0.page;
+        LeafView::reopen(page, page.validated(PageKind::Leaf).expect("it was viewed before"))
+    }
 }

@@ -1,7 +1,7 @@
 //! Finds the leaf of one tree in which a range begins, and reads the following ones ahead.
 
 use super::filter::Probe;
-use super::inner::STACK_LEVEL;
+use super::inner::BLIND_STACK_LEVEL;
 use super::pages::{LeafPage, TreeError, routing_page};
 use super::read_ahead::{ReadAhead, RemainingRange};
 use super::routes::Routes;
@@ -180,7 +180,7 @@ pub(crate) async fn release<D: Disk, R: Runtime>(
         }
         let page = routing_page(pages, reference).await;
         match page.as_ref().map_err(TreeError::clone).and_then(|page| page.view()) {
-            Ok(view) if level == u32::from(STACK_LEVEL) => rest.extend(view.layers()),
+            Ok(view) if level >= u32::from(BLIND_STACK_LEVEL) => rest.extend(view.layers()),
             Ok(view) => rest.extend((0..view.count()).map(|index| (view.reference(index), level - 1))),
             Err(_) => unread += 1,
         }

@@ -9,8 +9,10 @@ use evenkeel_host::{BLOCK_BYTES, BURST_BYTES, Disk, Runtime, queue::Permit};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// Size of the read-ahead window. Limited to one write burst, since the WAL shares the device.
-const AHEAD_BYTES: usize = BURST_BYTES;
+/// The size of a refill. Limited to one write burst, since the WAL shares the device.
+const REFILL_BYTES: usize = BURST_BYTES;
+/// A refill starts when this much of the last one is left.
+const LEFT_BYTES: usize = REFILL_BYTES / 2;
 
 /// The read-ahead queue: announced leaves and in-flight reads.
 pub(crate) struct ReadAhead<D: Disk, R: Runtime> {
@@ -75,11 +77,11 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
 
     /// The rest of the range, once its leaves should be announced. The queued leaves are read meanwhile.
     pub(super) fn take_beyond(&mut self) -> Option<RemainingRange> {
-        if self.wanted_bytes + self.begun_bytes > AHEAD_BYTES / 2 {
+        if self.wanted_bytes >= REFILL_BYTES {
             return None;
         }
         let beyond = self.beyond.take()?;
-        // A background job must wait for its turn first.
+        // A background job must wait for its turn first, and prefers one large read to two early ones.
         if self.pages.background().current().is_none() {
             self.prefetch_more(None, None);
         }
@@ -119,14 +121,14 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
         Some(queue.admit(self.pages.flow(), BLOCK_BYTES).await)
     }
 
-    /// The leaves that refill the window, once half of it is consumed.
+    /// The leaves that refill the window, once that is due.
     fn due(&self) -> impl Iterator<Item = PageReference> {
-        let mut free_bytes =
-            if self.begun_bytes > AHEAD_BYTES / 2 { 0 } else { AHEAD_BYTES - self.begun_bytes };
-        self.wanted.iter().copied().take_while(move |leaf| {
-            let has_space = free_bytes > 0;
-            free_bytes = free_bytes.saturating_sub(leaf.extent.bytes());
-            has_space
+        let count = if self.begun_bytes > LEFT_BYTES { 0 } else { self.wanted.len() };
+        let mut bytes = 0;
+        self.wanted.iter().copied().take(count).take_while(move |leaf| {
+            let is_first = bytes == 0;
+            bytes += leaf.extent.bytes();
+            is_first || bytes <= REFILL_BYTES
         })
     }
 

@@ -17,15 +17,17 @@ pub(super) async fn remove<D: Disk, R: Runtime>(
     range: &KeyRange,
 ) -> Result<Option<RootReference>, TreeError> {
     let is_after = |key: &[u8]| range.upper.as_deref().is_some_and(|upper| upper <= key);
+    batch.make_readable(root.page).await?;
     let mut builder = Builder::new(batch, layout);
     let mut rest = vec![Subtree::of_root(root)];
+    let mut key = Vec::new();
     let slicer = pages.slicer();
     while let Some(subtree) = rest.pop() {
         if !subtree.ends_after(&range.lower) || is_after(&subtree.lower) {
-            builder.take(subtree).await?;
+            builder.take(batch, subtree).await?;
             continue;
         }
-        builder.batch().release(subtree.child.page.extent);
+        batch.release(subtree.child.page.extent);
         if subtree.level > 0 {
             let page = inner_page(pages, subtree.child.page).await?;
             rest.extend(subtree.below(&page.view()?).into_iter().rev());
@@ -36,11 +38,11 @@ pub(super) async fn remove<D: Disk, R: Runtime>(
             let leaf = page.view()?;
             let removed = leaf.indexes(&range.lower, range.upper.as_deref());
             for index in (0..removed.start).chain(removed.end..leaf.count()) {
-                let (prefix, rest, value) = leaf.item(index);
-                builder.add(&[prefix, rest].concat(), value).await?;
+                let change = leaf.change(index, &mut key);
+                builder.add(batch, &key, change).await?;
             }
         }
         slicer.yield_if_due().await;
     }
-    Ok(builder.finish().await?)
+    Ok(builder.finish(batch).await?)
 }

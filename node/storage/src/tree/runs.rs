@@ -6,7 +6,7 @@
 //! ```text
 //! bytes  field
 //!     1  height
-//!     1  state: 0 base, 1 idle, 2 filling, 3 draining, 4 folding
+//!     1  state: 0 base, 1 idle, 2 filling, 3 draining, 4 folding; plus 128 if the run has blind entries
 //!     1  tier
 //!     8  weight
 //! ```
@@ -19,23 +19,28 @@ mod compaction;
 mod flush;
 mod garbage;
 mod lookup;
+mod progress;
 mod relocation;
+mod replaced;
 
 pub(crate) use budget::RewriteBudget;
 pub(crate) use flush::Flush;
 pub(crate) use garbage::{Garbage, garbage};
 
 use super::inner;
-use super::inner::{STACK_LEVEL, Sums};
+use super::inner::{BLIND_STACK_LEVEL, STACK_LEVEL, Sums};
 use super::page::PageHeader;
 use super::pages::{TreeError, inner_page};
 use super::subtree::Subtree;
 use crate::{
     bytes::u64_at,
+    engine::Counts,
     space::{Batch, DecodeError, PageKind, Pages, RootReference, SpaceError},
 };
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
+
+const BLIND_FLAG: u8 = 0x80;
 
 /// When runs are written and merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +58,10 @@ pub struct RunLimits {
     pub fold_percent: u64,
     /// The changes that are held in memory at a time, and the least that a compaction moves per flush.
     pub step_bytes: u64,
+    /// A base with fewer items gets no blind runs, because a sample of their keys would be too small.
+    pub blind_items_min: u64,
+    /// A blind flush reads the replaced image for one put in this many.
+    pub sample_interval: usize,
 }
 
 impl RunLimits {
@@ -64,6 +73,8 @@ impl RunLimits {
         fan_in: 8,
         fold_percent: 25,
         step_bytes: 2 << 20,
+        blind_items_min: 50_000,
+        sample_interval: 128,
     };
     /// For tests: even a tree of one leaf gets runs, compactions and folds.
     pub const EAGER: RunLimits = RunLimits {
@@ -73,6 +84,8 @@ impl RunLimits {
         fan_in: 2,
         fold_percent: 150,
         step_bytes: 2048,
+        blind_items_min: 0,
+        sample_interval: 3,
     };
 }
 
@@ -92,6 +105,8 @@ pub(super) struct Run {
     /// The compactions that its changes have passed.
     pub tier: u8,
     pub state: RunState,
+    /// Whether it may have blind entries.
+    pub is_blind: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,7 +134,7 @@ impl Stack {
         for (at, layer) in Subtree::of_root(&root).below(&view).into_iter().enumerate() {
             let root = layer.root();
             let fields = view.extra(at);
-            let state = match fields[1] {
+            let state = match fields[1] & !BLIND_FLAG {
                 0 if at == 0 => {
                     stack.base = Some(root);
                     continue;
@@ -136,7 +151,8 @@ impl Stack {
                     }));
                 }
             };
-            stack.runs.push(Run { root, weight: u64_at(fields, 3), tier: fields[2], state });
+            let is_blind = fields[1] & BLIND_FLAG != 0;
+            stack.runs.push(Run { root, weight: u64_at(fields, 3), tier: fields[2], state, is_blind });
         }
         Ok(stack)
     }
@@ -156,25 +172,46 @@ impl Stack {
                 [&[root.height as u8, state, tier][..], &weight.to_le_bytes()].concat(),
             )
         };
-        let runs = self.runs.iter().map(|run| entry(&run.root, run.state as u8, run.tier, run.weight));
+        let runs = self.runs.iter().map(|run| {
+            let flag = if run.is_blind { BLIND_FLAG } else { 0 };
+            entry(&run.root, run.state as u8 | flag, run.tier, run.weight)
+        });
         let layers: Vec<_> = self.base.iter().map(|base| entry(base, 0, 0, 0)).chain(runs).collect();
-        let header = PageHeader { partition, level: STACK_LEVEL };
+        let level = if self.runs.iter().any(|run| run.is_blind) { BLIND_STACK_LEVEL } else { STACK_LEVEL };
+        let header = PageHeader { partition, level };
         let page = inner::encode(header, layers.iter().map(|(child, fields)| (&[][..], *child, &fields[..])));
         let page = batch.write(&page, PageKind::Inner).await?;
         let key_id = self.roots().map(|root| root.key_id).fold(batch.key_id(), u32::min);
-        Ok(Some(
-            Subtree::unbounded(inner::Child { page, sums: self.sums(), key_id }, STACK_LEVEL.into()).root(),
-        ))
+        Ok(Some(Subtree::unbounded(inner::Child { page, sums: self.sums(), key_id }, level.into()).root()))
     }
 
     /// The trees, oldest first.
-    fn roots(&self) -> impl DoubleEndedIterator<Item = &RootReference> {
+    pub fn roots(&self) -> impl DoubleEndedIterator<Item = &RootReference> {
         self.base.iter().chain(self.runs.iter().map(|run| &run.root))
     }
 
-    /// The sums of the visible items.
+    /// The sums of the visible items, apart from the errors of blind entries.
     fn sums(&self) -> Sums {
         self.roots().map(|root| Subtree::of_root(root).child.sums).fold(Sums::default(), Sums::plus)
+    }
+}
+
+impl RootReference {
+    /// Whether the root page lists a base and its runs.
+    pub fn has_runs(&self) -> bool {
+        self.height >= u32::from(BLIND_STACK_LEVEL)
+    }
+
+    /// Whether its sums are those of the visible items. Otherwise the counts are estimates, and the hash is not comparable.
+    pub fn is_exact(&self) -> bool {
+        self.height != u32::from(BLIND_STACK_LEVEL)
+    }
+
+    /// The number and size of the visible items. An estimate never claims that there are none.
+    pub fn counts(&self) -> Counts {
+        let least = i64::from(!self.is_exact());
+        let at_least = |sum: u64| sum.cast_signed().max(least).cast_unsigned();
+        Counts { items: at_least(self.item_count), bytes: at_least(self.item_bytes) }
     }
 }
 

@@ -121,28 +121,26 @@ async fn split<D: Disk, R: Runtime>(
     }
     let view = cut_leaf.as_ref().map(|page| page.view()).transpose()?;
     let cut = view.as_ref().map_or(0, |view| view.first_at(key));
-    let item = |index| {
-        let (prefix, rest, image) = view.as_ref().expect("it is one of its items").item(index);
-        ([prefix, rest].concat(), image)
-    };
+    let change = |index, key: &mut Vec<u8>| view.as_ref().expect("it is one of its items").change(index, key);
+    let mut item_key = Vec::new();
     let mut builder = Builder::new(batch, layout);
     for subtree in before {
-        builder.take(subtree).await?;
+        builder.take(batch, subtree).await?;
     }
     for index in 0..cut {
-        let (key, image) = item(index);
-        builder.add(&key, image).await?;
+        let change = change(index, &mut item_key);
+        builder.add(batch, &item_key, change).await?;
     }
-    let before = builder.finish().await?;
+    let before = builder.finish(batch).await?;
     let mut builder = Builder::new(batch, layout);
     for index in cut..view.as_ref().map_or(0, |view| view.count()) {
-        let (key, image) = item(index);
-        builder.add(&key, image).await?;
+        let change = change(index, &mut item_key);
+        builder.add(batch, &item_key, change).await?;
     }
     for subtree in after.into_iter().rev().flatten() {
-        builder.take(subtree).await?;
+        builder.take(batch, subtree).await?;
     }
-    let after = builder.finish().await?;
+    let after = builder.finish(batch).await?;
     batch.flush().await?;
     Ok([before, after])
 }

@@ -1,6 +1,6 @@
 //! A page with the key range that its position in a tree gives it.
 
-use super::inner::{self, Child, STACK_LEVEL, Sums};
+use super::inner::{self, BLIND_STACK_LEVEL, Child, Sums};
 use super::routes::Routes;
 use crate::space::RootReference;
 
@@ -33,7 +33,7 @@ impl Subtree {
 
     /// Whether its children are layers, each of which covers all keys.
     pub(super) fn is_stack(&self) -> bool {
-        self.level == usize::from(STACK_LEVEL)
+        self.level >= usize::from(BLIND_STACK_LEVEL)
     }
 
     /// Whether this subtree's range ends after `key`.

@@ -31,6 +31,8 @@ pub(super) struct World {
     pub(super) layout: TreeLayout,
     pub(super) root: Option<RootReference>,
     pub(super) model: Model,
+    /// Whether most flushes are blind.
+    may_be_blind: bool,
 }
 
 impl World {
@@ -54,7 +56,16 @@ impl World {
         let limits = [Limits::SMALL, Limits::EAGER, Limits { runs: RunLimits::EAGER, ..Limits::SMALL }]
             [seed as usize % 3];
         let layout = TreeLayout { partition: ID, limits, is_run: false };
-        World { random: Random(seed), disk, runtime, pages, layout, root: None, model: Model::new() }
+        World {
+            random: Random(seed),
+            disk,
+            runtime,
+            pages,
+            layout,
+            root: None,
+            model: Model::new(),
+            may_be_blind: false,
+        }
     }
 
     pub(super) fn merge(&mut self, changes: &[(Vec<u8>, Option<Vec<u8>>)]) {
@@ -78,6 +89,7 @@ impl World {
         let pages = &self.pages;
         let layout = self.layout;
         let root = self.root;
+        let may_be_blind = self.may_be_blind && !self.random.once_in(4);
         let pace = Pacer::new(self.disk.clone(), self.runtime.clone(), Rc::new(|| 0.0));
         self.root = self.runtime.block_on(&self.disk, async {
             let mut batch = pages.batch();
@@ -87,6 +99,7 @@ impl World {
                 layout,
                 pace: &pace,
                 starts_runs: true,
+                may_be_blind,
                 purged,
                 budget: RewriteBudget::UNLIMITED,
             };
@@ -113,14 +126,37 @@ impl World {
         let long_keys = self.model.keys().map(Vec::len).filter(|bytes| *bytes > 1000);
         let bytes: usize = self.model.values().map(Vec::len).chain(long_keys).sum();
         let item_bytes: u64 = self.model.values().map(|image| stored_item_bytes(image)).sum();
+        self.check_space(walk.walked().bytes / BLOCK_BYTES as u64);
+        if !root.is_exact() {
+            return self.check_range_hashes();
+        }
         assert_eq!((root.item_count, root.item_bytes), (self.model.len() as u64, item_bytes));
         assert_eq!(walk.walked().items, self.model.len() as u64);
-        self.check_space(walk.walked().bytes / BLOCK_BYTES as u64);
         let pages = walk.walked().leaves;
         let least = (bytes + self.model.len() * 20) as u64 / 4096;
         let hashes = self.model.iter().map(|(key, image)| item_hash(key, image));
         assert_eq!(root.content_hash, hashes.fold(0, u128::wrapping_add));
         assert!(root.has_runs() || pages <= 5 * least + 5, "{pages} leaves for {least} full ones");
+    }
+
+    /// Hashes the tree range by range, as replicas do.
+    fn check_range_hashes(&self) {
+        let mut next = Some(Vec::new());
+        while let Some(lower) = next {
+            let (divided, hashes) = self.runtime.block_on(&self.disk, async {
+                let divided = divide(&self.pages, self.root, compare::KeyRange { lower, upper: None }, 8192)
+                    .await
+                    .unwrap();
+                let hashes = hash_parts(&self.pages, self.pages.pin(), self.root, &divided, || true).await;
+                (divided, hashes.unwrap().unwrap())
+            });
+            let expected = divided.parts().map(|part| {
+                let items = self.model.range(part.lower.clone()..).take_while(|(key, _)| part.contains(key));
+                items.map(|(key, image)| item_hash(key, image)).fold(0, u128::wrapping_add)
+            });
+            assert_eq!(hashes, Vec::from_iter(expected));
+            next = divided.range.upper;
+        }
     }
 
     fn check_space(&self, blocks: u64) {
@@ -225,6 +261,7 @@ fn random_merges_keep_to_the_model_and_lose_no_page() {
     for seed in evenkeel_host::memory::seeds(SEEDS) {
         println!("seed={seed}");
         let mut world = World::new(seed);
+        world.may_be_blind = seed % 2 == 1;
         for _ in 0..12 {
             let changes = world.changes();
             world.merge(&changes);

@@ -25,7 +25,8 @@ impl World {
         let slot = self.applied[&id];
         let content_hash = content_hash(&self.at_slot(id, slot));
         self.checkpointed.insert(id);
-        self.consistency_points.insert(id, (generation, ConsistencyPoint { slot, content_hash }));
+        self.consistency_points
+            .insert(id, (generation, ConsistencyPoint { slot, content_hash: Some(content_hash) }));
     }
 
     /// Checks flushed consistency points against the model.
@@ -42,6 +43,9 @@ impl World {
         let ended: Vec<_> = self.consistency_points.iter().filter_map(ended).collect();
         for (id, point, last) in ended {
             self.consistency_points.remove(&id);
+            if last.content_hash.is_none() {
+                continue;
+            }
             self.coverage.points_compared += 1;
             if point != last {
                 return Err(End::Broken(format!(

@@ -413,6 +413,9 @@ impl World {
         if !self.newest.contains_key(&id) {
             return;
         }
+        // Blind and exact runs alternate.
+        let is_blind = self.has_runs() && self.seed / 8 % 2 == 1 && !self.applied[&id].0.is_multiple_of(4);
+        self.engine().trees().allow_blind_runs(id, is_blind);
         let merge = self.engine().trees().checkpoint(id, &self.state(id));
         self.checkpointed.insert(id);
         let merges = Rc::clone(&self.merges);

@@ -7,6 +7,7 @@ use evenkeel_model::Slot;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_partition::{Answer, Verifier};
 use evenkeel_storage::Engine;
+use evenkeel_storage::tree::compare::KeyRange;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -20,10 +21,15 @@ struct TestVerifier {
 }
 
 impl Verifier for TestVerifier {
-    fn hash_at<'a>(&'a self, row: &'a PartitionRow, point: Slot) -> Answer<'a, Option<u128>> {
+    fn hash_at<'a>(
+        &'a self,
+        row: &'a PartitionRow,
+        point: Slot,
+        _: &'a KeyRange,
+    ) -> Answer<'a, Option<u128>> {
         let right = self.right.borrow();
         let known = right.as_ref().and_then(|engine| engine.trees().last_consistency_point(row.id));
-        let sure = known.filter(|known| known.slot == point).map(|known| known.content_hash);
+        let sure = known.filter(|known| known.slot == point).and_then(|known| known.content_hash);
         Box::pin(std::future::ready(sure))
     }
 

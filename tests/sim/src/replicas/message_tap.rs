@@ -164,12 +164,14 @@ impl fmt::Display for Description<'_> {
                 write!(f, "what did you hold at your last mark? keep trees: {keep}")
             }
             Body::Digest(digest) => {
-                write!(f, "at mark {} I held {:x}", digest.point.slot, digest.point.content_hash)
+                write!(f, "at mark {} I held {:x?}", digest.point.slot, digest.point.content_hash)
             }
             Body::PageWanted { page, .. } => {
                 write!(f, "the page at block {} is wanted", page.extent.first_block)
             }
             Body::Page(bytes) => write!(f, "a page of {} bytes", bytes.len()),
+            Body::HashRequest { point, .. } => write!(f, "the hashes of a range at mark {point} are wanted"),
+            Body::Hashes { point, hashes } => write!(f, "hashes at mark {point}: {}", hashes.is_some()),
             Body::Space { bytes } => write!(f, "memtable room: {bytes:?}"),
             Body::Held { upto } => write!(f, "two members with trees hold everything up to {upto}"),
             Body::Crowded { behind, bytes, .. } => write!(f, "I hold {bytes} bytes behind {behind}"),

@@ -146,7 +146,7 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
             let (row, clock) = (partition.row(), partition.last_timestamp());
             let (slot, time) =
                 archiver.context.runtime.within(SAMPLE_TIMEOUT, partition.watermark(time)).await?.ok()?;
-            let is_empty = archiver.context.engine.counts(row.id).items == 0;
+            let is_empty = archiver.context.engine.is_empty(row.id);
             let (now, last_commit) = (Timestamp(partition.wall_ns()), partition.last_commit());
             let is_future = is_far_ahead(clock, now);
             // Its gap is stored first.

@@ -9,6 +9,7 @@ use crate::restore_point::{EntryPortion, RestorePoint};
 use crate::runs::{LatestImages, MergeError};
 use bytes::Bytes;
 use evenkeel_host::Objects;
+use evenkeel_model::Slot;
 use evenkeel_model::log::record::{RecordHeader, RecordKind, RecordView, stored_checksum};
 use evenkeel_model::log::{PayloadView, Position};
 
@@ -24,6 +25,8 @@ pub(super) struct Replay<'a, S> {
     /// The target key range. A split removes the sibling's keys from it.
     pub range: Range,
     pub newest: LatestImages<'a, S>,
+    /// See [`RebuildRequest::range_limits`].
+    range_limits: Vec<(Vec<u8>, Slot)>,
 }
 
 impl Range {
@@ -40,7 +43,13 @@ impl<'a, S: Objects> Replay<'a, S> {
             None => Default::default(),
         };
         let range = Range { lower: wanted.lower.clone(), upper: wanted.upper.clone() };
-        Replay { at, cut: RestorePoint::new(wanted.until, at, time), range, newest }
+        Replay {
+            at,
+            cut: RestorePoint::new(wanted.until, at, time),
+            range,
+            newest,
+            range_limits: wanted.range_limits.clone(),
+        }
     }
 
     /// Applies the log's entries that are not applied yet. `next` is the next log's folder, or the target partition's
@@ -98,7 +107,12 @@ impl<'a, S: Objects> Replay<'a, S> {
         self.at = at;
         let share = self.cut.pass(at, &record.header, &payload);
         if share != EntryPortion::Nothing {
-            for (key, image) in payload.changes().filter(|(key, _)| self.range.holds(key)) {
+            let is_in_time = |key: &[u8]| {
+                let begun = self.range_limits.partition_point(|(lower, _)| **lower <= *key);
+                self.range_limits[..begun].last().is_none_or(|(_, limit)| at.slot <= *limit)
+            };
+            for (key, image) in payload.changes().filter(|(key, _)| self.range.holds(key) && is_in_time(key))
+            {
                 self.newest.put(key, image.map(|image| share.image(image)));
             }
         }

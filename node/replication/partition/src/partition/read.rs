@@ -312,6 +312,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Ok(self.engine.reader().run_count(self.row.id).await?)
     }
 
+    /// The estimated number of items, which is 0 only if the replica is known to have none.
+    pub fn items_unless_empty(&self) -> u64 {
+        self.counts().items.max(u64::from(!self.engine.is_empty(self.row.id)))
+    }
+
     pub fn counts(&self) -> Counts {
         let counts = self.engine.counts(self.row.id);
         Counts { items: counts.items, bytes: counts.bytes }

@@ -232,6 +232,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             Body::Digest(digest) => self.partition.scrub().handle_digest(from, digest),
             Body::PageWanted { page, kind } => self.partition.scrub().send_page(from, page, kind),
             Body::Page(bytes) => self.partition.scrub().handle_page(bytes),
+            Body::HashRequest { point, range } => self.partition.scrub().hash_range(from, point, range),
+            Body::Hashes { point, hashes } => self.partition.scrub().handle_hashes(from, point, hashes),
             Body::Differs => self.partition.scrub().handle_divergence(from),
             Body::Space { bytes } => self.record_space_report(from, bytes),
             Body::Held { upto } => self.partition.retention().set_trim_slot(upto),

@@ -74,6 +74,13 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         self.hub().timers.set_check(self.id(), before, *planned);
     }
 
+    /// Schedules another consistency point, even if nothing is written until then.
+    pub(super) fn want_point(self) {
+        let mut group = self.partition.group.borrow_mut();
+        group.check_schedule.is_changed = true;
+        self.schedule_point(&mut group);
+    }
+
     /// Cancels the scheduled consistency point.
     pub(crate) fn cancel_point(self, group: &mut Group) {
         self.hub().timers.set_check(self.id(), group.check_schedule.planned.take(), None);

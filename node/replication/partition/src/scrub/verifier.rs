@@ -7,7 +7,7 @@ use crate::shard::Shard;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Generation, PartitionId, Slot};
-use evenkeel_storage::ConsistencyPoint;
+use evenkeel_storage::tree::compare::KeyRange;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -23,20 +23,29 @@ pub type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Knows independently what a partition's replicas must contain.
 pub trait Verifier {
-    /// The [content hash](evenkeel_storage::ConsistencyPoint::content_hash) at a consistency point, if known for certain.
-    fn hash_at<'a>(&'a self, row: &'a PartitionRow, point: Slot) -> Answer<'a, Option<u128>>;
+    /// The [content hash](evenkeel_storage::ConsistencyPoint::content_hash) of a key range at a consistency point, if known for certain.
+    fn hash_at<'a>(
+        &'a self,
+        row: &'a PartitionRow,
+        point: Slot,
+        range: &'a KeyRange,
+    ) -> Answer<'a, Option<u128>>;
 
     /// Saves the local replica's data before it is replaced. Best effort, with a timeout.
     fn preserve<'a>(&'a self, row: &'a PartitionRow) -> Answer<'a, ()>;
 }
 
 /// A consistency point at which a partition's replicas were equal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Agreement {
     pub partition: PartitionId,
     pub generation: Generation,
-    /// The consistency point and the common hash.
-    pub point: ConsistencyPoint,
+    /// The last consistency point.
+    pub point: Slot,
+    /// If the keys were compared range by range: the lower bound of each, ascending, and its own point.
+    pub ranges: Vec<(Vec<u8>, Slot)>,
+    /// The common hash of all keys.
+    pub content_hash: u128,
     /// The number of replicas.
     pub copies: usize,
 }
@@ -72,13 +81,15 @@ mod tests {
         let agreed = |id: u64, slot: u64| Agreement {
             partition: PartitionId(id),
             generation: Generation(1),
-            point: ConsistencyPoint { slot: Slot(slot), content_hash: 7 },
+            point: Slot(slot),
+            ranges: Vec::new(),
+            content_hash: 7,
             copies: 3,
         };
         (0..2000).for_each(|id| agreements.add(agreed(id, 1)));
         agreements.add(agreed(1500, 2));
         let kept = agreements.0.take();
-        assert_eq!((kept.len(), kept[0], kept[1]), (AGREEMENTS_MAX, agreed(1500, 2), agreed(1999, 1)));
+        assert_eq!((kept.len(), &kept[0], &kept[1]), (AGREEMENTS_MAX, &agreed(1500, 2), &agreed(1999, 1)));
         assert_eq!(kept.iter().filter(|one| one.partition == PartitionId(1500)).count(), 1);
     }
 }

@@ -147,7 +147,7 @@ impl<D: Disk, R: Runtime> KeyRotation<D, R> {
         let mut bytes = 0u64;
         let in_pages = rows.map_while(|row| {
             let has_budget = bytes < ROTATION_STEP_BYTES;
-            bytes = bytes.saturating_add(row.root.map_or(0, |root| root.item_bytes));
+            bytes = bytes.saturating_add(row.root.map_or(0, |root| root.counts().bytes));
             has_budget.then_some(row.id)
         });
         in_wal.map(|(id, _)| id).chain(in_pages).take(ROTATION_STEP_PARTITIONS).collect()

@@ -1,26 +1,36 @@
 //! Compactions and folds. Both move a key range out of some runs into the layer below them: a new run, or the base.
 //!
 //! A job proceeds from the least key, in proportion to what flushes add. A step changes no visible item, so it fails if
-//! it would change the partition's sums.
+//! it would change the partition's sums by more than the errors of the blind entries that it resolves. That catches any
+//! lost or altered entry, and a wrong choice among the versions of a key whose entry is exact.
 
-use super::{Flush, Run, RunState, Stack, lookup::stored_bytes};
+use super::{Flush, Run, RunState, Stack, lookup::stored_bytes, progress::Progress};
 use crate::background::IoClass;
-use crate::space::{Access, DecodeError, Extent};
+use crate::mutants;
+use crate::space::{Access, DecodeError, Extent, RootReference};
 use crate::tree::TreeLayout;
+use crate::tree::builder::Builder;
 use crate::tree::change::Change;
+use crate::tree::changes::ChangeBuffer;
 use crate::tree::compare::KeyRange;
-use crate::tree::cursor::Cursor;
-use crate::tree::pages::TreeError;
-use crate::tree::read::RangeHint;
+use crate::tree::inner::Sums;
+use crate::tree::pages::{TreeError, inner_page, leaf_page};
 use crate::tree::remove::remove;
-use crate::{memtable, mutants};
+use crate::tree::subtree::Subtree;
+use crate::tree::versions::Versions;
 use evenkeel_host::{Disk, Runtime};
-use std::{ops::Range, rc::Rc};
+use std::ops::Range;
 
 /// A compaction moves this multiple of what a flush adds. A higher one leaves fewer runs, and makes flushes less even.
 const SPEED: u64 = 3;
 /// The same for a fold. It rewrites about four times what it moves, and the file must hold both copies until the commit.
 const FOLD_SPEED: u64 = 2;
+/// The work for what a fold moves, as a multiple of that for a compaction.
+const FOLD_COST: f64 = 4.0;
+/// A job may yield after moving this weight.
+const WEIGHT_PER_PACE_CHECK: u64 = 8 * 1024;
+/// What an entry counts towards that, beside its own weight.
+const ENTRY_OVERHEAD_WEIGHT: u64 = 128;
 /// A purge moves at most this many steps.
 const PURGE_STEPS: u64 = 8;
 
@@ -29,7 +39,13 @@ pub(super) struct Job {
     inputs: Range<usize>,
     is_fold: bool,
     /// The weight to move.
-    pub budget: u64,
+    budget: u64,
+}
+
+impl Job {
+    fn cost_per_byte(&self) -> f64 {
+        if self.is_fold { FOLD_COST } else { 1.0 }
+    }
 }
 
 impl Stack {
@@ -58,7 +74,7 @@ impl Stack {
     }
 
     /// The steps that are due after a flush has added this weight, oldest inputs first.
-    pub(super) fn jobs(&self, layout: TreeLayout, added: u64) -> Vec<Job> {
+    fn jobs(&self, layout: TreeLayout, added: u64) -> Vec<Job> {
         let limits = layout.limits.runs;
         let mut jobs = Vec::new();
         let mut end = 0;
@@ -79,6 +95,11 @@ impl Stack {
         }
         jobs
     }
+
+    /// The work of those steps, in bytes of a compaction.
+    pub(super) fn job_cost(&self, layout: TreeLayout, added: u64) -> f64 {
+        self.jobs(layout, added).iter().map(|job| job.budget as f64 * job.cost_per_byte()).sum()
+    }
 }
 
 fn is_same_group(one: &Run, other: &Run) -> bool {
@@ -95,7 +116,8 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
             return Ok(false);
         }
         let item_bytes = stack.base.map_or(0, |base| base.item_bytes);
-        if item_bytes.saturating_sub(stack.sums().bytes) > share_of(item_bytes) {
+        // An estimate can be negative.
+        if item_bytes.cast_signed() - stack.sums().bytes.cast_signed() > share_of(item_bytes).cast_signed() {
             return Ok(true);
         }
         let mut run_bytes = 0;
@@ -105,22 +127,24 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         Ok(run_bytes >= share_of(base_bytes))
     }
 
-    /// Takes a step of each job.
+    /// Takes a step of each job, after a flush has added this weight in entries of `mean_weight`.
     pub(super) async fn advance_jobs(
         &mut self,
         stack: &mut Stack,
         added: u64,
-        on_change_flushed: &dyn Fn(),
+        mean_weight: u64,
+        progress: &Progress<'_>,
     ) -> Result<(), TreeError> {
+        let changes_per_cost = progress.remaining() / stack.job_cost(self.layout, added).max(1.0);
         // A step shifts the runs above it.
         for job in stack.jobs(self.layout, added).iter().rev() {
             if self.budget.is_spent() {
                 break;
             }
+            let on_moved = || progress.advance(mean_weight as f64 * job.cost_per_byte() * changes_per_cost);
             let queue = self.pages.background();
             let mut all = KeyRange { lower: Vec::new(), upper: None };
-            let is_done =
-                queue.run_as(IoClass::Fold, self.step(stack, job, &mut all, on_change_flushed)).await?;
+            let is_done = queue.run_as(IoClass::Fold, self.step(stack, job, &mut all, &on_moved)).await?;
             self.pages.count(|counts| {
                 if job.is_fold {
                     counts.folds += u64::from(is_done);
@@ -148,62 +172,42 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         stack: &mut Stack,
         job: &Job,
         range: &mut KeyRange,
-        on_change_flushed: &dyn Fn(),
+        on_moved: &dyn Fn(),
     ) -> Result<bool, TreeError> {
         let sums = stack.sums();
         let inputs = stack.runs[job.inputs.clone()].to_vec();
         let tier = inputs[0].tier.saturating_add(1);
-        let output = stack.runs[..job.inputs.start].last().copied();
-        let output = output.filter(|run| (run.state, run.tier) == (RunState::Filling, tier));
-        let mut target = if job.is_fold { stack.base } else { output.map(|run| run.root) };
-        let mut source = Source {
-            cursor: Cursor::of_runs(&self.read_ahead(Access::Scan), inputs.iter().map(|run| run.root)),
-            next: Some(range.lower.clone()),
-            taken: vec![None; inputs.len()],
-            output_weight: output.map_or(0, |run| run.weight),
-            // A compaction writes about what it moves, but a fold may rewrite a leaf per change.
-            entries_max: if job.is_fold { self.budget.chunk_changes() } else { u64::MAX },
-        };
-        let chunk_weight = self.layout.limits.runs.step_bytes.min(self.budget.chunk_weight());
-        while source.next.is_some() && source.taken_weight() < job.budget && !self.budget.is_spent() {
-            let mut entries = memtable::Pinned::default();
-            let until = job.budget.min(source.taken_weight() + chunk_weight);
-            while source.next.is_some() && source.taken_weight() < until && entries.len() < source.entries_max
-            {
-                source.take_window(job, range.upper.as_deref(), &mut entries).await?;
-                self.pace.yield_if_due().await;
-            }
-            let before = self.batch.allocated_bytes();
-            target = self.merge_into(target, !job.is_fold, entries, on_change_flushed).await?;
-            self.budget.spend(self.batch.allocated_bytes() - before);
+        let filling = stack.runs[..job.inputs.start].last().copied();
+        let filling = filling.filter(|run| (run.state, run.tier) == (RunState::Filling, tier));
+        // Each input is expected to contribute in proportion to its weight.
+        let weight: u64 = inputs.iter().map(|run| run.weight).sum();
+        let part_of = |run: &Run| (job.budget as f64 * run.weight as f64 / weight.max(1) as f64) as u64;
+        let layers = inputs.iter().map(|run| (run.root, part_of(run)));
+        let versions = Versions::open(&self.read_ahead(Access::Scan), layers, range).await?;
+        let mut source = Source::new(versions, inputs.len());
+        self.batch.is_sequential = true;
+        let mut left = Vec::new();
+        if job.is_fold {
+            stack.base = self.fold(stack.base, job, &mut source, on_moved).await?;
+        } else {
+            left.extend(self.compact(filling, tier, job, &mut source, on_moved).await?);
         }
         if !(job.is_fold && self.pages.mutant_enabled(mutants::FOLD_INTERRUPTED)) {
-            range.upper = source.next.or(range.upper.take());
+            range.upper = source.versions.key().map(<[u8]>::to_vec).or(range.upper.take());
         }
         let layout = TreeLayout { is_run: true, ..self.layout };
-        let mut left = Vec::new();
+        let output_count = left.len();
         for (run, taken) in inputs.iter().zip(source.taken) {
             let root = match taken {
                 Some(_) => remove(self.pages, self.batch, layout, &run.root, range).await?,
                 None => Some(run.root),
             };
-            left.extend(root.map(|root| Run {
-                root,
-                weight: run.weight.saturating_sub(taken.unwrap_or(0)),
-                ..*run
-            }));
+            let weight = run.weight.saturating_sub(taken.unwrap_or(0));
+            left.extend(root.map(|root| Run { root, weight, ..*run }));
         }
-        self.batch.make_readable().await?;
-        let is_done = left.is_empty();
-        match target {
-            _ if job.is_fold => stack.base = target,
-            Some(root) => {
-                left.insert(0, Run { root, weight: source.output_weight, tier, state: RunState::Filling })
-            }
-            None => {}
-        }
-        stack.runs.splice(job.inputs.start - usize::from(output.is_some())..job.inputs.end, left);
-        if stack.sums() != sums {
+        let is_done = left.len() == output_count;
+        stack.runs.splice(job.inputs.start - usize::from(filling.is_some())..job.inputs.end, left);
+        if stack.sums() != sums.plus(source.correction) {
             let Extent { first_block: block, blocks } = inputs[0].root.page.extent;
             let fault =
                 DecodeError { what: "content hash of merged runs", at: 0, found: stack.sums().hash as u64 };
@@ -211,57 +215,159 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         }
         Ok(is_done)
     }
+
+    /// Merges a step's entries into the base. They are gathered in chunks, which show the leaves to read ahead.
+    async fn fold(
+        &mut self,
+        mut base: Option<RootReference>,
+        job: &Job,
+        source: &mut Source<D, R>,
+        on_moved: &dyn Fn(),
+    ) -> Result<Option<RootReference>, TreeError> {
+        let chunk_weight = self.layout.limits.runs.step_bytes.min(self.budget.chunk_weight());
+        let mut chunk = ChangeBuffer::default();
+        while source.has_more(job.budget) && !self.budget.is_spent() {
+            let until = job.budget.min(source.taken_weight + chunk_weight);
+            // A fold may rewrite a leaf per change.
+            while source.has_more(until) && (chunk.len() as u64) < self.budget.chunk_changes() {
+                let (key, change) = source.merged();
+                chunk.push(key, change);
+                let guess = change.replaced.filter(|_| change.is_blind);
+                source.correction = source.correction.plus(guess.unwrap_or_default());
+                if source.advance().await? {
+                    self.pace.yield_if_due().await;
+                }
+            }
+            let before = self.batch.allocated_bytes();
+            let rewrites_ranges = !self.budget.is_limited();
+            let mut merge = self.merge(false, on_moved);
+            merge.rewrites_ranges = rewrites_ranges;
+            base = Box::pin(merge.apply(base, &chunk)).await?;
+            source.correction = source.correction.minus(merge.overwritten);
+            self.budget.spend(self.batch.allocated_bytes() - before);
+            chunk.clear();
+        }
+        Ok(base)
+    }
+
+    /// Appends a step's entries to the output of a compaction.
+    async fn compact(
+        &mut self,
+        output: Option<Run>,
+        tier: u8,
+        job: &Job,
+        source: &mut Source<D, R>,
+        on_moved: &dyn Fn(),
+    ) -> Result<Option<Run>, TreeError> {
+        let mut builder = Builder::new(self.batch, TreeLayout { is_run: true, ..self.layout });
+        let mut weight = output.map_or(0, |run| run.weight);
+        let mut is_blind = output.is_some_and(|run| run.is_blind);
+        if let Some(run) = output {
+            self.reopen(&mut builder, &run.root).await?;
+        }
+        while source.has_more(job.budget) && !self.budget.is_spent() {
+            let before = self.batch.allocated_bytes();
+            let (key, change) = source.merged();
+            if !change.is_void() {
+                builder.add(self.batch, key, change).await?;
+                weight += change.weight(key);
+                is_blind |= change.is_blind;
+            }
+            self.budget.spend(self.batch.allocated_bytes() - before);
+            on_moved();
+            if source.advance().await? {
+                self.pace.yield_if_due().await;
+            }
+        }
+        let root = builder.finish(self.batch).await?;
+        Ok(root.map(|root| Run { root, weight, tier, state: RunState::Filling, is_blind }))
+    }
+
+    /// Gives a builder the content of a run, so that greater keys can follow. Only the path to the last leaf is rewritten.
+    async fn reopen(&mut self, builder: &mut Builder, root: &RootReference) -> Result<(), TreeError> {
+        self.batch.make_readable(root.page).await?;
+        let mut last = Subtree::of_root(root);
+        while last.level > 0 {
+            self.batch.release(last.child.page.extent);
+            let mut below = last.below(&inner_page(self.pages, last.child.page).await?.view()?);
+            last = below.pop().expect("an inner page has children");
+            for subtree in below {
+                builder.take(self.batch, subtree).await?;
+            }
+        }
+        self.batch.release(last.child.page.extent);
+        let page = leaf_page(self.pages, last.child.page).await?;
+        let leaf = page.view()?;
+        let mut key = Vec::new();
+        for index in 0..leaf.count() {
+            let change = leaf.change(index, &mut key);
+            builder.add(self.batch, &key, change).await?;
+        }
+        Ok(())
+    }
 }
 
 /// The inputs of a step.
 struct Source<D: Disk, R: Runtime> {
-    cursor: Cursor<D, R>,
-    /// Where the next window begins; `None` at the end of the range.
-    next: Option<Vec<u8>>,
-    /// The weight taken from each input, if any.
+    versions: Versions<D, R>,
+    /// The weight taken from each input, if any, and from all.
     taken: Vec<Option<u64>>,
-    output_weight: u64,
-    /// The most entries that are merged at once.
-    entries_max: u64,
+    taken_weight: u64,
+    /// The work since the last chance to yield.
+    unpaced_weight: u64,
+    /// How the partition's sums change: by what blind entries had guessed, less what they have turned out to replace.
+    correction: Sums,
 }
 
 impl<D: Disk, R: Runtime> Source<D, R> {
-    fn taken_weight(&self) -> u64 {
-        self.taken.iter().flatten().sum()
+    fn new(versions: Versions<D, R>, inputs: usize) -> Self {
+        Source {
+            versions,
+            taken: vec![None; inputs],
+            taken_weight: 0,
+            unpaced_weight: 0,
+            correction: Sums::default(),
+        }
     }
 
-    /// Adds one entry per key of the next window, until the budget is spent.
-    async fn take_window(
-        &mut self,
-        job: &Job,
-        upper: Option<&[u8]>,
-        entries: &mut memtable::Pinned,
-    ) -> Result<(), TreeError> {
-        let Some(lower) = &self.next.take() else { return Ok(()) };
-        let bytes = job.budget.saturating_sub(self.taken_weight());
-        let wanted = RangeHint { lower, upper, reverse: false, items: u64::MAX, bytes };
-        self.cursor.seek(wanted).await?;
-        let mut buffer = Vec::new();
-        for versions in self.cursor.versions(wanted)?.chunk_by(|one, other| one.key == other.key) {
-            let oldest = &versions[0];
-            let newest = &versions[versions.len() - 1];
-            if self.taken_weight() >= job.budget || entries.len() >= self.entries_max {
-                self.next = Some(oldest.key.to_vec());
-                return Ok(());
-            }
-            for version in versions {
-                *self.taken[version.layer].get_or_insert(0) += version.change.weight(&version.key);
-            }
-            let change = Change { image: newest.change.image, replaced: oldest.change.replaced };
-            if job.is_fold {
-                entries.push(Rc::clone(&newest.key), change.image.map(Rc::from));
-            } else if let Some(value) = change.encode(&mut buffer) {
-                entries.push(Rc::clone(&newest.key), Some(value));
-                self.output_weight += change.weight(&newest.key);
+    /// Whether a key is left, and less than `weight` is taken.
+    fn has_more(&self, weight: u64) -> bool {
+        self.versions.key().is_some() && self.taken_weight < weight
+    }
+
+    /// The current key, and the one change that has the effect of all its versions.
+    fn merged(&self) -> (&[u8], Change<'_>) {
+        let key = self.versions.key().expect("a key is left");
+        let changes = self.versions.changes().map(|(_, change)| change);
+        (
+            key,
+            changes
+                .reduce(|oldest, newer| Change { image: newer.image, ..oldest })
+                .expect("a key has a version"),
+        )
+    }
+
+    /// Takes the current key. Returns whether the caller should offer to yield.
+    async fn advance(&mut self) -> Result<bool, TreeError> {
+        let key = self.versions.key().expect("a key is left");
+        let mut older: Option<Change<'_>> = None;
+        for (layer, change) in self.versions.changes() {
+            let weight = change.weight(key);
+            *self.taken[layer].get_or_insert(0) += weight;
+            self.taken_weight += weight;
+            self.unpaced_weight += weight + ENTRY_OVERHEAD_WEIGHT;
+            if let Some(older) = older.replace(change)
+                && change.is_blind
+            {
+                let error = change.replaced.unwrap_or_default().minus(older.image_sums(key));
+                self.correction = self.correction.plus(error);
             }
         }
-        self.next =
-            self.cursor.upper().filter(|end| upper.is_none_or(|upper| *end < upper)).map(<[u8]>::to_vec);
-        Ok(())
+        self.versions.advance().await?;
+        let is_due = self.unpaced_weight >= WEIGHT_PER_PACE_CHECK;
+        if is_due {
+            self.unpaced_weight = 0;
+        }
+        Ok(is_due)
     }
 }

@@ -1,31 +1,35 @@
 //! Flushes a memtable into a base and its runs.
 //!
 //! Changes that are dense within a leaf of the base go there, as in an ordered load or a queue. The others form a new
-//! run. For each of those the flush reads the image that it replaces, which keeps counts and content hash exact.
+//! run. In a large partition that run is *blind*: the flush reads only a sample of the images that it replaces.
 
 use super::{
     RewriteBudget, Run, RunState, Stack,
     lookup::{Candidate, Locator, stored_bytes},
+    progress::Progress,
 };
-use crate::memtable::MemtableEntry;
 use crate::pace::Pacer;
 use crate::space::{Access, Batch, Pages, RootReference};
+use crate::tree::TreeLayout;
+use crate::tree::builder::Builder;
 use crate::tree::change::Change;
+use crate::tree::changes::{ChangeBuffer, Changes};
 use crate::tree::compare::KeyRange;
 use crate::tree::filter::Probe;
-use crate::tree::get::get_in;
 use crate::tree::inner::Sums;
-use crate::tree::pages::{LeafPage, TreeError};
+use crate::tree::merge::Merge;
+use crate::tree::pages::TreeError;
 use crate::tree::read_ahead::ReadAhead;
-use crate::tree::{TreeLayout, merge};
 use crate::{memtable, mutants};
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
-use std::{cell::Cell, rc::Rc};
 
 /// Keys that are handled between two chances to yield.
 const KEYS_PER_PACE_CHECK: usize = 16;
-/// Changes whose leaves are read in the order of their blocks. That reads each leaf once, and neighbours together.
-const SORTED_CHANGES: usize = 512;
+/// Rewriting some adjacent leaves alone takes a read and a write, which cost a drive about as much as this many bytes. A
+/// blind run needs neither.
+const SCATTERED_BYTES: u64 = 64 * 1024;
+/// The work for a change whose replaced image is read, as a multiple of that for a blind one.
+const EXACT_COST: f64 = 4.0;
 
 /// A flush of one partition.
 pub(crate) struct Flush<'a, D: Disk, R: Runtime> {
@@ -35,6 +39,8 @@ pub(crate) struct Flush<'a, D: Disk, R: Runtime> {
     pub pace: &'a Pacer<D, R>,
     /// Whether a partition without runs may get one.
     pub starts_runs: bool,
+    /// Whether a large partition may get blind runs.
+    pub may_be_blind: bool,
     /// A range that is folded first, and whose changes go into the base, because its tombstones slow reads.
     pub purged: Option<KeyRange>,
     /// If it does not cover rewriting the base, all changes go into a run, even without `starts_runs`.
@@ -42,21 +48,25 @@ pub(crate) struct Flush<'a, D: Disk, R: Runtime> {
 }
 
 /// A change, and the first leaf that may have its key.
-struct Located<'a> {
-    key: &'a Rc<[u8]>,
-    image: &'a MemtableEntry,
-    in_run: Option<Candidate>,
+pub(super) struct Located<'a> {
+    pub key: &'a [u8],
+    pub image: Option<&'a [u8]>,
+    pub in_run: Option<Candidate>,
     in_base: Option<Candidate>,
 }
 
 impl Located<'_> {
-    fn bytes(&self) -> u64 {
-        (self.key.len() + self.image.as_ref().map_or(0, |image| image.len())) as u64
+    pub fn candidate(&self) -> Candidate {
+        self.in_run.or(self.in_base).expect("a key without any leaf goes to the base")
     }
+}
 
-    fn candidate(&self) -> Option<Candidate> {
-        self.in_run.or(self.in_base)
-    }
+/// The run that a flush writes.
+struct NewRun {
+    builder: Builder,
+    weight: u64,
+    entries: u64,
+    is_blind: bool,
 }
 
 impl<D: Disk, R: Runtime> Flush<'_, D, R> {
@@ -88,7 +98,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                 return flushed.map_err(|error| self.root_cause(error));
             }
         }
-        merge(self.pages, self.batch, self.layout, root, changes, self.pace, on_change_flushed).await
+        self.merge(false, on_change_flushed).apply(root, changes).await
     }
 
     /// Folds the keys from `lower` on out of all runs, as far as the budget allows. Returns the new root, and the key at
@@ -122,38 +132,38 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
     ) -> Result<Option<RootReference>, TreeError> {
         if let Some(mut range) = self.purged.clone() {
             self.purge(&mut stack, &mut range).await?;
+            self.batch.make_all_readable().await?;
         }
         stack.start_jobs(self.layout, self.is_fold_due(&stack, base_bytes).await?);
-        let mut rest = changes.range(&[], None).peekable();
-        let mut run = None;
-        let mut weight = 0;
+        let base_items = stack.base.map_or(0, |base| base.item_count);
+        let is_blind = self.may_be_blind && base_items >= self.layout.limits.runs.blind_items_min;
+        let progress = Progress::new(on_change_flushed);
+        let own_cost = if is_blind { 1.0 } else { EXACT_COST };
+        let job_cost = stack.job_cost(self.layout, changes.bytes()) / changes.bytes().max(1) as f64;
+        let on_change_in_run = || progress.add(own_cost / (own_cost + job_cost));
+        let builder = Builder::new(self.batch, TreeLayout { is_run: true, ..self.layout });
+        let mut run = NewRun { builder, weight: 0, entries: 0, is_blind: false };
+        let mut dense = ChangeBuffer::default();
+        let mut rest = changes.within(&[], None).peekable();
         while rest.peek().is_some() {
+            if let Some(base) = stack.base {
+                self.batch.make_readable(base.page).await?;
+            }
             let located = self.locate(&stack, &mut rest).await?;
-            let bytes = located.iter().map(Located::bytes).sum::<u64>();
-            // Writers are paced by a flush's progress. A change counts once when it is read and once when it is written,
-            // and the compactions count too.
-            let moved_bytes = stack.jobs(self.layout, bytes).iter().map(|job| job.budget).sum::<u64>();
-            let total_bytes = 2 * bytes + moved_bytes;
-            let left = Cell::new(located.len());
-            let credit = Cell::new(0);
-            let advance = || {
-                credit.set(credit.get() + bytes);
-                if credit.get() >= total_bytes && left.get() > 0 {
-                    credit.set(credit.get() - total_bytes);
-                    left.set(left.get() - 1);
-                    on_change_flushed();
-                }
-            };
-            let (dense, sparse) = self.divide(&located, changes_base, &advance).await;
-            let (entries, added) = self.run_entries(&stack, &sparse, &advance).await?;
-            stack.base = self.merge_into(stack.base, false, dense, &advance).await?;
-            run = self.merge_into(run, true, entries, &advance).await?;
-            weight += added;
-            self.advance_jobs(&mut stack, added, &advance).await?;
-            (0..left.get()).for_each(|_| on_change_flushed());
+            let sparse = self.divide(&located, changes_base, is_blind, &mut dense).await;
+            self.extend_run(&mut run, &stack, &sparse, is_blind, &on_change_in_run).await?;
+            if dense.len() > 0 {
+                self.batch.is_sequential = false;
+                stack.base = self.merge(false, &|| progress.add(1.0)).apply(stack.base, &dense).await?;
+                dense.clear();
+            }
         }
-        stack.runs.extend(run.map(|root| Run { root, weight, tier: 0, state: RunState::Idle }));
-        self.pages.count(|counts| counts.runs += u64::from(run.is_some()));
+        let NewRun { builder, weight, entries, is_blind } = run;
+        let root = builder.finish(self.batch).await?;
+        self.advance_jobs(&mut stack, weight, weight / entries.max(1), &progress).await?;
+        progress.advance(progress.remaining());
+        stack.runs.extend(root.map(|root| Run { root, weight, tier: 0, state: RunState::Idle, is_blind }));
+        self.pages.count(|counts| counts.runs += u64::from(root.is_some()));
         self.rewrite_old_keys(&mut stack).await?;
         Ok(stack.write(self.batch, self.layout.partition).await?)
     }
@@ -162,17 +172,17 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
     async fn locate<'a>(
         &self,
         stack: &Stack,
-        changes: &mut impl Iterator<Item = (&'a Rc<[u8]>, &'a MemtableEntry)>,
+        changes: &mut impl Iterator<Item = (&'a [u8], Change<'a>)>,
     ) -> Result<Vec<Located<'a>>, TreeError> {
         let mut locators: Vec<Locator<D>> = stack.roots().rev().map(Locator::new).collect();
         let mut located: Vec<Located<'a>> = Vec::new();
         let mut bytes = 0;
         while bytes < self.layout.limits.runs.step_bytes
-            && let Some((key, image)) = changes.next()
+            && let Some((key, change)) = changes.next()
         {
             assert!(located.last().is_none_or(|last| last.key < key), "locators only move forwards");
             let probe = Probe::of_key(key);
-            let mut one = Located { key, image, in_run: None, in_base: None };
+            let mut one = Located { key, image: change.image, in_run: None, in_base: None };
             for (age, locator) in locators.iter_mut().enumerate() {
                 let found = if age < stack.runs.len() { &mut one.in_run } else { &mut one.in_base };
                 if found.is_none() {
@@ -182,7 +192,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                     *found = locator.locate(key, probe)?;
                 }
             }
-            bytes += one.bytes();
+            bytes += change.weight(key);
             located.push(one);
             if located.len().is_multiple_of(KEYS_PER_PACE_CHECK) {
                 self.pace.yield_if_due().await;
@@ -191,32 +201,42 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         Ok(located)
     }
 
-    /// Returns the changes for the base, and the others.
-    async fn divide<'a>(
+    /// Adds the changes for the base to `dense`, and returns the others.
+    async fn divide<'a, 'b>(
         &self,
-        located: &'a [Located<'a>],
+        located: &'b [Located<'a>],
         changes_base: bool,
-        advance: &dyn Fn(),
-    ) -> (memtable::Pinned, Vec<&'a Located<'a>>) {
-        let mut dense = memtable::Pinned::default();
+        is_blind: bool,
+        dense: &mut ChangeBuffer,
+    ) -> Vec<&'b Located<'a>> {
         let mut sparse = Vec::new();
         let mut count = 0usize;
         let parent = |one: &Located<'_>| one.in_base.and_then(|leaf| leaf.parent);
+        let index = |of_leaf: &[Located<'_>]| of_leaf[0].in_base.map_or(0, |leaf| leaf.index);
         for of_parent in located.chunk_by(|one, other| parent(one) == parent(other)) {
             let leaves = of_parent.chunk_by(|one, other| one.in_base == other.in_base);
-            let saved: Vec<u64> = leaves.clone().map(|of_leaf| self.bytes_saved(of_leaf)).collect();
+            let mut leaves: Vec<_> = leaves.map(|of_leaf| (of_leaf, self.bytes_saved(of_leaf))).collect();
+            if is_blind {
+                let are_adjacent = |(one, saved): &(_, u64), (next, next_saved): &(_, u64)| {
+                    index(*one) + 1 == index(*next) && *saved > 0 && *next_saved > 0
+                };
+                for adjacent in leaves.chunk_by_mut(are_adjacent) {
+                    if adjacent.iter().map(|(_, saved)| saved).sum::<u64>() < SCATTERED_BYTES {
+                        adjacent.iter_mut().for_each(|(_, saved)| *saved = 0);
+                    }
+                }
+            }
             // The leaves must also pay for their parent.
-            let pays =
-                saved.iter().sum::<u64>() >= parent(&of_parent[0]).map_or(0, |page| page.bytes() as u64);
+            let parent_bytes = parent(&of_parent[0]).map_or(0, |page| page.bytes() as u64);
+            let pays = leaves.iter().map(|(_, saved)| saved).sum::<u64>() >= parent_bytes;
             let changes =
-                leaves.zip(saved).flat_map(|(of_leaf, saved)| of_leaf.iter().map(move |one| (one, saved)));
+                leaves.into_iter().flat_map(|(of_leaf, saved)| of_leaf.iter().map(move |one| (one, saved)));
             for (one, saved) in changes {
                 let is_purged = self.purged.as_ref().is_some_and(|range| range.contains(one.key));
                 let is_dense = one.in_base.is_none() || changes_base && (pays && saved > 0 || is_purged);
                 // A run's entry would hide a newer one in the base.
                 if is_dense && one.in_run.is_none() {
-                    dense.push(Rc::clone(one.key), one.image.clone());
-                    advance();
+                    dense.push(one.key, Change::plain(one.image));
                 } else {
                     sparse.push(one);
                 }
@@ -226,7 +246,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                 }
             }
         }
-        (dense, sparse)
+        sparse
     }
 
     /// How much less is written if these changes go straight into their leaf of the base, instead of through runs.
@@ -237,101 +257,67 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         // A tombstone counts as an average item. A single one may be for a key that the leaf lacks.
         let deleted_bytes = if changes.len() > 1 { leaf_bytes / leaf.size.items.max(1) } else { 0 };
         let movable = changes.iter().filter(|one| one.in_run.is_none());
-        let sizes =
-            movable.map(|one| one.image.as_ref().map_or(deleted_bytes, |image| leaf.stored_bytes_of(image)));
+        let sizes = movable.map(|one| one.image.map_or(deleted_bytes, |image| leaf.stored_bytes_of(image)));
         let saved = (sizes.sum::<u64>() * 100 / limits.runs.dense_percent).saturating_sub(leaf_bytes);
         // A leaf that is rewritten alone may split, and leaves a gap. A small saving does not make up for that.
         if saved > limits.leaf_bytes as u64 { saved } else { 0 }
     }
 
-    /// The changes as entries of a run, and the weight of those.
-    async fn run_entries(
-        &self,
+    /// Adds changes to the new run. `on_change` is called for each, when most of its work is done.
+    async fn extend_run(
+        &mut self,
+        run: &mut NewRun,
         stack: &Stack,
         changes: &[&Located<'_>],
-        advance: &dyn Fn(),
-    ) -> Result<(memtable::Pinned, u64), TreeError> {
-        let replaced = self.read_replaced(stack, changes, advance).await?;
-        let mut entries = memtable::Pinned::default();
-        let mut weight = 0;
-        let mut buffer = Vec::new();
-        for (index, (Located { key, image, .. }, replaced)) in changes.iter().zip(replaced).enumerate() {
-            let change = Change { image: image.as_deref(), replaced };
-            let is_dropped = image.is_none() && self.pages.mutant_enabled(mutants::TOMBSTONE_DROPPED);
-            if let Some(value) = change.encode(&mut buffer)
-                && !is_dropped
-            {
-                entries.push(Rc::clone(key), Some(value));
-                weight += change.weight(key);
+        is_blind: bool,
+        on_change: &dyn Fn(),
+    ) -> Result<(), TreeError> {
+        let entries = self.run_entries(stack, changes, is_blind, on_change).await?;
+        self.batch.is_sequential |= is_blind;
+        let drops_tombstones = self.pages.mutant_enabled(mutants::TOMBSTONE_DROPPED);
+        for (index, (Located { key, .. }, entry)) in changes.iter().zip(entries).enumerate() {
+            if entry.is_blind {
+                on_change();
             }
-            if index.is_multiple_of(KEYS_PER_PACE_CHECK) || buffer.len() > BLOCK_BYTES {
+            if !(entry.is_void() || drops_tombstones && entry.image.is_none()) {
+                run.builder.add(self.batch, key, entry).await?;
+                run.weight += entry.weight(key);
+                run.entries += 1;
+                run.is_blind |= entry.is_blind;
+            }
+            if index.is_multiple_of(KEYS_PER_PACE_CHECK) || entry.weight(key) > BLOCK_BYTES as u64 {
                 self.pace.yield_if_due().await;
             }
         }
-        Ok((entries, weight))
-    }
-
-    /// The sums of the image that each change replaces.
-    async fn read_replaced(
-        &self,
-        stack: &Stack,
-        changes: &[&Located<'_>],
-        advance: &dyn Fn(),
-    ) -> Result<Vec<Option<Sums>>, TreeError> {
-        let page_of =
-            |index: usize| changes[index].candidate().expect("a key without any leaf goes to the base").page;
-        let mut order = Vec::from_iter(0..changes.len());
-        let mut ahead = self.read_ahead(Access::Once);
-        let mut last = None;
-        for chunk in order.chunks_mut(SORTED_CHANGES) {
-            chunk.sort_by_cached_key(|&index| page_of(index).extent.first_block);
-            ahead.want(
-                chunk.iter().map(|&index| page_of(index)).filter(|&page| last.replace(page) != Some(page)),
-            );
-            self.pace.yield_if_due().await;
-        }
-        let mut replaced = vec![None; changes.len()];
-        let mut current: Option<LeafPage<D>> = None;
-        for index in order {
-            let Located { key, in_run, .. } = changes[index];
-            let page = page_of(index);
-            let leaf = match current.take().filter(|leaf| leaf.0.reference == page) {
-                Some(leaf) => leaf,
-                None => ahead.leaf(page).await?,
-            };
-            replaced[index] = match current.insert(leaf).view()?.find(key) {
-                None if in_run.is_some() => {
-                    let mut layers = stack.roots().rev().map(|root| (root.page, root.height));
-                    let old = get_in(self.pages, &mut layers, key, Some(Probe::of_key(key))).await?;
-                    old.map(|(_, old)| Sums::of_item(key, &old))
-                }
-                found => found.and_then(|old| old.image).map(|old| Sums::of_item(key, old)),
-            };
-            advance();
-            self.pace.yield_if_due().await;
-        }
-        Ok(replaced)
+        Ok(())
     }
 
     pub(super) fn read_ahead(&self, access: Access) -> ReadAhead<D, R> {
         ReadAhead::new(self.pages.clone(), self.pages.pin_partition(self.layout.partition), access)
     }
 
-    /// Merges entries into one layer. Its new pages can be read on return.
-    pub(super) async fn merge_into(
+    /// A merge into the base, or into a run.
+    pub(super) fn merge<'a>(&'a mut self, is_run: bool, on_change: &'a dyn Fn()) -> Merge<'a, D, R> {
+        Merge {
+            pages: self.pages,
+            batch: self.batch,
+            layout: TreeLayout { is_run, ..self.layout },
+            pace: self.pace,
+            rewrites_ranges: false,
+            on_change,
+            overwritten: Sums::default(),
+        }
+    }
+
+    /// Rewrites the pages of a layer that the batch wants moved or encrypted again.
+    pub(super) async fn rewrite_unchanged(
         &mut self,
-        root: Option<RootReference>,
+        root: RootReference,
         is_run: bool,
-        entries: memtable::Pinned,
-        on_change_flushed: &dyn Fn(),
-    ) -> Result<Option<RootReference>, TreeError> {
-        let layout = TreeLayout { is_run, ..self.layout };
-        let root =
-            Box::pin(merge(self.pages, self.batch, layout, root, &entries, self.pace, on_change_flushed))
-                .await?;
-        self.pace.free(entries.free()).await;
-        self.batch.make_readable().await?;
-        Ok(root)
+    ) -> Result<RootReference, TreeError> {
+        let rewritten =
+            Box::pin(self.merge(is_run, &|| ()).apply(Some(root), &ChangeBuffer::default())).await?;
+        Ok(rewritten.expect("nothing was removed"))
     }
 
     /// Spends what is left of a key rotation's step.
@@ -339,9 +325,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         let runs = stack.runs.iter_mut().map(|run| (&mut run.root, true));
         for (root, is_run) in stack.base.iter_mut().map(|base| (base, false)).chain(runs) {
             if root.key_id < self.batch.key_id() && self.batch.rewrite_bytes > 0 {
-                let rewritten =
-                    self.merge_into(Some(*root), is_run, memtable::Pinned::default(), &|| ()).await?;
-                *root = rewritten.expect("nothing was removed");
+                *root = self.rewrite_unchanged(*root, is_run).await?;
             }
         }
         Ok(())

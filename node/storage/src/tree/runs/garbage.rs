@@ -32,7 +32,7 @@ pub(crate) async fn garbage<D: Disk, R: Runtime>(
     });
     Ok(Garbage {
         hidden_bytes: hidden_bytes.fold(0, u64::saturating_add),
-        deleted_bytes: base_bytes.saturating_sub(root.item_bytes),
+        deleted_bytes: base_bytes.saturating_sub(root.counts().bytes),
         base_bytes,
     })
 }

@@ -21,6 +21,8 @@ pub(super) struct Candidate {
     pub page: PageReference,
     pub size: SizeHint,
     pub parent: Option<Extent>,
+    /// Its position in the parent.
+    pub index: usize,
 }
 
 impl Candidate {
@@ -68,7 +70,7 @@ impl<D: Disk> Locator<D> {
     pub fn locate(&mut self, key: &[u8], probe: Probe) -> Result<Option<Candidate>, TreeError> {
         let Some((_, parent)) = &self.parent else {
             let size = SizeHint { items: self.root.item_count, bytes: self.root.item_bytes };
-            return Ok(Some(Candidate { page: self.root.page, size, parent: None }));
+            return Ok(Some(Candidate { page: self.root.page, size, parent: None, index: 0 }));
         };
         let view = parent.view()?;
         if head_of(key) >= self.end_head {
@@ -79,7 +81,12 @@ impl<D: Disk> Locator<D> {
         let index = self.index;
         let passes = probe.passes(view.extra(index));
         let parent = Some(parent.0.reference.extent);
-        Ok(passes.then(|| Candidate { page: view.reference(index), size: view.size_hint(index), parent }))
+        Ok(passes.then(|| Candidate {
+            page: view.reference(index),
+            size: view.size_hint(index),
+            parent,
+            index,
+        }))
     }
 }
 

@@ -1,7 +1,6 @@
 //! Moves the pages of a base and its runs out of a range of blocks.
 
 use super::{Flush, Stack};
-use crate::memtable;
 use crate::space::{ExtentSet, PageReference, RootReference};
 use crate::tree::pages::{TreeError, routing_page};
 use evenkeel_host::{Disk, Runtime};
@@ -20,9 +19,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         for (layer, is_run) in stack.base.iter_mut().map(|base| (base, false)).chain(runs) {
             self.batch.moved_pages = self.paths_into(layer, window).await?;
             if !self.batch.moved_pages.is_empty() {
-                let moved =
-                    self.merge_into(Some(*layer), is_run, memtable::Pinned::default(), &|| ()).await?;
-                *layer = moved.expect("nothing was removed");
+                *layer = self.rewrite_unchanged(*layer, is_run).await?;
                 has_moved = true;
             }
         }

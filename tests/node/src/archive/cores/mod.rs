@@ -16,6 +16,35 @@ use std::rc::Rc;
 use world::*;
 
 #[test]
+fn the_archive_matches_replicas_that_are_compared_range_by_range_under_writes() {
+    let mut world = World::new(1);
+    world.topic.store.set_faults(StoreFaults::default());
+    world.topic.is_blind = true;
+    (0..3).for_each(|core| world.restart(core));
+    let write = |number: u16, text: &str| {
+        let key = [&[11][..], &number.to_be_bytes()].concat();
+        world.run(world.owner(11).1.put(&key, &item(&text.repeat(3000)))).unwrap();
+    };
+    // Each item takes a leaf, and one range covers 256 leaves.
+    (0..400).for_each(|number| write(number, "a"));
+    world.until_archived();
+    let (core, leader) = world.owner(11);
+    let counts = world.core(core).archiver.counts();
+    world.pass(10 * SECOND);
+    let checked = counts.references.get();
+    let mut passes = 0;
+    for round in 0..150 {
+        // Both ranges change between their consistency points.
+        [round % 100, 399 - round % 100].into_iter().for_each(|number| write(number, "b"));
+        world.pass(SECOND / 5);
+        passes += u32::from(world.shard(core).comparison_age() > SECOND / 2);
+    }
+    assert!(passes > 0 && leader.serves());
+    assert!(counts.references.get() >= checked + 2);
+    assert_eq!((counts.differences.get(), world.gap_count()), (0, 0));
+}
+
+#[test]
 fn a_key_rotation_does_not_wait_for_the_upload_interval() {
     let keys = DataKeys::new([DataKey::new(1, &[1; 32])]);
     let world = World::encrypted(1, keys.clone());

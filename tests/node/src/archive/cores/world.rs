@@ -43,6 +43,8 @@ pub struct Archiving {
     mark_interval: Duration,
     upload_interval: Duration,
     keys: Option<DataKeys>,
+    /// Whether cores that start from now on write blind runs.
+    pub is_blind: bool,
 }
 
 impl Topic for Archiving {
@@ -58,7 +60,10 @@ impl Topic for Archiving {
         (config.tail_bytes_max, config.read_back_bytes) = (0, 0);
         config.check_interval_ns = self.mark_interval.as_nanos() as u64;
         let wal = WalConfig { keys: self.keys.clone(), ..WalConfig::new(8 << 20, 128 << 20) };
-        let small = small_engine(config.place, 16 << 20);
+        let mut small = small_engine(config.place, 16 << 20);
+        if self.is_blind {
+            small.pages.limits.runs = evenkeel_storage::RunLimits::EAGER;
+        }
         EngineConfig { held_log_bytes: wal.wal_bytes_max / 4, wal, metadata_ns: 0, ..small }
     }
 
@@ -118,7 +123,7 @@ impl World {
         let schedule = Ordered { poll_interval: SECOND / 10, timeout: 120 * SECOND, drains_first_disk: true };
         let mut world = World::empty(seed, schedule, |runtime| {
             let store = MemoryObjects::new(runtime.clone(), seed);
-            Archiving { store, cores: BTreeMap::new(), mark_interval, upload_interval, keys }
+            Archiving { store, cores: BTreeMap::new(), mark_interval, upload_interval, keys, is_blind: false }
         });
         world.runtime.set_mutants(&[VERSION_1_ITEMS]);
         world.fail_half();
