@@ -20,6 +20,7 @@ mod arrivals;
 mod backlog;
 pub mod cgroup;
 pub mod closed_loop;
+pub mod device;
 mod distributions;
 pub mod exchange;
 pub mod experiment;

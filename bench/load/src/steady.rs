@@ -4,6 +4,7 @@
 
 use crate::cgroup::Cgroup;
 use crate::closed_loop::{self, FromFn, Outcome, RunLength, Slot};
+use crate::device::DeviceIo;
 use crate::open_loop::{self, RateResult};
 use crate::random::{Random, mix};
 use crate::tally::PhaseResult;
@@ -52,6 +53,9 @@ pub struct Plan {
     /// One for each server.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cgroups: Vec<Cgroup>,
+    /// A directory on the device of their data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<std::path::PathBuf>,
 }
 
 /// The result of a [`Plan`].
@@ -92,6 +96,9 @@ pub struct Window {
     pub result: PhaseResult,
     /// CPU time of all servers per successful operation.
     pub cpu_us: f64,
+    /// The same for the reads and writes of their device, if the kernel counts them, and for the bytes of those.
+    pub device_operations: Option<f64>,
+    pub device_bytes: Option<f64>,
 }
 
 /// Runs the workload with one operation in flight per session.
@@ -232,11 +239,20 @@ impl Plan {
             total.ok_or("the cgroups do not report CPU time")
         };
         let before = cpu_us()?;
+        let device =
+            self.directory.as_deref().and_then(|directory| Some((DeviceIo::of(directory)?, directory)));
         let result = self.run(driver, kind, seconds).await?;
         if result.successes == 0 {
             return Err(format!("no {kind} succeeded: {}", result.first_fault.unwrap_or_default()));
         }
-        Ok(Window { cpu_us: (cpu_us()? - before) as f64 / result.successes as f64, result })
+        let device = device.and_then(|(before, directory)| before.since(directory));
+        let each = |total: u64| total as f64 / result.successes as f64;
+        Ok(Window {
+            cpu_us: each(cpu_us()? - before),
+            device_operations: device.map(|io| each(io.operations)),
+            device_bytes: device.map(|io| each(io.bytes)),
+            result,
+        })
     }
 
     async fn run<S: Session>(
@@ -324,6 +340,7 @@ mod tests {
             put_rate: Some(500),
             get_rate: None,
             cgroups: Vec::new(),
+            directory: None,
         };
         let store = Rc::new(Store { versions: RefCell::default(), capacity, puts: Cell::default() });
         let driver = Driver::new(vec![Rc::clone(&store); 3], 100, 100);

@@ -124,6 +124,9 @@ pub struct Outcome {
     pub scanned: u64,
     /// The process's device I/O during the measurement.
     pub io: Io,
+    /// The reads and writes of the whole device meanwhile, if the kernel counts them.
+    #[serde(default)]
+    pub device_operations: Option<u64>,
     /// Its CPU time meanwhile, if the engine's driver measures it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_us: Option<f64>,

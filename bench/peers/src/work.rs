@@ -23,6 +23,7 @@ pub fn perform(peer: &dyn Peer, request: &Request, outcome: &mut Outcome) -> Res
         peer.settle()?;
     }
     let (before, background) = (Io::now(), peer.background());
+    let device = evenkeel_load::device::DeviceIo::of(&request.directory);
     let mut excluded_us = cpu_us(libc::CLOCK_PROCESS_CPUTIME_ID);
     match &request.step {
         Step::Load => load(peer, request.data, outcome)?,
@@ -65,6 +66,7 @@ pub fn perform(peer: &dyn Peer, request: &Request, outcome: &mut Outcome) -> Res
     }
     outcome.cpu_us = Some(cpu_us(libc::CLOCK_PROCESS_CPUTIME_ID) - excluded_us);
     outcome.io = before.since();
+    outcome.device_operations = device.and_then(|before| Some(before.since(&request.directory)?.operations));
     outcome.background = steady::increase(&background, peer.background());
     Ok(())
 }

@@ -13,6 +13,7 @@ use crate::load::RunLength;
 use crate::servers::{NodeSettings, Nodes};
 use crate::target::native::NativeSession;
 use clap::{Args, value_parser};
+use evenkeel_load::device::DeviceIo;
 use evenkeel_load::steady::{Background, Driver};
 use evenkeel_load::steps::{Io, KEY_BYTES};
 use evenkeel_load::{Dataset, Kind, Shape};
@@ -90,6 +91,8 @@ struct Row {
     cpu_to_rocksdb: Option<f64>,
     read_bytes: f64,
     written_bytes: f64,
+    /// Reads and writes of the device, the WAL's included.
+    device_operations: f64,
     #[serde(flatten)]
     background: Background,
 }
@@ -100,11 +103,12 @@ struct Totals {
     operations: u64,
     cpu_us: f64,
     io: Io,
+    device_operations: u64,
     background: Background,
 }
 
 enum System {
-    Node { driver: Driver<NativeSession>, nodes: Nodes, operations: u64 },
+    Node { driver: Driver<NativeSession>, nodes: Nodes, operations: u64, device_operations: u64 },
     Rocksdb { child: Arc<Mutex<EngineChild>>, totals: Totals, items: u64 },
 }
 
@@ -206,14 +210,19 @@ impl System {
         let nodes = Nodes::start(&side.program, directory, &settings, |_, _| Ok(())).await?;
         let (driver, order) = nodes.driver(dataset, item_bytes as u32, IN_FLIGHT).await?;
         driver.load(order, 2).await.phase("load")?;
-        Ok(System::Node { driver, nodes, operations: 0 })
+        Ok(System::Node { driver, nodes, operations: 0, device_operations: 0 })
     }
 
     async fn run(&mut self, kind: Kind, count: u64) -> Result<(), BenchError> {
         match self {
-            System::Node { driver, operations, .. } => {
+            System::Node { driver, nodes, operations, device_operations } => {
+                // The other systems use the same device in their turns.
+                let directory = nodes.path("");
+                let before = DeviceIo::of(&directory);
                 let each = RunLength::Operations(count.div_ceil(IN_FLIGHT.into()).max(1) as u32);
                 *operations += driver.run(kind, each).await.checked().phase(PHASE)?.successes;
+                *device_operations +=
+                    before.and_then(|before| before.since(&directory)).map_or(0, |io| io.operations);
             }
             System::Rocksdb { child, totals, items } => {
                 let step = match kind {
@@ -237,10 +246,10 @@ impl System {
 
     async fn totals(&self) -> Result<Totals, BenchError> {
         match self {
-            System::Node { nodes, operations, .. } => {
+            &System::Node { ref nodes, operations, device_operations, .. } => {
                 let (pid, background) = (nodes.pids()[0], nodes.background().await?);
                 let cpu_us = cpu_us(pid).ok_or("the node has exited").phase(PHASE)?;
-                Ok(Totals { operations: *operations, cpu_us, io: Io::of(pid), background })
+                Ok(Totals { operations, cpu_us, io: Io::of(pid), device_operations, background })
             }
             System::Rocksdb { totals, .. } => Ok(totals.clone()),
         }
@@ -254,6 +263,7 @@ impl Totals {
         self.cpu_us += outcome.cpu_us.ok_or("it reports no CPU time; rebuild its binary").phase(ROCKSDB)?;
         self.io.read_bytes += outcome.io.read_bytes;
         self.io.write_bytes += outcome.io.write_bytes;
+        self.device_operations += outcome.device_operations.unwrap_or(0);
         for (name, count) in outcome.background {
             *self.background.entry(name).or_default() += count;
         }
@@ -265,6 +275,7 @@ impl Totals {
             operations: self.operations - before.operations,
             cpu_us: self.cpu_us - before.cpu_us,
             io: self.io.minus(before.io),
+            device_operations: self.device_operations - before.device_operations,
             background: evenkeel_load::steady::increase(&before.background, self.background.clone()),
         }
     }
@@ -280,7 +291,7 @@ impl Report {
     ) {
         let rocksdb = all.iter().find(|(system, _)| *system == ROCKSDB);
         let rocksdb_us = rocksdb.map(|(_, totals)| totals.cpu_us / totals.operations as f64);
-        for (system, Totals { operations, cpu_us, io, background }) in all {
+        for (system, Totals { operations, cpu_us, io, device_operations, background }) in all {
             if request == "overwrite" && background.get("folds").is_some_and(|folds| *folds < FOLDS_MIN) {
                 self.notes.push(format!(
                     "{system}, {shape}: NOT STEADY, fewer than {FOLDS_MIN} folds; raise --overwrite-percent or --ratio"
@@ -297,6 +308,7 @@ impl Report {
                 cpu_to_rocksdb: rocksdb_us.map(|rocksdb_us| each(cpu_us) / rocksdb_us),
                 read_bytes: each(io.read_bytes as f64),
                 written_bytes: each(io.write_bytes as f64),
+                device_operations: each(device_operations as f64),
                 background,
             });
         }
@@ -307,13 +319,17 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (times, memory_mib) = (self.data_to_memory, self.memory_bytes >> 20);
         writeln!(f, "per item, with data of {times} times {memory_mib} MiB: {}", self.binary.display())?;
-        let headings =
-            "CPU time, us  to RocksDB  bytes read  bytes written  operations  flushes  compactions  folds";
+        let headings = "CPU time, us  to RocksDB  bytes read  bytes written  device operations  requests  flushes  compactions  folds";
         writeln!(f, "request    shape   item bytes  system    {headings}")?;
         for row @ Row { request, item_bytes, system, .. } in &self.flush_rows {
             write!(f, "{request:<9}  {:<6}  {item_bytes:>10}  {system:<8}", row.shape.to_string())?;
-            let figures =
-                [Some(row.cpu_us), row.cpu_to_rocksdb, Some(row.read_bytes), Some(row.written_bytes)];
+            let figures = [
+                Some(row.cpu_us),
+                row.cpu_to_rocksdb,
+                Some(row.read_bytes),
+                Some(row.written_bytes),
+                Some(row.device_operations),
+            ];
             let background = ["flushes", "compactions", "folds"].map(|name| row.background.get(name));
             let counts =
                 [Some(&row.operations)].into_iter().chain(background).map(|count| count.map(u64::to_string));
@@ -338,6 +354,7 @@ mod tests {
             operations,
             cpu_us,
             io: Io { read_bytes: 0, write_bytes: 1000 * operations },
+            device_operations: operations / 2,
             background: [(name.to_owned(), count)].into(),
         };
         let own = totals(30, 500.0, "folds", 5).since(&totals(10, 100.0, "folds", 4));
@@ -356,9 +373,11 @@ mod tests {
             vec![(OWN, own), (ROCKSDB, totals(10, 400.0, "flushes", 3))],
         );
         let text = report.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
-        for expected in
-            ["evenkeel 20.00 0.50 0.00 1000 20 - - 1", "rocksdb 40.00 1.00 0.00 1000 10 3 - -", "NOT STEADY"]
-        {
+        for expected in [
+            "evenkeel 20.00 0.50 0.00 1000 0.50 20 - - 1",
+            "rocksdb 40.00 1.00 0.00 1000 0.50 10 3 - -",
+            "NOT STEADY",
+        ] {
             assert!(text.contains(expected), "{text}");
         }
     }

@@ -7,6 +7,7 @@ use crate::error::{BenchError, InPhase};
 use evenkeel_driver::{Core, CoreConfig, CoreDisk, CoreRuntime, DeviceQueue, DiskConfig, run_core};
 use evenkeel_host::queue::{DriveQueue, QueuedDisk};
 use evenkeel_host::{BLOCK_BYTES, Runtime};
+use evenkeel_load::device::DeviceIo;
 use evenkeel_model::{Ballot, ClusterId, Generation, NodeId, PartitionId, ShardId, Timestamp};
 use evenkeel_storage::{
     CheckpointError, Engine, EngineConfig, Entry, Limits, Operation, PageSettings, Position, RangeQuery,
@@ -146,6 +147,7 @@ impl EvenkeelEngine {
                 engine.create_partition(id, GENERATION, b"bench").await.map_err(text)?;
             }
         }
+        (0..PARTITIONS).for_each(|id| engine.trees().allow_blind_runs(PartitionId(id), true));
         let applied = (0..PARTITIONS).map(|id| Cell::new(engine.end(PartitionId(id)))).collect();
         Ok(EvenkeelEngine { core: core.clone(), engine, request, applied, queues: Default::default() })
     }
@@ -164,6 +166,7 @@ impl EvenkeelEngine {
             _ => {}
         }
         let before = (Io::now(), self.page_reads(), self.written());
+        let device = DeviceIo::of(&self.request.directory);
         match self.request.step.clone() {
             Step::Load => self.load(&mut outcome).await?,
             Step::Put { writers, seconds } | Step::Overwrite { writers, seconds, .. } => {
@@ -182,6 +185,8 @@ impl EvenkeelEngine {
             Step::Restart { expected } => self.check_writes(&mut outcome, &expected).await?,
         }
         outcome.io = before.0.since();
+        outcome.device_operations =
+            device.and_then(|before| Some(before.since(&self.request.directory)?.operations));
         outcome.page_reads = Some(self.page_reads() - before.1);
         outcome.engine_written = Some(self.written() - before.2);
         outcome.record_usage(&self.request.directory);

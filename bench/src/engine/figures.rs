@@ -92,7 +92,7 @@ fn baseline(row: &str, disk: &Baselines) -> Option<f64> {
     })
 }
 
-const ROWS: [Metric; 33] = [
+const ROWS: [Metric; 34] = [
     ("durable put, 1 writer: p50", "us", |m, _| rounds(m, |round| Some(round.put.puts?.p50_us))),
     ("durable put, 1 writer: p99", "us", |m, _| rounds(m, |round| Some(round.put.puts?.p99_us))),
     ("durable put, 1 writer: p99.9", "us", |m, _| rounds(m, |round| Some(round.put.puts?.p999_us))),
@@ -126,6 +126,9 @@ const ROWS: [Metric; 33] = [
     }),
     ("overwrites: by the engine's count", "a byte", |m, settings| {
         per_byte(m.overwrite.engine_written?, m.overwrite.puts?.count, settings)
+    }),
+    ("overwrites: device operations", "per put", |m, _| {
+        Some(m.overwrite.device_operations? as f64 / m.overwrite.puts?.count as f64)
     }),
     ("on disk after load", "a byte", |m, settings| {
         per_byte(m.load.disk_bytes, settings.data.items, settings)

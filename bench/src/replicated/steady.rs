@@ -107,6 +107,7 @@ pub(super) fn run(arguments: &ReplicatedArguments) -> Result<(), BenchError> {
                 (0..SERVERS).map(create).collect::<Result<_, _>>().phase(PHASE)?;
             let plan = Plan {
                 cgroups: cgroups.iter().map(|owned| Cgroup::clone(owned)).collect(),
+                directory: Some(directory.path().to_owned()),
                 ..report.plan.clone()
             };
             eprintln!("measuring {system}");
@@ -147,6 +148,7 @@ impl SteadyArguments {
             put_rate: self.put_rate,
             get_rate: self.get_rate,
             cgroups: Vec::new(),
+            directory: None,
         })
     }
 }
@@ -197,18 +199,25 @@ impl fmt::Display for Report {
             f,
             "{items} items of {item_bytes} bytes ({shape}), {memory_mib} MiB per server, {IN_FLIGHT} in flight"
         )?;
-        writeln!(f, "system          per second    p50 us    p99 us  errors  CPU time of all servers, us")?;
+        writeln!(
+            f,
+            "system          per second    p50 us    p99 us  errors  CPU time of all servers, us  device operations  device bytes"
+        )?;
         for SystemReport { system, measurement, .. } in &self.systems {
             let Some(Measurement { puts, gets, .. }) = measurement else {
                 writeln!(f, "{system:<14}  NOT MEASURED")?;
                 continue;
             };
-            for (name, Window { result, cpu_us }) in [("put", puts), ("get", gets)] {
+            for (name, Window { result, cpu_us, device_operations, device_bytes }) in
+                [("put", puts), ("get", gets)]
+            {
+                let operations = device_operations.map_or("-".to_owned(), |count| format!("{count:.2}"));
+                let bytes = device_bytes.map_or("-".to_owned(), |bytes| format!("{bytes:.0}"));
                 let (rate, p50, p99, errors) =
                     (result.per_second, result.p50_us, result.p99_us, result.errors);
                 writeln!(
                     f,
-                    "{system:<10} {name}  {rate:>10.0} {p50:>9.0} {p99:>9.0} {errors:>7} {cpu_us:>28.0}"
+                    "{system:<10} {name}  {rate:>10.0} {p50:>9.0} {p99:>9.0} {errors:>7} {cpu_us:>28.0} {operations:>18} {bytes:>13}"
                 )?;
             }
         }
@@ -285,7 +294,12 @@ mod tests {
 
     #[test]
     fn a_window_with_too_few_folds_and_a_system_that_failed_are_marked() {
-        let window = Window { result: Tally::default().measure(Duration::from_secs(1), None), cpu_us: 1.0 };
+        let window = Window {
+            result: Tally::default().measure(Duration::from_secs(1), None),
+            cpu_us: 1.0,
+            device_operations: Some(0.2),
+            device_bytes: None,
+        };
         let measurement = Measurement {
             about: String::new(),
             load_seconds: 1.0,

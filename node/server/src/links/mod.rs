@@ -374,6 +374,10 @@ impl Outbox for Links {
         }
     }
 
+    fn wal_version(&self, of: ShardAddr) -> Option<u16> {
+        self.links.borrow().get(&of).map(|link| link.log_version.get()).filter(|&version| version > 0)
+    }
+
     fn long_round_trip(&self, to: ShardAddr) -> Option<Duration> {
         self.inspect(to, |up| Some(up.connection.long_path()?.round_trip))
     }
