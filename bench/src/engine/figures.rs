@@ -297,6 +297,8 @@ impl<'a> Report<'a> {
                 // A few gets are answered from memory. With all inner pages in memory none takes
                 // more than one read.
                 "cold get: pages read" => 0.5..=1.1,
+                // The kernel counts them only for a file system with a block device of its own.
+                "overwrites: device operations" if value.is_none() => continue,
                 // Every write goes at least to the WAL.
                 "overwrites: bytes written" | "overwrites: by the engine's count" => 1.0..=f64::MAX,
                 "on disk after load" | "on disk after load, pages in use"

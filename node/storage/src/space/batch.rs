@@ -29,7 +29,7 @@ use std::{cell::RefCell, ops::Range, rc::Rc};
 pub struct Batch<D: Disk, R: Runtime> {
     pages: Pages<D, R>,
     blocks: Rc<RefCell<Blocks>>,
-    burst: Burst,
+    burst: Burst<D>,
     writing: Option<Detached<Result<(), SpaceError>>>,
     /// Bytes of the current burst that were written early, and are not synced yet.
     unsynced_bytes: usize,
@@ -73,7 +73,7 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         Batch {
             pages,
             blocks: Rc::default(),
-            burst: Burst::default(),
+            burst: Burst { buffer: None, bytes: 0, extents: Vec::new() },
             writing: None,
             unsynced_bytes: 0,
             is_finished: false,
@@ -133,7 +133,7 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         assert!(!bytes.is_empty() && bytes.len().is_multiple_of(BLOCK_BYTES), "a page is whole blocks");
         let is_extended = self.key_lease.is_some() && !has_trailer_space(bytes);
         let stored_bytes = bytes.len() + usize::from(is_extended) * BLOCK_BYTES;
-        if self.unsynced_bytes + self.burst.bytes.len() + stored_bytes > BURST_BYTES {
+        if self.unsynced_bytes + self.burst.bytes + stored_bytes > BURST_BYTES {
             self.send(true).await?;
         }
         let blocks = u32::try_from(stored_bytes / BLOCK_BYTES).expect("a page is far smaller than that");
@@ -143,7 +143,7 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         }
         let extent = self.allocate(blocks).await?;
         let inner = &self.pages.inner;
-        let stored = self.burst.push(extent, bytes);
+        let stored = self.burst.push(&inner.disk, extent, bytes);
         if let Some(cipher) = &inner.cipher {
             cipher.encrypt_extent(extent, stored);
         }
@@ -230,7 +230,7 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
 
     /// Makes everything written readable. The small steps of a flush can thus share one sync.
     pub(crate) async fn make_all_readable(&mut self) -> Result<(), SpaceError> {
-        self.send(self.burst.bytes.len() >= BURST_BYTES).await?;
+        self.send(self.burst.bytes >= BURST_BYTES).await?;
         self.wait().await
     }
 
@@ -240,7 +240,7 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         self.flush().await?;
         // A failed sync by another caller may have lost what was written here.
         self.pages.inner.check()?;
-        let is_durable = self.burst.bytes.is_empty() && self.writing.is_none() && self.unsynced_bytes == 0;
+        let is_durable = self.burst.bytes == 0 && self.writing.is_none() && self.unsynced_bytes == 0;
         assert!(is_durable, "pages are durable before a manifest can point to them");
         self.is_finished = true;
         let Blocks { allocated, released, origin } = self.blocks.take();
@@ -256,10 +256,10 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
     async fn send(&mut self, syncs: bool) -> Result<(), SpaceError> {
         self.wait().await?;
         self.pages.inner.check()?;
-        if self.burst.bytes.is_empty() && !(syncs && self.unsynced_bytes > 0) {
+        if self.burst.bytes == 0 && !(syncs && self.unsynced_bytes > 0) {
             return Ok(());
         }
-        self.unsynced_bytes = if syncs { 0 } else { self.unsynced_bytes + self.burst.bytes.len() };
+        self.unsynced_bytes = if syncs { 0 } else { self.unsynced_bytes + self.burst.bytes };
         let chunks = self.burst.chunks(&self.pages.inner.disk);
         let inner = Rc::clone(&self.pages.inner);
         let class = inner.background.current().unwrap_or(IoClass::Flush);
@@ -323,42 +323,47 @@ impl<D: Disk, R: Runtime> Drop for FinishedBatch<D, R> {
 }
 
 /// Pages gathered for one burst.
-#[derive(Debug, Default)]
-struct Burst {
-    bytes: Vec<u8>,
+struct Burst<D: Disk> {
+    /// Its first `bytes` hold the pages.
+    buffer: Option<D::Buffer>,
+    bytes: usize,
     /// Target extents, with adjacent ones coalesced.
     extents: Vec<Extent>,
 }
 
-impl Burst {
-    /// Returns the copy, padded to the length of the extent.
-    fn push(&mut self, extent: Extent, bytes: &[u8]) -> &mut [u8] {
-        if self.bytes.capacity() == 0 {
-            self.bytes.reserve_exact(BURST_BYTES.max(extent.bytes()));
-        }
-        let start = self.bytes.len();
-        self.bytes.extend_from_slice(bytes);
-        self.bytes.resize(start + extent.bytes(), 0);
+impl<D: Disk> Burst<D> {
+    /// Returns the copy, padded to the length of the extent. A page that is larger than a burst must be the only one.
+    fn push(&mut self, disk: &D, extent: Extent, page: &[u8]) -> &mut [u8] {
         match self.extents.last_mut() {
             Some(last) if last.first_block + u64::from(last.blocks) == extent.first_block => {
                 last.blocks += extent.blocks;
             }
             _ => self.extents.push(extent),
         }
-        &mut self.bytes[start..]
+        self.buffer.take_if(|buffer| buffer.len() < extent.bytes());
+        let buffer = self.buffer.get_or_insert_with(|| disk.page_buffer(BURST_BYTES.max(extent.bytes())));
+        let stored = &mut buffer[self.bytes..][..extent.bytes()];
+        self.bytes += extent.bytes();
+        stored[..page.len()].copy_from_slice(page);
+        stored[page.len()..].fill(0);
+        stored
     }
 
-    /// Moves the burst into buffers of the disk, none larger than a burst.
-    fn chunks<D: Disk>(&mut self, disk: &D) -> Vec<Chunk<D>> {
-        let mut chunks = Vec::with_capacity(self.extents.len());
-        let mut bytes = &self.bytes[..];
-        for extent in self.extents.drain(..) {
-            let (of_extent, rest) = bytes.split_at(extent.bytes());
-            bytes = rest;
-            cut(disk, extent, of_extent, &mut chunks);
+    /// Takes the burst as device writes, none larger than a burst. A full burst in one extent is not copied.
+    fn chunks(&mut self, disk: &D) -> Vec<Chunk<D>> {
+        let bytes = std::mem::take(&mut self.bytes);
+        let extents = std::mem::take(&mut self.extents);
+        if let [only] = extents[..]
+            && let Some(buffer) = self.buffer.take_if(|buffer| bytes == BURST_BYTES && buffer.len() == bytes)
+        {
+            return vec![Chunk { offset: only.offset(), buffer }];
         }
-        assert!(bytes.is_empty(), "every buffered byte has an extent");
-        self.bytes.clear();
+        let mut chunks = Vec::with_capacity(extents.len());
+        let mut rest = self.buffer.as_deref().map_or(&[][..], |buffer| &buffer[..bytes]);
+        for extent in extents {
+            cut(disk, extent, rest.split_off(..extent.bytes()).expect("its pages are buffered"), &mut chunks);
+        }
+        assert!(rest.is_empty(), "every buffered byte has an extent");
         chunks
     }
 }
