@@ -283,14 +283,6 @@ impl Pinned {
         self.generations.iter().map(|generation| generation.bytes()).sum()
     }
 
-    /// Adds an entry to a set of changes that belongs to no memtable.
-    pub(crate) fn push(&mut self, key: Rc<[u8]>, entry: MemtableEntry) {
-        if self.generations.is_empty() {
-            self.generations.push(Rc::default());
-        }
-        Rc::get_mut(&mut self.generations[0]).expect("it is not shared").insert(key, entry);
-    }
-
     /// Whether the state has no changes.
     pub(crate) fn is_empty(&self) -> bool {
         self.generations.is_empty()
