@@ -8,9 +8,9 @@ mod migration;
 
 use evenkeel_client_core::{Distance, KeyType, TableDefinition, VectorIndex};
 use evenkeel_cluster_tests::applications::{Applications, TABLE};
-use evenkeel_cluster_tests::cluster::{change_file, console_file, node_file};
+use evenkeel_cluster_tests::cluster::{console_file, node_file, write_joining_node};
 use evenkeel_cluster_tests::processes::ChildGuard;
-use evenkeel_cluster_tests::{Cluster, archive, binary, data_directory, free_port, native, until};
+use evenkeel_cluster_tests::{Cluster, archive, binary, data_directory, native, until};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -267,22 +267,12 @@ async fn users_a_console_and_recovery_work_throughout_an_upgrade_and_a_rollback(
 
 /// Starts this release as an empty fourth node in the first node's zone, and returns the URL of its `/readyz`.
 fn start_fourth_node(data: &Path) -> (ChildGuard, String) {
-    let file = node_file(data, 4);
-    std::fs::create_dir(data.join("node-4")).expect("a directory of the test");
-    let text = std::fs::read_to_string(node_file(data, 1)).expect("`dev` wrote it");
-    std::fs::write(&file, text.replace("certs/node-1.", "certs/node-4.")).expect("a file of the test");
-    let port = free_port();
-    change_file(&file, |config| {
-        config["node"]["id"] = 4.into();
-        let nodes = config["cluster"]["nodes"].as_array_mut().expect("a list");
-        let mut own = nodes[0].clone();
-        own["id"] = 4.into();
-        own["port"] = i64::from(port).into();
-        nodes.push(own);
-    });
+    let (file, port) = write_joining_node(data, 4, 1);
     let admin = format!("127.0.0.1:{}", port + 1);
-    let mut command = binary::command(&["node", "--config", file.to_str().expect("text")]);
-    (ChildGuard::spawn(command.env("EVENKEEL__ADMIN__LISTEN", &admin)), format!("http://{admin}/readyz"))
+    (
+        ChildGuard::server("node", &file, &[("EVENKEEL__ADMIN__LISTEN", &admin)]),
+        format!("http://{admin}/readyz"),
+    )
 }
 
 #[tokio::test]
