@@ -4,7 +4,6 @@ use crate::admission::Admission;
 use crate::context::ShardContext;
 use crate::response::{Response, redirect_of, reply};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::Slot;
 use evenkeel_wire::message::{
     AskHeat, AskRuns, PartitionCounts, PartitionState, PartitionStatistics, ReplicaState, RunCount,
 };

@@ -82,9 +82,10 @@ fn replicas_that_agree_at_a_consistency_point_are_reported_once() {
     begin_comparison(&mut world, leader);
     assert!(world.until(60 * SECOND, |world| world.partition(leader).scrub().comparison().is_over));
     let agreed = world.shard(leader).take_agreements();
-    let [agreed] = agreed[..] else { panic!("{agreed:?}") };
+    let [agreed] = &agreed[..] else { panic!("{agreed:?}") };
     assert_eq!((agreed.partition, agreed.generation, agreed.copies), (ID, GENERATION, 3));
-    assert_eq!(Some(agreed.point), world.partition(leader).report().point);
+    let point = world.partition(leader).report().point.unwrap();
+    assert_eq!((agreed.point, Some(agreed.content_hash)), (point.slot, point.content_hash));
     assert_eq!(world.shard(leader).take_agreements(), []);
 
     let (mut world, leader) = World::with_leader(1);

@@ -82,7 +82,7 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
         let margin = self.state.margin();
         if margin.is_kept() && margin.is_capped() {
             // The next flush, and the puts before it, need that space.
-            return released * BLOCK_BYTES as u64 > margin.spare() / RELEASED_PART;
+            return released * BLOCK_BYTES as u64 > margin.spare() / SPARE_PART;
         }
         released >= self.state.pages.step_blocks()
             && released >= used.used_blocks / RELEASED_PART
@@ -355,4 +355,6 @@ pub(super) fn kept_from<D: Disk>(log: &Log<D>, partition: &Partition, segment: u
 
 /// Flushes trigger a checkpoint commit once they have released 1/N of the pages in use and the file would otherwise
 /// grow.
-pub(crate) const RELEASED_PART: u64 = 8;
+const RELEASED_PART: u64 = 64;
+/// If it cannot grow, they do so at 1/N of its spare space.
+const SPARE_PART: u64 = 8;

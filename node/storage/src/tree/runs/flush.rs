@@ -217,9 +217,10 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
             let leaves = of_parent.chunk_by(|one, other| one.in_base == other.in_base);
             let mut leaves: Vec<_> = leaves.map(|of_leaf| (of_leaf, self.bytes_saved(of_leaf))).collect();
             if is_blind {
-                let are_adjacent = |(one, saved): &(_, u64), (next, next_saved): &(_, u64)| {
-                    index(*one) + 1 == index(*next) && *saved > 0 && *next_saved > 0
-                };
+                let are_adjacent =
+                    |(one, saved): &(&[Located<'_>], u64), (next, next_saved): &(&[Located<'_>], u64)| {
+                        index(one) + 1 == index(next) && *saved > 0 && *next_saved > 0
+                    };
                 for adjacent in leaves.chunk_by_mut(are_adjacent) {
                     if adjacent.iter().map(|(_, saved)| saved).sum::<u64>() < SCATTERED_BYTES {
                         adjacent.iter_mut().for_each(|(_, saved)| *saved = 0);
