@@ -9,7 +9,7 @@ use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::Slot;
 use evenkeel_storage::space::{Manifest, Pages, PagesConfig};
 use evenkeel_storage::wal::frame::{FRAME_VERSION_FIRST, FrameHeader};
-use evenkeel_storage::{Engine, EngineConfig, LOG_VERSION, LOG_VERSION_MIN, OpenError, Refused};
+use evenkeel_storage::{Engine, EngineConfig, Entry, LOG_VERSION, LOG_VERSION_MIN, OpenError, Refused};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -41,7 +41,8 @@ fn shard_config() -> EngineConfig {
 fn write(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine, count: usize) -> bool {
     for _ in 0..count {
         let slot = engine.end(P1).slot.next();
-        match engine.append_next(P1, put(slot.0, &format!("{:04}", slot.0), &[slot.0 as u8; 3000])) {
+        let entry = put(slot.0, &format!("{:04}", slot.0), &[slot.0 as u8; 3000]);
+        match engine.append_next(P1, Entry { chosen: Slot(slot.0 - 1), ..entry }) {
             Err(Refused::DiskFull) => return true,
             durable => runtime.block_on(disk, durable.unwrap()).unwrap(),
         }
