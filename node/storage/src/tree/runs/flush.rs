@@ -274,7 +274,9 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         on_change: &dyn Fn(),
     ) -> Result<(), TreeError> {
         let entries = self.run_entries(stack, changes, is_blind, on_change).await?;
-        self.batch.is_sequential |= is_blind;
+        // A tiny run is better off in a gap.
+        let bytes: usize = changes.iter().map(|change| change.image.map_or(0, <[u8]>::len)).sum();
+        self.batch.is_sequential |= bytes as u64 >= SCATTERED_BYTES;
         let drops_tombstones = self.pages.mutant_enabled(mutants::TOMBSTONE_DROPPED);
         for (index, (Located { key, .. }, entry)) in changes.iter().zip(entries).enumerate() {
             if entry.is_blind {
