@@ -14,11 +14,12 @@ use bytes::Bytes;
 use evenkeel_control::{CallError, Nodes, Reply};
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::TestRuntime;
-use evenkeel_model::ShardAddr;
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{ItemView, ShardAddr};
 use evenkeel_node_service::Transport;
 use evenkeel_node_service::limits::PEER_CALL_TIMEOUT;
 use evenkeel_node_service::transport::{Encoder, Path, accept_welcome, encoder, hello};
-use evenkeel_wire::message::{CompareMaps, MapPart};
+use evenkeel_wire::message::{BeginWithContent, CompareMaps, CreatePartition, MapPart};
 use evenkeel_wire::{Frame, Kind, decode, frame};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,6 +128,23 @@ impl ShardTransport {
             calls.send(to, Payload::Request(replay));
         });
     }
+
+    /// Precedes a restore command with an ordinary create command. It must not create the partition empty.
+    async fn create_without_content(&self, to: ShardAddr, request: &Frame) {
+        let Ok(begin) = decode::<BeginWithContent>(request) else { return };
+        let row = ItemView::check(&begin.row).expect("a stored item is valid").to_attributes();
+        let row = PartitionRow::from_attributes(&row).expect("the control plane writes valid rows");
+        let (member, kind, store) = (row.founders[0].member, row.founders[0].kind, begin.store.into());
+        let create = CreatePartition {
+            partition: row.id,
+            generation: row.generation,
+            member,
+            kind,
+            store,
+            row: &begin.row,
+        };
+        let _ = self.request(to, &encoder(&create)).await;
+    }
 }
 
 impl Transport for ShardTransport {
@@ -141,6 +159,7 @@ impl Transport for ShardTransport {
             if request.header.kind == Kind::TakeChanges as u16 {
                 self.disturb_batch(to, encode).await;
             }
+            self.create_without_content(to, &request).await;
             let response = self.inner.request(to, encode).await?;
             node.observe_response(&request, &response, self.is_dedicated);
             Ok(response)

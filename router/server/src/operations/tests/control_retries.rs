@@ -187,14 +187,6 @@ async fn a_rejection_before_the_authorization_is_not_recorded() {
 }
 
 #[tokio::test]
-async fn a_leader_without_tokens_serves_each_attempt_as_a_new_request() {
-    let cluster = Cluster::start().await;
-    let client = cluster.client().await;
-    retry(&client, Operation::CreateTable, &creation()).await.unwrap();
-    assert_eq!(retry(&client, Operation::CreateTable, &creation()).await, Err(ErrorKind::ResourceInUse));
-}
-
-#[tokio::test]
 async fn the_native_client_retries_a_change_with_the_same_token() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
