@@ -57,7 +57,7 @@ pub enum Refused {
     SegmentNotReady,
     #[error(
         "the write takes {bytes} bytes in stored form, counting index rows, stream records and a returned old item; \
-         the limit is {max}. If the cluster is being upgraded, run `evenkeel rollout --finish`, which lifts this limit"
+         the limit is {max}"
     )]
     TooLarge {
         /// The entry's size in the WAL.

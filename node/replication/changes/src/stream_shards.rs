@@ -16,7 +16,7 @@ const HOUR_MS: u64 = 3_600_000;
 const OPEN_MS_MAX: u64 = 4 * HOUR_MS;
 /// Shards close up to this much earlier, so that those of a table do not close together.
 const JITTER_MS: u64 = HOUR_MS / 2;
-/// The minimum time between two passes, which matters while due work waits for the trimmer or an upgrade.
+/// The minimum time between two passes, which matters while due work waits for the trimmer.
 const PAUSE_MS: u64 = 60_000;
 
 /// When an open shard is to be closed, or a closed one unlisted.

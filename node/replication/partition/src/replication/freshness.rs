@@ -2,7 +2,7 @@
 //!
 //! A leader shows that by its lease. A follower needs no message of its own. The leader's heartbeats name the chosen slot
 //! of each group that has advanced, and so does every accept that it repeats to a lagging member. A heartbeat that is
-//! silent about a group therefore vouches for the highest slot heard so far. Leaders of release 0.3.0 send the same.
+//! silent about a group therefore vouches for the highest slot heard so far.
 //!
 //! Nothing here asks why a replica is behind. The state is updated by consensus steps and by reads, so an idle group
 //! costs nothing.
