@@ -92,7 +92,7 @@ fn a_commit_counts_the_rows_of_local_indexes() {
 fn a_stream_waits_for_a_commit_that_it_would_make_too_large() {
     for has_new_leader in [false, true] {
         let (mut world, mut leader) = start();
-        prepare(&mut world, leader, 1, tiny_sets(350_000)).unwrap();
+        prepare(&mut world, leader, 1, tiny_sets(409_000)).unwrap();
         if has_new_leader {
             world.crash(leader);
             leader = world.leader();

@@ -25,11 +25,15 @@ fn upgrade(world: &World) {
     world.runtime.set_mutants(writing(Format::Compact));
 }
 
-/// Rewrites the images of changes in version 1, and packs all rows that can be packed. Returns how many those are.
+/// Rewrites the images of changes in version 1, and packs all rows that hold items. Returns how many those are.
 fn pack_rows(world: &mut World, leader: usize) -> usize {
     let packed = rows(world, leader).into_iter().filter_map(|(key, row)| {
-        let is_change = matches!(margin().parse(&key), Some((SystemRow::Change, _)));
-        Some((key, if is_change { pack(&Format::Archive.convert_change(&row)) } else { pack(&row) }?))
+        let packed = match margin().parse(&key) {
+            Some((SystemRow::Head, _)) => None,
+            Some((SystemRow::Change, _)) => pack(&Format::Archive.convert_change(&row)),
+            _ => pack(&row),
+        };
+        Some((key, packed?))
     });
     let (partition, packed) = (world.partition(leader), packed.collect::<Items>());
     let count = packed.len();
