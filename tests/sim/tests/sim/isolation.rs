@@ -78,6 +78,8 @@ fn reads_leave_a_region_for_a_slow_drive_but_not_for_packet_loss() {
         }
         let period = region.scene.run(1);
         assert_eq!((period.slow, region.scene.leaders()[0]), ([0].into(), 0), "{fault:?}");
+        // A read may have waited so long for the drive that the client no longer tries that node.
+        region.reconnect();
         let read = region.perform(0, EVENTUAL);
         assert!(matches!(read.outcome, Outcome::Ok { .. }));
         read.retries == 0

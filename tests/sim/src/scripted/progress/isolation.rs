@@ -53,6 +53,11 @@ impl RegionScene {
         self.client.state().isolation.is_isolated()
     }
 
+    /// Restores the connections that the client has given up on.
+    pub fn reconnect(&self) {
+        self.client.suspected.borrow_mut().clear();
+    }
+
     /// Runs one operation.
     pub fn perform(&mut self, key: usize, request: Request) -> Observation {
         let operation = Operation::new(&self.client.env.shape, key, request, 0);
