@@ -38,7 +38,10 @@ fn zeros(count: usize) -> Vec<u8> {
 
 /// A valid item that takes twice its size in the compact format.
 fn tiny_sets(count: usize) -> Vec<u8> {
-    item_of(&[("list", AttributeValue::L(vec![AttributeValue::Ss(vec![String::new()]); count]))])
+    item_of(&[(
+        "list",
+        AttributeValue::L(vec![AttributeValue::Ss(vec![String::new(), "a".to_owned()]); count]),
+    )])
 }
 
 /// Prepares `count` puts of an item.
@@ -92,7 +95,7 @@ fn a_commit_counts_the_rows_of_local_indexes() {
 fn a_stream_waits_for_a_commit_that_it_would_make_too_large() {
     for has_new_leader in [false, true] {
         let (mut world, mut leader) = start();
-        prepare(&mut world, leader, 1, tiny_sets(409_000)).unwrap();
+        prepare(&mut world, leader, 1, tiny_sets(204_000)).unwrap();
         if has_new_leader {
             world.crash(leader);
             leader = world.leader();
