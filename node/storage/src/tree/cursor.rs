@@ -18,6 +18,9 @@ use crate::{
 use evenkeel_host::{BURST_BYTES, Disk, Runtime, join};
 use std::rc::Rc;
 
+/// A scan reads this much of a run at a time. What it does not use waits in the cache for its next page.
+const SCANNED_RUN_BYTES: u64 = BURST_BYTES as u64 / 2;
+
 /// The visible items of a window, as far as they were requested.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Leaf {
@@ -60,7 +63,8 @@ struct Layer<D: Disk, R: Runtime> {
 }
 
 impl<D: Disk, R: Runtime> Layer<D, R> {
-    fn new(root: RootReference, ahead: ReadAhead<D, R>, part: Option<u64>) -> Self {
+    fn new(root: RootReference, mut ahead: ReadAhead<D, R>, part: Option<u64>) -> Self {
+        ahead.is_on_demand = part.is_some() && ahead.is_scan();
         Layer { root, ahead, part, at: None, leaf: None }
     }
 
@@ -75,7 +79,10 @@ impl<D: Disk, R: Runtime> Layer<D, R> {
     }
 
     async fn seek(&mut self, mut wanted: RangeHint<'_>, item_bytes: u64) -> Result<(), TreeError> {
-        if let Some(part) = self.part {
+        if self.ahead.is_on_demand {
+            wanted.items = u64::MAX;
+            wanted.bytes = SCANNED_RUN_BYTES;
+        } else if let Some(part) = self.part {
             // The parents of a run know how many entries its leaves have, but not how large those are uncompressed.
             let items = wanted.items.min(wanted.bytes.checked_div(item_bytes).unwrap_or(u64::MAX));
             wanted.items = items / part;

@@ -26,6 +26,9 @@ pub(crate) struct ReadAhead<D: Disk, R: Runtime> {
     begun: VecDeque<(PageReference, PageRead<D::Buffer>)>,
     begun_bytes: usize,
     access: Access,
+    /// Whether it reads only when the next leaf is missing. A scan takes a few leaves of a run per page, and would otherwise
+    /// add as few to those in the cache each time.
+    pub(super) is_on_demand: bool,
 }
 
 /// The rest of a range whose leaves are not announced yet: they have another parent.
@@ -50,6 +53,7 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
             begun: VecDeque::new(),
             begun_bytes: 0,
             access,
+            is_on_demand: false,
         }
     }
 
@@ -60,6 +64,11 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
 
     pub(super) fn pages(&self) -> &Pages<D, R> {
         &self.pages
+    }
+
+    /// Whether its reader is likely to go on after the range that it has announced.
+    pub(super) fn is_scan(&self) -> bool {
+        self.access == Access::Scan || self.pages.background().current().is_some()
     }
 
     /// Whether all leaves that were announced have been used.
@@ -123,7 +132,11 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
 
     /// The leaves that refill the window, once that is due.
     fn due(&self) -> impl Iterator<Item = PageReference> {
-        let count = if self.begun_bytes > LEFT_BYTES { 0 } else { self.wanted.len() };
+        let count = match self.wanted.front() {
+            _ if self.begun_bytes > if self.is_on_demand { 0 } else { LEFT_BYTES } => 0,
+            Some(next) if self.is_on_demand && !self.pages.cache().lacks(next, PageKind::Leaf) => 1,
+            _ => self.wanted.len(),
+        };
         let mut bytes = 0;
         self.wanted.iter().copied().take(count).take_while(move |leaf| {
             let is_first = bytes == 0;

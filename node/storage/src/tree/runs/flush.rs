@@ -28,6 +28,8 @@ const KEYS_PER_PACE_CHECK: usize = 16;
 /// Rewriting some adjacent leaves alone takes a read and a write, which cost a drive about as much as this many bytes. A
 /// blind run needs neither.
 const SCATTERED_BYTES: u64 = 64 * 1024;
+/// That is ignored for items of this stored size. Through runs, they would be written twice as often as in their leaf.
+const LARGE_ITEM_BYTES: u64 = 6 * 1024;
 /// The work for a change whose replaced image is read, as a multiple of that for a blind one.
 const EXACT_COST: f64 = 4.0;
 
@@ -56,6 +58,12 @@ pub(super) struct Located<'a> {
 }
 
 impl Located<'_> {
+    fn is_large_in_base(&self) -> bool {
+        self.in_base
+            .zip(self.image)
+            .is_some_and(|(leaf, image)| leaf.stored_bytes_of(image) >= LARGE_ITEM_BYTES)
+    }
+
     pub fn candidate(&self) -> Candidate {
         self.in_run.or(self.in_base).expect("a key without any leaf goes to the base")
     }
@@ -222,7 +230,9 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                         index(one) + 1 == index(next) && *saved > 0 && *next_saved > 0
                     };
                 for adjacent in leaves.chunk_by_mut(are_adjacent) {
-                    if adjacent.iter().map(|(_, saved)| saved).sum::<u64>() < SCATTERED_BYTES {
+                    let saved: u64 = adjacent.iter().map(|(_, saved)| saved).sum();
+                    let mut changes = adjacent.iter().flat_map(|(of_leaf, _)| *of_leaf);
+                    if saved > 0 && saved < SCATTERED_BYTES && !changes.any(Located::is_large_in_base) {
                         adjacent.iter_mut().for_each(|(_, saved)| *saved = 0);
                     }
                 }
