@@ -366,11 +366,6 @@ pub const COUNTERS: &[(Metric, Read)] = &[
     counter("evenkeel_replica_differences_total", "Replicas found to differ from their local leader.", |s| {
         s.shard.comparison_counts().1
     }),
-    gauge(
-        "evenkeel_replica_comparison_age_seconds",
-        "The longest time for which a partition led from here has been waiting for a complete comparison of its replicas.",
-        |s| s.shard.comparison_age().as_secs(),
-    ),
     counter("evenkeel_index_changes_sent_total", "Changes delivered to global indexes.", |s| {
         s.changes.sent.get()
     }),
@@ -507,6 +502,11 @@ pub const GAUGES: &[(Metric, Read)] = &[
         "evenkeel_quic_peer_connections",
         "Connections in the reserve for nodes and metadata servers.",
         |s| s.endpoint.peer_connections.into(),
+    ),
+    gauge(
+        "evenkeel_replica_comparison_age_seconds",
+        "The longest time for which a partition led from here has been waiting for a complete comparison of its replicas.",
+        |s| s.shard.comparison_age().as_secs(),
     ),
     gauge("evenkeel_partitions", "Partitions with a replica on this shard.", |s| s.engine.partitions),
     gauge("evenkeel_leaders", "Partitions led by this shard.", |s| s.shard.leader_count() as u64),

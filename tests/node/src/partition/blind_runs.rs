@@ -18,7 +18,7 @@ fn write(world: &mut World, leader: usize, numbers: impl Iterator<Item = u16>, t
         let (partition, item) = (world.partition(leader), item(&text.repeat(3000)));
         world.run(5 * SECOND, async move { partition.put(&key(number), &item).await }).unwrap().unwrap();
     }
-    world.settle(&[0, 1, 2]);
+    world.pass(SECOND);
 }
 
 /// A group with a base of two ranges. Core 2 has exact sums, like a replica that has just folded its runs.
@@ -28,8 +28,10 @@ fn filled(seed: u64) -> (World, usize) {
         core.check_interval_ns = 20_000_000_000;
         let blind_items_min = if core.place == super::world::place(2) { u64::MAX } else { 0 };
         engine.memtable_bytes_max = 16 << 20;
-        engine.pages.limits =
-            Limits { runs: RunLimits { blind_items_min, ..RunLimits::EAGER }, ..Limits::SMALL };
+        engine.pages.limits = Limits {
+            runs: RunLimits { blind_items_min, step_bytes: 32 << 10, ..RunLimits::EAGER },
+            ..Limits::SMALL
+        };
     });
     world.schedule.instant_disks = true;
     let leader = world.leader();

@@ -15,7 +15,7 @@ use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
 use evenkeel_model::{ClusterId, PartitionId, ReplicaDescriptor, ShardAddr, TableId, Timestamp, encode_item};
 use evenkeel_partition::mutants::VERSION_1_ITEMS;
 use evenkeel_partition::{CoreConfig, Verifier};
-use evenkeel_storage::{DataKeys, EngineConfig, Position, WalConfig, item_hash};
+use evenkeel_storage::{DataKeys, EngineConfig, Position, RunLimits, WalConfig, item_hash};
 use evenkeel_wire::message::ArchiveUpTo;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -62,7 +62,7 @@ impl Topic for Archiving {
         let wal = WalConfig { keys: self.keys.clone(), ..WalConfig::new(8 << 20, 128 << 20) };
         let mut small = small_engine(config.place, 16 << 20);
         if self.is_blind {
-            small.pages.limits.runs = evenkeel_storage::RunLimits::EAGER;
+            small.pages.limits.runs = RunLimits { step_bytes: 32 << 10, ..RunLimits::EAGER };
         }
         EngineConfig { held_log_bytes: wal.wal_bytes_max / 4, wal, metadata_ns: 0, ..small }
     }
