@@ -63,7 +63,7 @@ fn counts_are_close_and_a_fold_makes_them_exact() {
     assert_eq!((table.runs(), counts(&table)), (1, (ITEMS + 500, bytes_of(ITEMS + 500))), "inserts alone");
     // Hot keys, cold keys and new keys, through a compaction.
     let mut items = ITEMS + 500;
-    for round in 0..10 {
+    for round in 0..13 {
         let cold = (0..50).map(|index| 1000 + round * 50 + index);
         table.write((0..100).chain(cold).chain(items..items + 100), false);
         items += 100;

@@ -176,9 +176,9 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
     pub fn update_margin(&self) -> Margin {
         let margin = self.margin();
         self.pages.set_margin(margin.bytes());
-        // Each state is written before its predecessor is freed.
+        // Each state is written before its predecessor is freed. A small or full file must use every free block.
         let state_bytes = self.partitions.borrow().remembered_bytes() + margin.manifests;
-        self.pages.withhold_for_states((!margin.is_capped()).then_some(state_bytes));
+        self.pages.withhold_for_states((margin.is_kept() && !margin.is_capped()).then_some(state_bytes));
         let free = margin.free() + margin.gaps;
         self.capped_free_peak.update(|peak| if margin.is_capped() { peak.max(free) } else { 0 });
         self.state_bytes_max.set(margin.state_bytes_max());

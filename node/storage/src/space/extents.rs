@@ -102,7 +102,7 @@ impl Extents {
             free: FreeMap::new(free),
             current: 0..0,
             margin_blocks: 0,
-            withheld_blocks: Some(0),
+            withheld_blocks: None,
             longest_blocks: 0,
             unpublished: ExtentSet::new(),
             released: Vec::new(),

@@ -185,7 +185,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         let layers = inputs.iter().map(|run| (run.root, part_of(run)));
         let versions = Versions::open(&self.read_ahead(Access::Scan), layers, range).await?;
         let mut source = Source::new(versions, inputs.len());
-        self.batch.is_sequential = true;
+        self.batch.is_sequential = self.is_large(stack.base);
         let mut left = Vec::new();
         if job.is_fold {
             stack.base = self.fold(stack.base, job, &mut source, on_moved).await?;
@@ -239,7 +239,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                 }
             }
             let before = self.batch.allocated_bytes();
-            let rewrites_ranges = !self.budget.is_limited();
+            let rewrites_ranges = self.is_large(base) && !self.budget.is_limited();
             let mut merge = self.merge(false, on_moved);
             merge.rewrites_ranges = rewrites_ranges;
             base = Box::pin(merge.apply(base, &chunk)).await?;

@@ -25,11 +25,13 @@ use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
 
 /// Keys that are handled between two chances to yield.
 const KEYS_PER_PACE_CHECK: usize = 16;
-/// Rewriting some adjacent leaves alone takes a read and a write, which cost a drive about as much as this many bytes. A
-/// blind run needs neither.
+/// Rewriting some adjacent leaves alone takes a read and a write, which cost a drive about as much as this many bytes. They
+/// also break up the long extents of a large base.
 const SCATTERED_BYTES: u64 = 64 * 1024;
 /// That is ignored for items of this stored size. Through runs, they would be written twice as often as in their leaf.
 const LARGE_ITEM_BYTES: u64 = 6 * 1024;
+/// A base with this many bytes of items is worth keeping in long extents, even if it has too few items for blind runs.
+const LARGE_BASE_BYTES: u64 = 32 << 20;
 /// The work for a change whose replaced image is read, as a multiple of that for a blind one.
 const EXACT_COST: f64 = 4.0;
 
@@ -158,7 +160,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                 self.batch.make_readable(base.page).await?;
             }
             let located = self.locate(&stack, &mut rest).await?;
-            let sparse = self.divide(&located, changes_base, is_blind, &mut dense).await;
+            let sparse = self.divide(&located, changes_base, self.is_large(stack.base), &mut dense).await;
             self.extend_run(&mut run, &stack, &sparse, is_blind, &on_change_in_run).await?;
             if dense.len() > 0 {
                 self.batch.is_sequential = false;
@@ -174,6 +176,12 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         self.pages.count(|counts| counts.runs += u64::from(root.is_some()));
         self.rewrite_old_keys(&mut stack).await?;
         Ok(stack.write(self.batch, self.layout.partition).await?)
+    }
+
+    /// Whether a base is written in long extents, at the price of some more bytes.
+    pub(super) fn is_large(&self, base: Option<RootReference>) -> bool {
+        let items_min = self.layout.limits.runs.blind_items_min;
+        base.is_some_and(|base| base.item_count >= items_min || base.item_bytes >= LARGE_BASE_BYTES)
     }
 
     /// Locates one step's worth of changes.
@@ -214,7 +222,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         &self,
         located: &'b [Located<'a>],
         changes_base: bool,
-        is_blind: bool,
+        is_large: bool,
         dense: &mut ChangeBuffer,
     ) -> Vec<&'b Located<'a>> {
         let mut sparse = Vec::new();
@@ -224,7 +232,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         for of_parent in located.chunk_by(|one, other| parent(one) == parent(other)) {
             let leaves = of_parent.chunk_by(|one, other| one.in_base == other.in_base);
             let mut leaves: Vec<_> = leaves.map(|of_leaf| (of_leaf, self.bytes_saved(of_leaf))).collect();
-            if is_blind {
+            if is_large {
                 let are_adjacent =
                     |(one, saved): &(&[Located<'_>], u64), (next, next_saved): &(&[Located<'_>], u64)| {
                         index(one) + 1 == index(next) && *saved > 0 && *next_saved > 0
@@ -286,7 +294,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         let entries = self.run_entries(stack, changes, is_blind, on_change).await?;
         // A tiny run is better off in a gap.
         let bytes: usize = changes.iter().map(|change| change.image.map_or(0, <[u8]>::len)).sum();
-        self.batch.is_sequential |= bytes as u64 >= SCATTERED_BYTES;
+        self.batch.is_sequential |= self.is_large(stack.base) && bytes as u64 >= SCATTERED_BYTES;
         let drops_tombstones = self.pages.mutant_enabled(mutants::TOMBSTONE_DROPPED);
         for (index, (Located { key, .. }, entry)) in changes.iter().zip(entries).enumerate() {
             if entry.is_blind {
