@@ -337,7 +337,13 @@ fn fill_fragmented(item_bytes: usize, percent_min: u64) {
         available > DISK_BYTES / 3 && taken >= available * percent_min / 100,
         "{taken} of {available} bytes were used"
     );
-    assert_eq!(engine.statistics().memtable_bytes, 0);
+    assert_eq!(
+        engine.statistics().memtable_bytes,
+        0,
+        "{:?}, {:?}",
+        engine.flush_counts(),
+        engine.pages().used()
+    );
     table.check_items();
 }
 

@@ -137,6 +137,11 @@ impl Builder {
         Ok(())
     }
 
+    /// The plain size of the entries that are not written yet.
+    pub(super) fn buffered_bytes(&self) -> u64 {
+        self.leaf.cost() as u64
+    }
+
     /// Whether a subtree with its page at `level` can be added unchanged, without leaving a nearly empty
     /// page before it.
     pub(super) fn can_take(&self, level: usize) -> bool {

@@ -16,10 +16,12 @@ use crate::{
     space::{Access, Pages, Pin, RootReference},
 };
 use evenkeel_host::{BURST_BYTES, Disk, Runtime, join};
-use std::rc::Rc;
+use std::{ops::RangeInclusive, rc::Rc};
 
-/// A scan reads this much of a run at a time. What it does not use waits in the cache for its next page.
-const SCANNED_RUN_BYTES: u64 = BURST_BYTES as u64 / 2;
+/// A scan reads this much of a run at a time, as the cache allows. What it does not use waits there for its next page.
+const SCANNED_RUN_BYTES: RangeInclusive<u64> = 32 << 10..=128 << 10;
+/// That takes at most 1/N of the cache, for all runs together.
+const SCAN_CACHE_PART: u64 = 16;
 
 /// The visible items of a window, as far as they were requested.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,8 +65,7 @@ struct Layer<D: Disk, R: Runtime> {
 }
 
 impl<D: Disk, R: Runtime> Layer<D, R> {
-    fn new(root: RootReference, mut ahead: ReadAhead<D, R>, part: Option<u64>) -> Self {
-        ahead.is_on_demand = part.is_some() && ahead.is_scan();
+    fn new(root: RootReference, ahead: ReadAhead<D, R>, part: Option<u64>) -> Self {
         Layer { root, ahead, part, at: None, leaf: None }
     }
 
@@ -79,9 +80,9 @@ impl<D: Disk, R: Runtime> Layer<D, R> {
     }
 
     async fn seek(&mut self, mut wanted: RangeHint<'_>, item_bytes: u64) -> Result<(), TreeError> {
-        if self.ahead.is_on_demand {
+        if let Some(bytes) = self.ahead.on_demand_bytes {
             wanted.items = u64::MAX;
-            wanted.bytes = SCANNED_RUN_BYTES;
+            wanted.bytes = bytes;
         } else if let Some(part) = self.part {
             // The parents of a run know how many entries its leaves have, but not how large those are uncompressed.
             let items = wanted.items.min(wanted.bytes.checked_div(item_bytes).unwrap_or(u64::MAX));
@@ -141,9 +142,16 @@ impl<D: Disk, R: Runtime> Cursor<D, R> {
         let Stack { base, runs } = Stack::read(ahead.pages(), Some(*root)).await?;
         let counts = root.counts();
         self.item_bytes = counts.bytes / counts.items.max(1);
-        let runs = runs.iter().map(|run| (run.root, Some(counts.bytes / run.weight.max(1) + 1)));
-        let layers = base.map(|base| (base, None)).into_iter().chain(runs);
-        self.layers = layers.map(|(root, part)| Layer::new(root, ahead.sibling(), part)).collect();
+        let cached_bytes = ahead.pages().cache_bytes_max() / SCAN_CACHE_PART / runs.len().max(1) as u64;
+        let on_demand_bytes = Some(cached_bytes.min(*SCANNED_RUN_BYTES.end()))
+            .filter(|bytes| ahead.is_scan() && SCANNED_RUN_BYTES.contains(bytes));
+        let runs = runs.iter().map(|run| {
+            let mut ahead = ahead.sibling();
+            ahead.on_demand_bytes = on_demand_bytes;
+            Layer::new(run.root, ahead, Some(counts.bytes / run.weight.max(1) + 1))
+        });
+        let base = base.map(|base| Layer::new(base, ahead.sibling(), None));
+        self.layers = base.into_iter().chain(runs).collect();
         Ok(())
     }
 

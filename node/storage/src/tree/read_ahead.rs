@@ -26,9 +26,9 @@ pub(crate) struct ReadAhead<D: Disk, R: Runtime> {
     begun: VecDeque<(PageReference, PageRead<D::Buffer>)>,
     begun_bytes: usize,
     access: Access,
-    /// Whether it reads only when the next leaf is missing. A scan takes a few leaves of a run per page, and would otherwise
-    /// add as few to those in the cache each time.
-    pub(super) is_on_demand: bool,
+    /// If set, it reads this much, and only when the next leaf is missing. A scan takes a few leaves of a run per page, and
+    /// would otherwise add as few to those in the cache each time.
+    pub(super) on_demand_bytes: Option<u64>,
 }
 
 /// The rest of a range whose leaves are not announced yet: they have another parent.
@@ -53,7 +53,7 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
             begun: VecDeque::new(),
             begun_bytes: 0,
             access,
-            is_on_demand: false,
+            on_demand_bytes: None,
         }
     }
 
@@ -132,9 +132,11 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
 
     /// The leaves that refill the window, once that is due.
     fn due(&self) -> impl Iterator<Item = PageReference> {
+        let is_on_demand = self.on_demand_bytes.is_some();
+        let left_bytes = if is_on_demand { 0 } else { LEFT_BYTES };
         let count = match self.wanted.front() {
-            _ if self.begun_bytes > if self.is_on_demand { 0 } else { LEFT_BYTES } => 0,
-            Some(next) if self.is_on_demand && !self.pages.cache().lacks(next, PageKind::Leaf) => 1,
+            _ if self.begun_bytes > left_bytes => 0,
+            Some(next) if is_on_demand && !self.pages.cache().lacks(next, PageKind::Leaf) => 1,
             _ => self.wanted.len(),
         };
         let mut bytes = 0;

@@ -26,6 +26,11 @@ impl RewriteBudget {
         self.spent_bytes >= self.bytes
     }
 
+    /// Whether anything would be left after `bytes` more.
+    pub(super) fn outlasts(&self, bytes: u64) -> bool {
+        self.spent_bytes.saturating_add(bytes) < self.bytes
+    }
+
     pub(super) fn spend(&mut self, bytes: u64) {
         self.spent_bytes = self.spent_bytes.saturating_add(bytes);
     }

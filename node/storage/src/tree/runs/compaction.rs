@@ -265,7 +265,9 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         if let Some(run) = output {
             self.reopen(&mut builder, &run.root).await?;
         }
-        while source.has_more(job.budget) && !self.budget.is_spent() {
+        while source.has_more(job.budget)
+            && (source.taken_weight == 0 || self.budget.outlasts(builder.buffered_bytes()))
+        {
             let before = self.batch.allocated_bytes();
             let (key, change) = source.merged();
             if !change.is_void() {
@@ -279,7 +281,9 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                 self.pace.yield_if_due().await;
             }
         }
+        let before = self.batch.allocated_bytes();
         let root = builder.finish(self.batch).await?;
+        self.budget.spend(self.batch.allocated_bytes() - before);
         Ok(root.map(|root| Run { root, weight, tier, state: RunState::Filling, is_blind }))
     }
 
