@@ -5,10 +5,13 @@
 
 use super::checkpoint::TreeWriter;
 use super::checkpoint::error::CheckpointError;
+use super::tree_rewrite::TreeRewrite;
 use crate::background::IoClass;
 use crate::limits::{RECLAIM_PAUSE_NS_MAX, SPACE_POLL_INTERVAL};
+use crate::space::{Extent, USABLE_EXTENT_BLOCKS};
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
-use std::{cell::Cell, ops::Range, rc::Rc, time::Duration};
+use evenkeel_model::PartitionId;
+use std::{cell::Cell, collections::BTreeMap, ops::Range, rc::Rc, time::Duration};
 
 /// A window is at most 1/N of the usable space, which has to take its pages and their parents.
 const USABLE_PART: u64 = 4;
@@ -16,6 +19,8 @@ const USABLE_PART: u64 = 4;
 const STEP_PART: u64 = 4;
 /// Time for the reads that still pin the moved pages to end.
 const UNPIN_DELAY: Duration = Duration::from_millis(20);
+/// Bounds the memory and time of a search that avoids long pages.
+const LONG_PAGES_MAX: usize = 4096;
 
 /// Clears windows of a shard's page file.
 pub(super) struct Defragmenter<D: Disk, R: Runtime> {
@@ -56,18 +61,11 @@ impl<D: Disk, R: Runtime> Defragmenter<D, R> {
         pages.free_released().await;
         let Some(blocks) = self.window_blocks() else { return Ok(()) };
         pages.clear_wanted_extent();
-        let states: Vec<_> =
-            state.partitions.borrow().rows().filter_map(|row| Some(row.state?.page.extent)).collect();
-        let (window, next_block) = match pages.find_window(blocks, self.next_block.get(), &states) {
-            // Reaching the end of the file is no reason to back off.
-            (None, 0) => pages.find_window(blocks, 0, &states),
-            found => found,
-        };
-        self.next_block.set(next_block);
-        let cleared = match window {
-            Some(window) => self.clear(window).await,
-            None => Ok(false),
-        };
+        let mut cleared = self.clear_next(blocks, Vec::new()).await;
+        // The emptiest windows tend to hold long pages, which need just the kind of extent that is missing.
+        if cleared.as_ref().is_err_and(CheckpointError::is_space_shortage) {
+            cleared = async { self.clear_next(blocks, self.long_pages().await?).await }.await;
+        }
         if cleared == Ok(true) {
             self.pause_ns.set(0);
             self.trees.planner.forget_failures();
@@ -79,27 +77,72 @@ impl<D: Disk, R: Runtime> Defragmenter<D, R> {
         cleared.map(drop)
     }
 
+    /// Clears the best of the next windows that have no state and no extent of `fixed`.
+    async fn clear_next(&self, blocks: u64, mut fixed: Vec<Extent>) -> Result<bool, CheckpointError> {
+        let state = &self.trees.state;
+        fixed.extend(state.partitions.borrow().rows().filter_map(|row| Some(row.state?.page.extent)));
+        let (window, next_block) = match state.pages.find_window(blocks, self.next_block.get(), &fixed) {
+            // Reaching the end of the file is no reason to back off.
+            (None, 0) => state.pages.find_window(blocks, 0, &fixed),
+            found => found,
+        };
+        self.next_block.set(next_block);
+        match window {
+            Some(window) => self.clear(window).await,
+            None => Ok(false),
+        }
+    }
+
+    /// The pages that do not fit into every usable gap. Those that the search reaches first are preferred.
+    async fn long_pages(&self) -> Result<Vec<Extent>, CheckpointError> {
+        let from = self.next_block.get();
+        let mut pages = BTreeMap::new();
+        let mut on_page = |page: Extent| {
+            if u64::from(page.blocks) > USABLE_EXTENT_BLOCKS {
+                pages.insert(page.first_block.wrapping_sub(from), page);
+                if pages.len() > LONG_PAGES_MAX {
+                    pages.pop_last();
+                }
+            }
+        };
+        let mut last = None;
+        while let Some((id, mut rewrite)) = self.next_tree(&mut last).await {
+            let root = rewrite.root;
+            let listed = self.in_background(id, rewrite.flush(0).list_pages(root, &mut on_page)).await;
+            listed.inspect_err(|error| rewrite.on_error(error))?;
+        }
+        Ok(pages.into_values().collect())
+    }
+
+    /// Starts a rewrite of the next tree after `last` that can be moved.
+    async fn next_tree(&self, last: &mut Option<PartitionId>) -> Option<(PartitionId, TreeRewrite<D, R>)> {
+        let state = &self.trees.state;
+        let slicer = state.pages.slicer();
+        loop {
+            slicer.yield_if_due().await;
+            *last = state.partitions.borrow().tree_after(*last);
+            let id = (*last)?;
+            // Pinned pages would take space twice.
+            if !state.pages.has_lasting_pin(id)
+                && let Some(rewrite) = self.trees.begin_rewrite(id)
+            {
+                return Some((id, rewrite));
+            }
+        }
+    }
+
+    async fn in_background<T>(&self, id: PartitionId, work: impl Future<Output = T>) -> T {
+        crate::attributed(id, self.trees.state.pages.background().run_as(IoClass::Fold, work)).await
+    }
+
     /// Returns whether the whole window is free afterwards. A snapshot, or a tree that cannot be rewritten, prevents that.
     async fn clear(&self, window: Range<u64>) -> Result<bool, CheckpointError> {
         let state = &self.trees.state;
         let fence = state.pages.fence(&window);
-        let slicer = state.pages.slicer();
         let mut last = None;
-        loop {
-            slicer.yield_if_due().await;
-            last = state.partitions.borrow().tree_after(last);
-            let Some(id) = last else { break };
-            // Its pages would take space twice.
-            if state.pages.has_lasting_pin(id) {
-                continue;
-            }
-            let Some(mut rewrite) = self.trees.begin_rewrite(id) else { continue };
+        while let Some((id, mut rewrite)) = self.next_tree(&mut last).await {
             let root = rewrite.root;
-            let moved = crate::attributed(
-                id,
-                state.pages.background().run_as(IoClass::Fold, rewrite.flush(0).move_out_of(root, &window)),
-            )
-            .await;
+            let moved = self.in_background(id, rewrite.flush(0).move_out_of(root, &window)).await;
             let moved = moved.inspect_err(|error| rewrite.on_error(error))?;
             if moved != Some(root) {
                 rewrite.install(moved, u64::MAX).await?;

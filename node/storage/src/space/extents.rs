@@ -28,7 +28,7 @@ const BURST_EXTENT_BLOCKS: u64 = 64;
 /// Each long allocation forgets 1/N of the longest before it.
 const LONGEST_DECAY_PART: u64 = 16;
 /// A free extent of this length fits any page except the leaf of a large item.
-pub(super) const USABLE_EXTENT_BLOCKS: u64 = 8;
+pub(crate) const USABLE_EXTENT_BLOCKS: u64 = 8;
 /// Maximum number of blocks freed in one step, so that no step takes long.
 const RECLAIM_BLOCKS: u64 = 64;
 

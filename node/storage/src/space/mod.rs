@@ -35,6 +35,7 @@ mod windows;
 pub use bookmarks::Bookmarks;
 pub use cache::{CacheCounts, Page, PageCache, PageError};
 pub use codec::DecodeError;
+pub(crate) use extents::USABLE_EXTENT_BLOCKS;
 pub use extents::{Extents, SpaceUsed};
 pub use free::ExtentSet;
 pub use manifest::{LogPosition, Manifest, ManifestRow, RootReference, StateReference};

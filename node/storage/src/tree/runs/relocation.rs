@@ -1,7 +1,7 @@
 //! Moves the pages of a base and its runs out of a range of blocks.
 
 use super::{Flush, Stack};
-use crate::space::{ExtentSet, PageReference, RootReference};
+use crate::space::{Extent, ExtentSet, PageReference, RootReference};
 use crate::tree::pages::{TreeError, routing_page};
 use evenkeel_host::{Disk, Runtime};
 use std::ops::Range;
@@ -32,21 +32,46 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         Ok(stack.write(self.batch, self.layout.partition).await?)
     }
 
-    /// The blocks of a layer's pages in `window` and of their ancestors. Reads only inner pages.
+    /// Calls `on_page` for each page of a base and its runs.
+    pub async fn list_pages(
+        self,
+        root: RootReference,
+        mut on_page: impl FnMut(Extent),
+    ) -> Result<(), TreeError> {
+        for layer in Stack::read(self.pages, Some(root)).await?.roots() {
+            self.walk(layer, |page, _| on_page(page.extent)).await?;
+        }
+        Ok(())
+    }
+
+    /// The blocks of a layer's pages in `window` and of their ancestors.
     async fn paths_into(&self, layer: &RootReference, window: &Range<u64>) -> Result<ExtentSet, TreeError> {
-        let mut rest = vec![(layer.page, 0)];
-        let mut path = Vec::new();
         let mut found = ExtentSet::new();
-        while let Some((reference, depth)) = rest.pop() {
-            path.truncate(depth as usize);
-            path.push(reference);
-            if is_in(reference, window) {
+        let on_page = |page, path: &[PageReference]| {
+            if is_in(page, window) {
                 for blocks in path.iter().map(|page| Range::from(page.extent)) {
                     if !found.overlaps(&blocks) {
                         found.insert(blocks);
                     }
                 }
             }
+        };
+        self.walk(layer, on_page).await?;
+        Ok(found)
+    }
+
+    /// Calls `on_page` with each page of a layer, and the path from the root to it. Reads only inner pages.
+    async fn walk(
+        &self,
+        layer: &RootReference,
+        mut on_page: impl FnMut(PageReference, &[PageReference]),
+    ) -> Result<(), TreeError> {
+        let mut rest = vec![(layer.page, 0)];
+        let mut path = Vec::new();
+        while let Some((reference, depth)) = rest.pop() {
+            path.truncate(depth as usize);
+            path.push(reference);
+            on_page(reference, &path);
             if depth < layer.height {
                 let page = routing_page(self.pages, reference).await?;
                 let view = page.view()?;
@@ -54,7 +79,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                 self.pace.yield_if_due().await;
             }
         }
-        Ok(found)
+        Ok(())
     }
 }
 
