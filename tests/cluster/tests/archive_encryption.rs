@@ -103,7 +103,8 @@ async fn a_backup_moves_to_a_cluster_with_another_root_key() {
     let into = format!("--cluster={}", plain.path().display());
     let restore = ["restore", "backup", SECRET, "copy-2", &url, &right, &into];
     let survivor = format!("--data={}", lost.path().display());
-    let recover = ["recover", &survivor, &right, &into, "--yes", "--without-users"];
+    let target = format!("--into={}", plain.path().display());
+    let recover = ["recover", &survivor, &right, &target, "--yes", "--without-users"];
     for command in [&restore, &recover[..]] {
         assert_fails(command, "--allow-plaintext").await;
     }

@@ -82,7 +82,7 @@ async fn rebuild(old: &Path, command: &[&str], tables: &[&str]) -> (String, Vec<
     let mut arguments = vec![
         format!("--config={}", node_file(old, 1).display()),
         format!("--target-config={}", node_file(new.path(), 1).display()),
-        format!("--cluster={}", new.path().display()),
+        format!("--into={}", new.path().display()),
         "--without-users".to_owned(),
         "--output=json".to_owned(),
     ];

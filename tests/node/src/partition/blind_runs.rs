@@ -15,7 +15,7 @@ fn key(number: u16) -> Vec<u8> {
 
 fn write(world: &mut World, leader: usize, numbers: impl Iterator<Item = u16>, text: &str) {
     for number in numbers {
-        let (partition, item) = (world.partition(leader), item(&text.repeat(3000)));
+        let (partition, item) = (world.partition(leader), item(&text.repeat(3800)));
         world.run(5 * SECOND, async move { partition.put(&key(number), &item).await }).unwrap().unwrap();
     }
     world.pass(SECOND);

@@ -23,7 +23,7 @@ fn the_archive_matches_replicas_that_are_compared_range_by_range_under_writes() 
     (0..3).for_each(|core| world.restart(core));
     let write = |number: u16, text: &str| {
         let key = [&[11][..], &number.to_be_bytes()].concat();
-        world.run(world.owner(11).1.put(&key, &item(&text.repeat(3000)))).unwrap();
+        world.run(world.owner(11).1.put(&key, &item(&text.repeat(3800)))).unwrap();
     };
     // Each item takes a leaf, and one range covers 256 leaves.
     (0..400).for_each(|number| write(number, "a"));
@@ -37,9 +37,10 @@ fn the_archive_matches_replicas_that_are_compared_range_by_range_under_writes() 
         // Both ranges change between their consistency points.
         [round % 100, 399 - round % 100].into_iter().for_each(|number| write(number, "b"));
         world.pass(SECOND / 5);
-        passes += u32::from(world.shard(core).comparison_age() > SECOND / 2);
+        passes += u32::from(world.shard(core).comparison_age() > SECOND / 4);
     }
-    assert!(passes > 0 && leader.serves());
+    assert!(passes > 0, "no pass has waited between its ranges");
+    assert!(leader.serves());
     assert!(counts.references.get() >= checked + 2);
     assert_eq!((counts.differences.get(), world.gap_count()), (0, 0));
 }

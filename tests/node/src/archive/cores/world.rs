@@ -62,7 +62,8 @@ impl Topic for Archiving {
         let wal = WalConfig { keys: self.keys.clone(), ..WalConfig::new(8 << 20, 128 << 20) };
         let mut small = small_engine(config.place, 16 << 20);
         if self.is_blind {
-            small.pages.limits.runs = RunLimits { step_bytes: 32 << 10, ..RunLimits::EAGER };
+            let runs = RunLimits { step_bytes: 32 << 10, ..RunLimits::EAGER };
+            small.pages.limits = evenkeel_storage::Limits { runs, ..evenkeel_storage::Limits::SMALL };
         }
         EngineConfig { held_log_bytes: wal.wal_bytes_max / 4, wal, metadata_ns: 0, ..small }
     }
