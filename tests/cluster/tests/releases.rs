@@ -8,6 +8,7 @@ use evenkeel_client_core::{KeyValue, encode_key};
 use evenkeel_cluster_tests::http::create_table;
 use evenkeel_cluster_tests::{Dev, until};
 use evenkeel_model::item::HEADER_BYTES;
+use evenkeel_model::item::HEADER_BYTES;
 use evenkeel_model::{AttributeValue, Attributes, compact, encode_item};
 use evenkeel_wire::message::{AskVersions, Detoured, Get, GetResponse, Put, Welcome, WriteOptions};
 use evenkeel_wire::{Cause, Kind, Refusal, decode};
