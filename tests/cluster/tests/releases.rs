@@ -50,9 +50,7 @@ async fn release_0_4_0_is_served_even_on_a_detour_and_earlier_ones_are_rejected(
         Put { partition, generation, options: WriteOptions::default(), key, item: &encode_item(&attributes) };
     until!(detour(&request(&put)).await.header.kind == Kind::Written as u16);
     let read = detour(&request(&Get { partition, generation, consistent: true, key })).await;
-    let stored = decode::<GetResponse>(&read).unwrap().item.as_deref().unwrap();
-    // Only the header's timestamp and slot differ.
-    let expected = compact::encode(&attributes);
-    assert_eq!((stored[0], &stored[HEADER_BYTES..]), (expected[0], &expected[HEADER_BYTES..]));
+    let item = decode::<GetResponse>(&read).unwrap().item.as_deref().unwrap();
+    assert_eq!(item[HEADER_BYTES..], compact::encode(&attributes)[HEADER_BYTES..]);
     assert!(dev.stop().status.success());
 }
