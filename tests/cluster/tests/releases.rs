@@ -8,7 +8,6 @@ use evenkeel_client_core::{KeyValue, encode_key};
 use evenkeel_cluster_tests::http::create_table;
 use evenkeel_cluster_tests::{Dev, until};
 use evenkeel_model::item::HEADER_BYTES;
-use evenkeel_model::item::HEADER_BYTES;
 use evenkeel_model::{AttributeValue, Attributes, compact, encode_item};
 use evenkeel_wire::message::{AskVersions, Detoured, Get, GetResponse, Put, Welcome, WriteOptions};
 use evenkeel_wire::{Cause, Kind, Refusal, decode};
@@ -50,7 +49,9 @@ async fn release_0_4_0_is_served_even_on_a_detour_and_earlier_ones_are_rejected(
         Put { partition, generation, options: WriteOptions::default(), key, item: &encode_item(&attributes) };
     until!(detour(&request(&put)).await.header.kind == Kind::Written as u16);
     let read = detour(&request(&Get { partition, generation, consistent: true, key })).await;
-    let item = decode::<GetResponse>(&read).unwrap().item.as_deref().unwrap();
-    assert_eq!(item[HEADER_BYTES..], compact::encode(&attributes)[HEADER_BYTES..]);
+    let stored = decode::<GetResponse>(&read).unwrap().item.as_deref().unwrap();
+    // Only the header's timestamp and slot differ.
+    let expected = compact::encode(&attributes);
+    assert_eq!((stored[0], &stored[HEADER_BYTES..]), (expected[0], &expected[HEADER_BYTES..]));
     assert!(dev.stop().status.success());
 }
