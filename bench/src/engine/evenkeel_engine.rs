@@ -11,7 +11,7 @@ use evenkeel_load::device::DeviceIo;
 use evenkeel_model::{Ballot, ClusterId, Generation, NodeId, PartitionId, ShardId, Timestamp};
 use evenkeel_storage::{
     CheckpointError, Engine, EngineConfig, Entry, Limits, Operation, PageSettings, Position, RangeQuery,
-    Refused, WalConfig, WriteDemand,
+    Refused, RoomNeeded, WalConfig,
 };
 use std::cell::Cell;
 use std::future::Future;
@@ -245,7 +245,7 @@ impl EvenkeelEngine {
     async fn pace(&self, id: PartitionId, bytes: u64) {
         let began = Instant::now();
         let _turn = self.queues[id.0 as usize].lock().await;
-        let has_room = || !self.engine.is_congested(id, WriteDemand::Heavy(bytes));
+        let has_room = || self.engine.shortage(id, RoomNeeded::Heavy(bytes)).is_none();
         if !has_room() {
             let max_wait = PACING_WAIT_MAX.saturating_sub(began.elapsed());
             self.core.runtime().within(max_wait, self.engine.until_space(has_room)).await;

@@ -29,6 +29,7 @@ pub mod number;
 pub mod place;
 #[doc(hidden)]
 pub mod redact;
+mod shortage;
 pub mod system_rows;
 #[allow(missing_docs, reason = "the client does not re-export it")]
 pub mod text;
@@ -45,6 +46,7 @@ pub use item::{ItemError, ItemView, StoredHeader, encode_item, stamp_item};
 pub use key::{KeyAttribute, KeyFault, KeySchema, KeyType, KeyValue};
 pub use number::{Number, NumberError};
 pub use place::{MemberKind, NodeStatus, ReplicaDescriptor, ShardAddr};
+pub use shortage::Shortage;
 pub use time::{HybridClock, LogTime, Timestamp};
 pub use units::Units;
 pub use value::{ArchivedAttribute, ArchivedAttributeValue, Attribute, AttributeValue, Attributes};

@@ -31,8 +31,6 @@ pub struct Sources<'a> {
     pub meters: &'a Meters<CoreRuntime>,
     /// The memory of requests.
     pub budget: &'a RequestBudget,
-    /// Writes that have waited for room.
-    pub paced_writes: u64,
     /// The index, TTL and transaction workers.
     pub changes: &'a Counts,
     /// Replication to other regions.
@@ -99,6 +97,10 @@ pub const THROTTLED: Metric = Metric::counter(
     "evenkeel_throttled_requests_total",
     "Item requests throttled, by reason: key_range (partition limit), table (provisioned throughput), \
      on_demand (on-demand maximum) or no_room (CPU saturated).",
+);
+pub const PACED_WRITES: Metric = Metric::counter(
+    "evenkeel_writes_paced_total",
+    "Writes that waited at the write gate, by the shortage that they met first.",
 );
 pub const LEADER_CHANGES: Metric = Metric::counter(
     "evenkeel_leader_changes_total",
@@ -168,11 +170,6 @@ pub const COUNTERS: &[(Metric, Read)] = &[
     counter("evenkeel_node_requests_queued_total", "Client requests that waited for memory.", |s| {
         s.budget.queued.get()
     }),
-    counter(
-        "evenkeel_writes_paced_total",
-        "Writes that waited for room in the memtables, the WAL, the CPU or a follower.",
-        |s| s.paced_writes,
-    ),
     counter(
         "evenkeel_follower_stalls_total",
         "Times that a follower had to hold entries back until it had space.",
@@ -670,7 +667,7 @@ pub fn metrics() -> Vec<Metric> {
     all.extend([RESTORABLE_AGE, RESTORABLE_OVERDUE]);
     all.push(CATALOGUE_ROWS_DECODED);
     all.extend(crate::global_metrics::definitions());
-    all.extend([QUARANTINED, JOBS_FAILING, CLOCK_OFFSET, LEADER_CHANGES]);
+    all.extend([QUARANTINED, JOBS_FAILING, CLOCK_OFFSET, LEADER_CHANGES, PACED_WRITES]);
     all.extend(latency::METRICS);
     all.extend(crate::background_io::METRICS);
     all.extend(COUNTERS.iter().chain(GAUGES).map(|(metric, _)| *metric));

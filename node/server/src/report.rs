@@ -11,13 +11,14 @@ use crate::map_metrics::MapReporter;
 use crate::metric_table::{
     ARCHIVE_MISSING, CATALOGUE_ROWS_DECODED, CLOCK_OFFSET, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC,
     CLUSTER_PARTITIONS, COUNTERS, GAUGES, JOBS_FAILING, LEADER_CHANGES, MISSING_REPLICAS, NATIVE_READS,
-    NATIVE_WRITES, QUARANTINED, REFUSALS, REQUESTS, RESTORABLE_AGE, RESTORABLE_OVERDUE, Sources, THROTTLED,
+    NATIVE_WRITES, PACED_WRITES, QUARANTINED, REFUSALS, REQUESTS, RESTORABLE_AGE, RESTORABLE_OVERDUE,
+    Sources, THROTTLED,
 };
 use crate::stalls::report_stalls;
 use evenkeel_control::Overview;
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
-use evenkeel_model::{NodeStatus, PartitionId, ShardId, TableId};
+use evenkeel_model::{NodeStatus, PartitionId, ShardId, Shortage, TableId};
 use evenkeel_node_service::meters::{OTHER_TABLES, Throttled};
 use evenkeel_partition::{Difference, Job};
 use evenkeel_paxos::ElectionCause;
@@ -41,6 +42,7 @@ pub struct Reporter {
     requests: [Counter; Kind::COUNTED.len()],
     refused: [Counter; Kind::COUNTED.len()],
     throttled: [Counter; Throttled::ALL.len()],
+    paced_writes: [Counter; Shortage::ALL.len()],
     leader_changes: [Counter; ElectionCause::ALL.len()],
     jobs_failing: [Option<Gauge>; Job::ALL.len()],
     quarantined: HashMap<PartitionId, Gauge>,
@@ -99,6 +101,8 @@ impl Reporter {
                 .map(|kind| REFUSALS.register_counter(with(&own, "kind", format!("{kind:?}")))),
             throttled: Throttled::ALL
                 .map(|reason| THROTTLED.register_counter(with(&own, "reason", reason.name()))),
+            paced_writes: Shortage::ALL
+                .map(|shortage| PACED_WRITES.register_counter(with(&own, "shortage", shortage.name()))),
             leader_changes: ElectionCause::ALL
                 .map(|cause| LEADER_CHANGES.register_counter(with(&own, "cause", cause.name()))),
             jobs_failing: Job::ALL.map(|job| {
@@ -138,7 +142,6 @@ impl Reporter {
             links,
             meters: &service.admission.meters,
             budget: &service.admission.budget,
-            paced_writes: service.admission.pacing.delayed.get(),
             changes: &service.changes,
             regions: service.replicator.counts(),
             region_buffer_bytes: service.replicator.buffered_bytes(),
@@ -173,6 +176,9 @@ impl Reporter {
         }
         for (handle, reason) in self.throttled.iter().zip(Throttled::ALL) {
             handle.absolute(service.admission.meters.refused(reason));
+        }
+        for (handle, count) in self.paced_writes.iter().zip(&service.admission.writes.delayed) {
+            handle.absolute(count.get());
         }
         let leader_changes = shard.leader_changes();
         for (handle, cause) in self.leader_changes.iter().zip(ElectionCause::ALL) {

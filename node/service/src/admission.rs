@@ -5,14 +5,14 @@ use crate::budget::RequestBudget;
 use crate::context::ShardContext;
 use crate::meters::{Charge, Meters, Share, Throttled};
 use crate::mutants::TABLE_QUOTA_IGNORED;
-use crate::pacing::queues::Pacing;
 use crate::response::Rejection;
 use crate::session::Session;
+use crate::write_queue::WriteQueue;
 use evenkeel_admission::AccessKind;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::units::{read_units, write_units};
-use evenkeel_model::{PartitionId, Units};
-use evenkeel_partition::{Partition, Sizes};
+use evenkeel_model::{PartitionId, Shortage, Units};
+use evenkeel_partition::{Partition, Sizes, WriteError};
 use evenkeel_wire::Cause;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -50,8 +50,8 @@ pub struct Admission<D: Disk, R: Runtime> {
     pub meters: Meters<R>,
     /// The memory of requests.
     pub budget: Rc<RequestBudget>,
-    /// The writes that wait for room.
-    pub pacing: Pacing,
+    /// The writes that wait at the gate.
+    pub writes: WriteQueue<D, R>,
     /// Whether this shard is so slow that leaders would serve its reads faster.
     pub(crate) sheds_reads: Cell<bool>,
 }
@@ -61,7 +61,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         let (node, core) = (&context.node, context.identity.place.shard.0.into());
         let meters = Meters::new(context.runtime.clone(), node.settings.clone(), node.headroom.clone(), core);
         let budget = Rc::new(RequestBudget::new(node.request_memory));
-        Self { meters, budget, pacing: Pacing::default(), sheds_reads: Cell::default(), context }
+        Self { meters, budget, writes: WriteQueue::new(), sheds_reads: Cell::default(), context }
     }
 
     /// Admits a request with this estimated cost.
@@ -164,6 +164,20 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         }
     }
 
+    /// The rejection of a write at the gate. One for lack of CPU time counts as throttled.
+    pub(crate) fn gate_rejection(
+        &self,
+        session: &Session,
+        partition: &Partition<D, R>,
+        error: WriteError,
+    ) -> Rejection {
+        if error.shortage() != Some(Shortage::Cpu) || is_free(session, partition.row().id) {
+            return error.into();
+        }
+        self.meters.count(Throttled::NoRoom);
+        self.throttled(session, partition, AccessKind::Write, Throttled::NoRoom)
+    }
+
     /// Counts a throttled request, and returns its rejection.
     fn throttled(
         &self,
@@ -202,6 +216,9 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
             Throttled::OnDemand => {
                 let text = "the table's maximum on-demand throughput is exceeded; raise it or reduce the request rate";
                 (Cause::OnDemandThroughput, text.to_owned())
+            }
+            Throttled::NoRoom if access == AccessKind::Write => {
+                return WriteError::Shortage(Shortage::Cpu).into();
             }
             Throttled::NoRoom => {
                 let text = format!(

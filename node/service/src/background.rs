@@ -173,7 +173,7 @@ async fn run_workers<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
 async fn tick_meters<D: Disk, R: Runtime>(service: &Service<D, R>) {
     loop {
         let now_ns = service.context.runtime.now_ns();
-        service.admission.pacing.tick(now_ns);
+        service.admission.writes.tick(now_ns);
         service.admission.budget.tick(now_ns);
         service
             .admission

@@ -18,7 +18,8 @@ use crate::limits::RequestMemory;
 use crate::response::Rejection;
 use demand::Demand;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_partition::Wait;
+use evenkeel_model::Shortage;
+use evenkeel_partition::{Wait, WriteError};
 use evenkeel_wire::{Cause, FrameHeader};
 use queues::{Queues, Ticket};
 use std::cell::{Cell, RefCell};
@@ -41,7 +42,14 @@ impl RequestBudget {
     /// Enters a request in its queue. It must not run before [`Permit::until_granted`] has returned.
     pub(crate) fn request(self: &Rc<Self>, demand: Demand, arrived_ns: u64) -> Permit {
         let ticket = self.queues.borrow_mut().enter(demand);
-        Permit(Some(Reservation { budget: Rc::clone(self), ticket, arrived_ns, used_bytes: Cell::new(0) }))
+        let budget = Rc::clone(self);
+        Permit(Some(Reservation {
+            budget,
+            ticket,
+            arrived_ns,
+            shortage: demand.shortage,
+            used_bytes: Cell::new(0),
+        }))
     }
 
     /// The memory that permits hold now.
@@ -62,6 +70,8 @@ struct Reservation {
     budget: Rc<RequestBudget>,
     ticket: Ticket,
     arrived_ns: u64,
+    /// What the writes that hold its flow's memory are waiting for.
+    shortage: Option<Shortage>,
     /// The most that the handler has reported.
     used_bytes: Cell<usize>,
 }
@@ -83,26 +93,25 @@ impl Permit {
         context: &ShardContext<D, R>,
         header: &FrameHeader,
     ) -> Result<(), Rejection> {
-        let Some(Reservation { budget, ticket, arrived_ns, .. }) = &self.0 else { return Ok(()) };
+        let Some(Reservation { budget, ticket, arrived_ns, shortage, .. }) = &self.0 else { return Ok(()) };
         if budget.queues.borrow().is_running(*ticket) {
             return Ok(());
         }
+        let rejection = |message: &str| match shortage {
+            Some(shortage) => WriteError::Shortage(*shortage).into(),
+            None => Rejection::new(Cause::TooManyRequests, message),
+        };
         if budget.queues.borrow().is_queue_full(*ticket) {
-            let message = "too many requests for this table are waiting for memory; retry shortly";
-            return Err(Rejection::new(Cause::TooManyRequests, message));
+            return Err(rejection("too many requests for this table are waiting for memory; retry shortly"));
         }
         budget.queued.update(|count| count + 1);
         let granted = poll_fn(|task| budget.queues.borrow_mut().poll_running(*ticket, task.waker()));
-        let granted = context.shard.waits().during(Wait::Pacing, granted);
+        let granted = context.shard.waits().during(shortage.map_or(Wait::Pacing, Wait::Gate), granted);
         let waited = Duration::from_nanos(context.runtime.now_ns().saturating_sub(*arrived_ns));
         let max_wait = leader_timeout(header).saturating_sub(waited);
         // Boxed, because few requests wait.
-        Box::pin(context.runtime.within(max_wait, granted)).await.ok_or_else(|| {
-            Rejection::new(
-                Cause::TooManyRequests,
-                "the request has waited too long for memory; retry shortly",
-            )
-        })
+        let granted = Box::pin(context.runtime.within(max_wait, granted)).await;
+        granted.ok_or_else(|| rejection("the request has waited too long for memory; retry shortly"))
     }
 
     /// How much of a page the handler may read, or `None` if it has reserved the most that the request can need.

@@ -46,7 +46,7 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
             let polled = Pin::new(&mut handler).poll(task);
             has_started = true;
             has_proposed |= waits.proposal_count() != proposals;
-            is_queued = matches!(waits.latest(), Some(Wait::Queue | Wait::DriveQueue));
+            is_queued = matches!(waits.latest(), Some(Wait::Queue | Wait::DriveQueue | Wait::Gate(_)));
             polled
         })
         .await

@@ -148,7 +148,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             let access = service.auditor.audited_access(channel.session(), &frame);
             // Boxed here, because spawning moves a future several times.
             let (context, session) = (&service.context, channel.session());
-            let permit = Demand::of(context, session, &frame)
+            let permit = Demand::of(&service.admission, session, &frame)
                 .map_or_else(Permit::exempt, |demand| service.admission.budget.request(demand, began_ns));
             let (result, times) = if service.auditor.is_management(kind) {
                 (Box::pin(service.auditor.dispatch_management(session, &frame)).await, NodeTimes::default())

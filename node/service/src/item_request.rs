@@ -143,7 +143,7 @@ impl<'a> WriteRequest<'a> {
             token,
             attempt,
             tenure: None,
-            waited_ms: 0,
+            is_admitted: false,
         })
     }
 }

@@ -34,7 +34,6 @@ pub mod meters;
 pub mod mutants;
 mod node_rows;
 mod node_state;
-mod pacing;
 mod quota_server;
 mod rebuild;
 mod registration;
@@ -55,6 +54,7 @@ mod split_requests;
 mod testing;
 mod traces;
 pub mod transport;
+mod write_queue;
 
 pub use access::directory::{Directory, Snapshot};
 pub use background::Halt;

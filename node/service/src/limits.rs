@@ -29,13 +29,8 @@ impl RequestMemory {
     }
 }
 
-// Writes that wait for room leave memory for the deletes that make it.
-const _: () = assert!(2 * WAITING_WRITES_BYTES_MAX <= RequestMemory::MIN.running_bytes() as u64);
-
 /// Maximum requests in flight per connection; more are rejected as overloaded.
 pub const REQUESTS_IN_FLIGHT_MAX: u32 = 4096;
-/// The part of [`RequestMemory`] for writes that wait for room. A table may take as much as is still free.
-pub const WAITING_WRITES_BYTES_MAX: u64 = 8 << 20;
 /// The memory of a request's task.
 pub const TASK_BYTES: usize = 4096;
 /// Maximum items per range page.

@@ -204,7 +204,7 @@ impl<R: Runtime> Meters<R> {
     }
 
     /// Counts a throttled request.
-    fn count(&self, refusal: Throttled) {
+    pub(crate) fn count(&self, refusal: Throttled) {
         let count = &self.refused[refusal as usize];
         count.set(count.get() + 1);
     }

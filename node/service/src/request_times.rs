@@ -39,6 +39,10 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
         let waited_ns = now_ns.saturating_sub(since_ns);
         match wait {
             Wait::Pacing => times.pacing_ns += waited_ns,
+            Wait::Gate(shortage) => {
+                times.pacing_ns += waited_ns;
+                times.shortage = Some(shortage);
+            }
             // It counts as other time.
             Wait::Queue => {}
             Wait::DriveQueue | Wait::PageRead => times.page_read_ns += waited_ns,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use evenkeel_control::ControlError;
 use evenkeel_expression::ProgramError;
 use evenkeel_link::membership::encode_members;
-use evenkeel_model::PartitionId;
+use evenkeel_model::{PartitionId, Shortage};
 use evenkeel_partition::{BrokenReplica, CreateError, NotReady, ReadError, RecoverError, WriteError};
 use evenkeel_storage::{PartitionError, Refused, SharedResource};
 use evenkeel_wire::message::{LookupResponse, Redirect};
@@ -97,6 +97,19 @@ fn refused_cause(refused: &Refused) -> Cause {
     }
 }
 
+fn shortage_cause(shortage: Shortage) -> Cause {
+    match shortage {
+        Shortage::WalQueue => Cause::WalQueueFull,
+        Shortage::WalSpace => Cause::WalFull,
+        Shortage::Flush | Shortage::FollowerMemory => Cause::MemtablesFull,
+        Shortage::Quorum | Shortage::FollowerDisk | Shortage::Membership => Cause::AwaitingQuorum,
+        Shortage::Link => Cause::LinksSaturated,
+        Shortage::CatchUp => Cause::ReplicaCatchingUp,
+        Shortage::LogReplica => Cause::ReplicationBacklogFull,
+        Shortage::Cpu => Cause::ShardSaturated,
+    }
+}
+
 fn not_ready_cause(not_ready: NotReady) -> Cause {
     match not_ready {
         NotReady::SplitMustWait => Cause::SplitMustWait,
@@ -143,8 +156,7 @@ impl From<WriteError> for Rejection {
             WriteError::KeyBytes(_) | WriteError::Item(_) | WriteError::Update(_) | WriteError::Stale => {
                 Cause::Invalid
             }
-            WriteError::Unchosen => Cause::AwaitingQuorum,
-            WriteError::CatchingUp => Cause::ReplicaCatchingUp,
+            WriteError::Shortage(shortage) => shortage_cause(*shortage),
             WriteError::Conflict => Cause::TransactionConflict,
             WriteError::CollectionFull => Cause::CollectionFull,
             WriteError::IndexKey(_) => Cause::InvalidIndexKey,
@@ -170,7 +182,10 @@ impl From<WriteError> for Rejection {
             }
             _ => error.to_string(),
         };
-        Rejection::new(cause, message)
+        match error.shortage() {
+            Some(shortage) => Rejection::new(cause, format!("shortage {shortage}: {message}")),
+            None => Rejection::new(cause, message),
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 use crate::tree::TreeError;
 use evenkeel_cipher::KeyError;
 use evenkeel_host::{DiskError, FileId};
-use evenkeel_model::{ClusterId, Generation, NodeId, PartitionId, ShardId};
+use evenkeel_model::{ClusterId, Generation, NodeId, PartitionId, ShardId, Shortage};
 use std::{fmt, time::Duration};
 
 /// A write was rejected without effect. Retryable, except for [`TooLarge`](Refused::TooLarge).
@@ -90,6 +90,21 @@ impl Refused {
             self,
             Refused::QueueFull | Refused::TooManyPending | Refused::Sealed | Refused::SegmentNotReady
         )
+    }
+
+    /// What the write would have to wait for. `None` if waiting does not help.
+    pub fn shortage(&self) -> Option<Shortage> {
+        match self {
+            Refused::QueueFull | Refused::SegmentNotReady => Some(Shortage::WalQueue),
+            Refused::LogFull { .. } | Refused::AboveShare { of: SharedResource::Log, .. } => {
+                Some(Shortage::WalSpace)
+            }
+            Refused::MemtableFull { .. }
+            | Refused::AboveShare { of: SharedResource::Memtables, .. }
+            | Refused::Sealed => Some(Shortage::Flush),
+            Refused::TooManyPending => Some(Shortage::Quorum),
+            Refused::DiskFull | Refused::StreamFull | Refused::TooLarge { .. } => None,
+        }
     }
 
     /// Suggested retry delay; `None` if the error is permanent.

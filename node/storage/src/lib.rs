@@ -36,7 +36,7 @@ use evenkeel_model::log::bytes;
 
 pub use attribution::{Attribution, attributed};
 pub use background::{BackgroundQueue, DEFAULT_RATE, DriveBudget, DriveLimits, IoClass, IoCounts, PacedWork};
-pub use engine::congestion::WriteDemand;
+pub use engine::congestion::RoomNeeded;
 pub use engine::{
     CheckpointError, Child, Committer, ConsistencyPoint, ConsistencyTree, Counts, Damage, DamageTracker,
     DiskReport, Engine, EngineConfig, EngineStatistics, Entry, FlushCounts, Fullness, InstalledSnapshot,

@@ -4,7 +4,7 @@ use crate::common::{shard::Shard, *};
 use evenkeel_host::memory::{DriveProfile, MemoryDisk, MemoryDrive, TestRuntime};
 use evenkeel_host::{BURST_BYTES, Mutant, Runtime};
 use evenkeel_storage::mutants::{BUDGET_IGNORED, FILLED_AT_ONCE};
-use evenkeel_storage::{DriveBudget, DriveLimits, Entry, IoClass, Limits, WalConfig, WriteDemand};
+use evenkeel_storage::{DriveBudget, DriveLimits, Entry, IoClass, Limits, RoomNeeded, WalConfig};
 use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
 const SECOND: u64 = 1_000_000_000;
@@ -122,7 +122,7 @@ async fn put_steadily(engine: TestEngine, runtime: TestRuntime, delay: Duration,
         let began_ns = runtime.now_ns();
         image.truncate(8);
         (1..ITEM_BYTES / 8).for_each(|_| image.extend(runtime.random().to_le_bytes()));
-        let is_congested = engine.is_congested(P1, WriteDemand::Heavy(ITEM_BYTES as u64));
+        let is_congested = engine.shortage(P1, RoomNeeded::Heavy(ITEM_BYTES as u64)).is_some();
         if !is_congested {
             let entry = Entry { chosen: slot, ..put(slot.0, &format!("{:05}", slot.0 % 48), &image) };
             engine.append_next(P1, entry).expect("there is room").await.expect("the disk works");

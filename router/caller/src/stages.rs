@@ -3,6 +3,7 @@
 //! A request that is fast pays one clock reading for this. All other readings happen after it has waited.
 
 use crate::{Caller, Effect, Request, Route, Transport};
+use evenkeel_model::Shortage;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_wire::Frame;
 use evenkeel_wire::node_times::NodeTimes;
@@ -23,7 +24,7 @@ pub enum Stage {
     Network,
     /// Attempts that failed or were redirected, and the pauses after them.
     Retries,
-    /// On the node, waiting for throughput or for room in the memtables or the WAL.
+    /// On the node, waiting for throughput, for memory, or at the write gate.
     Pacing,
     /// On the node, waiting for pages from the drive.
     PageRead,
@@ -73,6 +74,8 @@ impl Stage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StageTimes {
     times_us: [u32; Stage::ALL.len()],
+    /// What it last waited for at a node's write gate.
+    pub shortage: Option<Shortage>,
 }
 
 impl StageTimes {
@@ -150,7 +153,8 @@ impl<T: Transport> Caller<'_, T> {
         let elapsed = self.elapsed(timer, now);
         let waits = timer.waits.get_or_insert_default();
         waits.times.fill(stage, elapsed);
-        waits.node_bits = 0;
+        let rejected = NodeTimes::from_bits(std::mem::take(&mut waits.node_bits));
+        waits.times.shortage = rejected.shortage.or(waits.times.shortage);
         now
     }
 
@@ -180,6 +184,7 @@ impl<T: Transport> Caller<'_, T> {
         ] {
             times.add(stage, Duration::from_nanos(time_ns));
         }
+        times.shortage = node.shortage.or(times.shortage);
         times.fill(Stage::Network, took);
         let table = Some(request.destination().table);
         let is_write = request.effect() != Effect::Read;

@@ -89,6 +89,7 @@ pub fn slow_request(request: &evenkeel_client_core::SlowRequest) -> Value {
             record.times.iter().map(|(stage, time)| (stage.name().to_owned(), json!(time.as_nanos() as u64)));
         shown["stages_ns"] = Value::Object(stages.collect());
         shown["main_stages"] = json!(record.main_stages());
+        shown["shortage"] = json!(record.times.shortage.map(|shortage| shortage.name()));
         shown["operation"] = json!(record.operation);
         shown["table"] = json!(record.table);
         shown["partition"] = json!(record.partition.map(|id| id.0));

@@ -22,6 +22,7 @@ mod features;
 mod feed;
 mod flow_control;
 mod full_quorum;
+mod gate;
 mod global;
 mod idempotency;
 mod inline;

@@ -109,6 +109,7 @@ fn text(parts: &[TracePart]) -> String {
 /// A slow request has a total per stage, and no order of steps.
 fn record_text(place: &str, mut record: SlowRecord) -> String {
     let times = std::mem::take(&mut record.times);
+    record.times.shortage = times.shortage;
     let stages = times.iter().map(|(stage, time)| (stage.name(), time)).chain([("total", times.total())]);
     let rows: Vec<_> =
         stages.map(|(name, time)| [name.to_owned(), format!("{:.3} ms", time.as_secs_f64() * 1e3)]).collect();

@@ -3,17 +3,25 @@
 //! A response has no timeout, so its frame carries these times in that field. They cost no bytes, and earlier releases
 //! ignore them. Each takes 12 bits, as microseconds with a 7-bit mantissa, so it is up to 2 % too low.
 //!
-//! | bits | 0 to 11 | 12 to 23 | 24 to 35 | 36 to 47 | 48 to 59 | 63 |
-//! |---|---|---|---|---|---|---|
-//! | field | pacing | page read | WAL | quorum | other | stale |
+//! | bits | 0 to 11 | 12 to 23 | 24 to 35 | 36 to 47 | 48 to 59 | 60 to 62 | 63 |
+//! |---|---|---|---|---|---|---|---|
+//! | field | pacing | page read | WAL | quorum | other | shortage | stale |
+//!
+//! A shortage's number is 2 more than its position in [`Shortage::ALL`]. That needs a fourth bit, so its lowest replaces
+//! the lowest of the pacing time.
 
 use crate::frame::{self, FrameHeader, HEADER_BYTES};
 use bytes::{Bytes, BytesMut};
+use evenkeel_model::Shortage;
 
 const FIELD_BITS: u32 = 12;
 const MANTISSA_BITS: u32 = 7;
 const EXPONENT_MAX: u32 = (1 << (FIELD_BITS - MANTISSA_BITS)) - 1;
 const STALE_BIT: u64 = 1 << 63;
+const SHORTAGE_SHIFT: u32 = 60;
+const FIRST_SHORTAGE: u64 = 2;
+
+const _: () = assert!(FIRST_SHORTAGE + Shortage::ALL.len() as u64 <= 16);
 
 /// The header field of a response that may be stale, before any times are added.
 #[inline]
@@ -41,6 +49,8 @@ pub struct NodeTimes {
     pub quorum_ns: u64,
     /// Computing, and waiting for locks.
     pub other_ns: u64,
+    /// What a write last waited for at the gate.
+    pub shortage: Option<Shortage>,
 }
 
 impl NodeTimes {
@@ -53,17 +63,22 @@ impl NodeTimes {
             let field = bits >> (index * FIELD_BITS) & ((1 << FIELD_BITS) - 1);
             ((field & ((1 << MANTISSA_BITS) - 1)) << (field >> MANTISSA_BITS)) * 1000
         });
-        NodeTimes { pacing_ns, page_read_ns, wal_ns, quorum_ns, other_ns }
+        let number = ((bits & !STALE_BIT) >> SHORTAGE_SHIFT) << 1 | bits & 1;
+        let shortage = number.checked_sub(FIRST_SHORTAGE).and_then(|index| Shortage::ALL.get(index as usize));
+        NodeTimes { pacing_ns, page_read_ns, wal_ns, quorum_ns, other_ns, shortage: shortage.copied() }
     }
 
     /// The value of the header's field.
     pub fn to_bits(self) -> u64 {
         let all = [self.other_ns, self.quorum_ns, self.wal_ns, self.page_read_ns, self.pacing_ns];
-        all.into_iter().fold(0, |bits, time_ns| {
+        let bits = all.into_iter().fold(0, |bits, time_ns| {
             let time_us = (time_ns / 1000).min(((1 << MANTISSA_BITS) - 1) << EXPONENT_MAX);
             let exponent = (u64::BITS - time_us.leading_zeros()).saturating_sub(MANTISSA_BITS);
             bits << FIELD_BITS | u64::from(exponent) << MANTISSA_BITS | time_us >> exponent
-        })
+        });
+        let Some(shortage) = self.shortage else { return bits };
+        let number = FIRST_SHORTAGE + shortage as u64;
+        (number >> 1) << SHORTAGE_SHIFT | bits & !1 | number & 1
     }
 
     /// Writes the times into an encoded response.
@@ -95,6 +110,7 @@ mod tests {
             wal_ns: 0,
             quorum_ns: 599_999_999,
             other_ns: u64::MAX,
+            shortage: None,
         };
         let plain = encode(&Done {}, 7, 0);
         assert_eq!(NodeTimes::from_bits(0), NodeTimes::default());
@@ -106,6 +122,17 @@ mod tests {
             assert!((sent / 50 * 49..=sent).contains(&read), "{read} for {sent}");
         }
         assert!(read.other_ns > 86_400_000_000_000, "a longer time saturates");
+    }
+
+    #[test]
+    fn every_shortage_arrives_beside_its_time() {
+        for shortage in Shortage::ALL.map(Some).into_iter().chain([None]) {
+            for pacing_ns in [100_000, 101_000] {
+                let sent = NodeTimes { pacing_ns, shortage, ..NodeTimes::default() };
+                let read = NodeTimes::from_bits(sent.to_bits() | STALE_BIT);
+                assert!(read.shortage == shortage && read.pacing_ns.abs_diff(pacing_ns) <= 1000, "{read:?}");
+            }
+        }
     }
 
     #[test]

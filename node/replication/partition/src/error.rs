@@ -5,7 +5,7 @@ use evenkeel_expression::UpdateError;
 use evenkeel_model::catalogue::RowError;
 use evenkeel_model::limits::{COLLECTION_BYTES_MAX, TRANSACTION_BYTES_MAX};
 use evenkeel_model::vector::WriteFault;
-use evenkeel_model::{Generation, ItemError, NodeId, PartitionId, ShardAddr};
+use evenkeel_model::{Generation, ItemError, NodeId, PartitionId, ShardAddr, Shortage};
 use evenkeel_paxos::MemberId;
 use evenkeel_storage as storage;
 use std::fmt;
@@ -100,13 +100,9 @@ pub enum WriteError {
          resume when a second replica catches up, see `evenkeel status`"
     )]
     LacksReplica { used: u64, max: u64 },
-    /// A replica is catching up from a snapshot, and writes outpace it. Nothing was done; the write may be retried.
-    #[error("writes to this partition are throttled while a replica catches up; retry shortly")]
-    CatchingUp,
-    /// A membership change or a large backlog of writes is not yet durable on a quorum. Nothing was done; retry
-    /// shortly.
-    #[error("too few replicas of the partition have persisted earlier writes; retry shortly")]
-    Unchosen,
+    /// The write has waited for this for as long as it may. Nothing was done.
+    #[error("{}", .0.description())]
+    Shortage(Shortage),
     /// A transaction has locked the item; nothing was done.
     #[error("a transaction is in progress for the item")]
     Conflict,
@@ -216,10 +212,20 @@ impl WriteError {
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             WriteError::Refused(refused) => refused.retry_after(),
-            WriteError::NotReady(_) => Some(NOT_READY_DELAY),
+            WriteError::NotReady(_) | WriteError::Shortage(_) => Some(NOT_READY_DELAY),
             WriteError::QuorumFull | WriteError::IndexFull(_) | WriteError::StreamFull { .. } => {
                 storage::Refused::DiskFull.retry_after()
             }
+            _ => None,
+        }
+    }
+
+    /// The shortage that has caused it, if waiting can end that.
+    pub fn shortage(&self) -> Option<Shortage> {
+        match self {
+            WriteError::Shortage(shortage) => Some(*shortage),
+            WriteError::Refused(refused) => refused.shortage(),
+            WriteError::LacksReplica { .. } => Some(Shortage::LogReplica),
             _ => None,
         }
     }

@@ -5,7 +5,6 @@
 
 pub(crate) mod addresses;
 pub(crate) mod backlog;
-pub(crate) mod backpressure;
 pub(crate) mod catch_up;
 pub(crate) mod commit_notices;
 mod flow_control;

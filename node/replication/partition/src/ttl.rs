@@ -133,7 +133,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         now_ms: u64,
         most: usize,
     ) -> Result<SweepResult, WriteError> {
-        self.partition.catch_up().delay_write().await;
+        self.partition.pass_gate().await?;
         let applied = self.partition.applied();
         let mut rows = self.scheduled_from(from, most + 1).await.map_err(WriteError::from_read)?;
         let due = rows.iter().take(most).take_while(|due| due.at_ms <= now_ms).count();

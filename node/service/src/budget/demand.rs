@@ -1,13 +1,13 @@
 //! What each kind of request may need. The matches are exhaustive, so a new kind does not compile without a decision.
 
 use crate::access::is_allowed;
-use crate::context::ShardContext;
+use crate::admission::Admission;
 use crate::limits::SEARCH_ITEMS_BYTES_MAX;
 use crate::session::Session;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::ReturnContent;
 use evenkeel_model::limits::{ITEM_BYTES_MAX, PAGE_BYTES_MAX, TRANSACTION_ITEMS_MAX};
-use evenkeel_model::{Generation, PartitionId, TableId};
+use evenkeel_model::{Generation, PartitionId, Shortage, TableId};
 use evenkeel_wire::frame::open_exact;
 use evenkeel_wire::kinds::{AuxiliaryKind, Class, ItemKind, RoutingKind, StreamKind};
 use evenkeel_wire::message::{self as wire, ArchivedRange, ArchivedWriteOptions};
@@ -28,8 +28,8 @@ pub(super) struct FlowId {
     /// `None` if the partition is not here, or the sender may not access it.
     pub table: Option<TableId>,
     pub kind: u16,
-    /// Requests that wait for an election must not hold up the table's other partitions.
-    pub awaits_leader: bool,
+    /// Requests that wait for an election or at the write gate must not hold up the table's other partitions.
+    pub is_blocked: bool,
 }
 
 /// The memory that a request needs.
@@ -40,6 +40,8 @@ pub(crate) struct Demand {
     /// The bounds of what its handler holds. Items count by DynamoDB's sizes here.
     pub(super) working_bytes_min: usize,
     pub(super) working_bytes_max: usize,
+    /// What the writes before it are waiting for.
+    pub(super) shortage: Option<Shortage>,
 }
 
 /// What a request's message says about its needs.
@@ -62,7 +64,7 @@ macro_rules! shape {
 impl Demand {
     /// `None` for requests that keep the cluster alive or free resources, and for malformed ones, which fail at once.
     pub(crate) fn of<D: Disk, R: Runtime>(
-        context: &ShardContext<D, R>,
+        admission: &Admission<D, R>,
         session: &Session,
         frame: &Frame,
     ) -> Option<Demand> {
@@ -81,7 +83,7 @@ impl Demand {
                 let traced = decode::<wire::Traced>(frame).ok()?;
                 let inner = open_exact(frame.body.slice_ref(&traced.frame)).ok()?;
                 let Class::Item(_) = Kind::from_number(inner.header.kind)?.class()? else { return None };
-                let demand = Demand::of(context, session, &inner)?;
+                let demand = Demand::of(admission, session, &inner)?;
                 return Some(Demand { body_bytes: frame.body.len(), ..demand });
             }
             Class::Routing(RoutingKind::Detour) => {
@@ -107,7 +109,9 @@ impl Demand {
             | Class::Control(_)
             | Class::Cluster(_) => return None,
         };
-        let mut flow = FlowId { table: None, kind: kind as u16, awaits_leader: false };
+        let context = &admission.context;
+        let mut flow = FlowId { table: None, kind: kind as u16, is_blocked: false };
+        let mut shortage = None;
         if let Some((id, generation)) = shape.partition {
             if id == PartitionId::CATALOGUE && kind == Kind::Get {
                 return None;
@@ -117,7 +121,10 @@ impl Demand {
             let replica = context.shard.serving(id, generation).or_else(|| context.shard.children(id).pop());
             if !is_denied && let Some(replica) = replica {
                 flow.table = Some(replica.row().table);
-                flow.awaits_leader = !replica.is_led();
+                if matches!(kind, Kind::Put | Kind::Update | Kind::Delete | Kind::Prepare) {
+                    shortage = admission.writes.shortage_of(replica.row().table, replica.row().id);
+                }
+                flow.is_blocked = !replica.is_led() || shortage.is_some();
             }
         }
         let working_bytes_max = (COPIES * shape.item_bytes_max).max(shape.bytes_min);
@@ -126,6 +133,7 @@ impl Demand {
             body_bytes: frame.body.len(),
             working_bytes_min: shape.bytes_min,
             working_bytes_max,
+            shortage,
         })
     }
 }

@@ -246,8 +246,8 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     fn demand(table: u64, working_bytes_max: usize) -> Demand {
-        let flow = FlowId { table: Some(TableId(table)), kind: 0, awaits_leader: false };
-        Demand { flow, body_bytes: 0, working_bytes_min: 0, working_bytes_max }
+        let flow = FlowId { table: Some(TableId(table)), kind: 0, is_blocked: false };
+        Demand { flow, body_bytes: 0, working_bytes_min: 0, working_bytes_max, shortage: None }
     }
 
     fn running(queues: &Queues, tickets: &[Ticket]) -> Vec<bool> {

@@ -16,7 +16,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::limits::ITEM_BYTES_MAX;
 use evenkeel_model::units::read_units;
-use evenkeel_partition::{AttemptKind, CompletedWrite};
+use evenkeel_partition::{AttemptKind, CompletedWrite, WriteOptions};
 use evenkeel_wire::message::{Get, GetResponse};
 use evenkeel_wire::{Frame, Kind, decode, encode_into};
 use std::rc::Rc;
@@ -77,11 +77,13 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         {
             return None;
         }
+        let ticket = self.ticket(session, &request, began_ns);
         let owner = self
             .context
             .owner(&request.target)
             .ok()
-            .filter(|owner| !self.is_paced(session, owner, &request))?;
+            .filter(|owner| self.admission.is_open(owner, &ticket, began_ns))?;
+        let options = WriteOptions { is_admitted: true, ..options };
         let ready = owner.try_write(request.target.key, request.change, &options)?;
         let served =
             match self.admission.try_admit(session, &owner, AccessKind::Write, request.units_min())? {
@@ -92,7 +94,11 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                         self.pending_writes.push(&owner, write, record);
                         Served::Proposed
                     }
-                    Err(error) if request.change.is_rejected_for_item(&error) => return None,
+                    Err(error)
+                        if request.change.is_rejected_for_item(&error) || error.shortage().is_some() =>
+                    {
+                        return None;
+                    }
                     Err(error) => match Rejection::from(error) {
                         rejection if rejection.is_redirect() => return None,
                         rejection => Served::Rejected(rejection),

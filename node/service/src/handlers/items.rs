@@ -8,22 +8,22 @@ use super::retries::unless_applied;
 use crate::admission::{Admission, RequestCharge, cost};
 use crate::budget::Permit;
 use crate::context::ShardContext;
-use crate::item_request::{KeyRequest, SizesWanted, WriteRequest, leader_timeout, program_bytes};
+use crate::item_request::{KeyRequest, SizesWanted, WriteRequest, program_bytes};
 use crate::mutants::{THROTTLED_WRITE_APPLIED, WRITE_NOT_CHARGED};
-use crate::pacing::WAIT_MAX;
 use crate::response::{Rejection, Response, bad_program, reply_to_read};
 use crate::session::{Channel, Session};
+use crate::write_queue::Ticket;
 use evenkeel_admission::AccessKind;
 use evenkeel_expression::SelectionView;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::read_units;
-use evenkeel_partition::{Change, Partition, PendingWrites, WriteOptions};
+use evenkeel_partition::{Change, Partition, PendingWrites, WriteClass, WriteOptions};
 use evenkeel_wire::kinds::ItemKind;
 use evenkeel_wire::message::{Get, GetResponse};
 use evenkeel_wire::{Frame, FrameHeader, Kind, decode};
+use std::cell::Cell;
 use std::rc::Rc;
-use std::time::Duration;
 
 /// Serves reads, writes and transactions.
 pub(crate) struct Items<D: Disk, R: Runtime> {
@@ -84,15 +84,10 @@ impl<D: Disk, R: Runtime> Items<D, R> {
 
     /// Deletes free space, and the writes of nodes finish transactions, so neither waits for room.
     #[inline]
-    pub(super) fn is_paced(
-        &self,
-        session: &Session,
-        owner: &Partition<D, R>,
-        request: &WriteRequest<'_>,
-    ) -> bool {
-        !matches!(request.change, Change::Delete)
-            && !session.principal.is_node
-            && self.admission.must_pace(owner, request.target.header, request.units_min())
+    pub(super) fn ticket(&self, session: &Session, request: &WriteRequest<'_>, arrived_ns: u64) -> Ticket {
+        let is_exempt = matches!(request.change, Change::Delete) || session.principal.is_node;
+        let class = if is_exempt { WriteClass::Exempt } else { WriteClass::Heavy };
+        self.admission.ticket(class, request.target.header, request.units_min(), arrived_ns)
     }
 
     /// Runs the handler of an authorized request.
@@ -121,14 +116,14 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let (target, change) = (&request.target, request.change);
         self.context.counts.count_access(target.id);
         let (owner, options) = (self.context.owner(target)?, request.options()?);
-        // The waits for memory and for room share one limit.
-        let began_ns = permit.arrived_ns().unwrap_or_else(|| self.context.runtime.now_ns());
-        let waited = || Duration::from_nanos(self.context.runtime.now_ns().saturating_sub(began_ns));
-        let wait_left = || leader_timeout(target.header).min(WAIT_MAX).saturating_sub(waited());
-        if self.is_paced(session, &owner, &request)
-            && let Err(rejection) =
-                Box::pin(self.admission.pace(&owner, target.header, request.units_min(), wait_left())).await
+        let arrived_ns = permit.arrived_ns().unwrap_or_else(|| self.context.runtime.now_ns());
+        let mut ticket = self.ticket(session, &request, arrived_ns);
+        // No shortage delays the outcome of an earlier attempt.
+        let options = WriteOptions { is_admitted: owner.is_new(&options), ..options };
+        if options.is_admitted
+            && let Err(error) = self.admission.pass_gate(&owner, &mut ticket).await
         {
+            let rejection = self.admission.gate_rejection(session, &owner, error);
             return Box::pin(unless_applied(&self.context, &request, rejection)).await;
         }
         let stamped = if is_user_in_ledger(&self.context, session, &owner) {
@@ -155,19 +150,14 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             }
             Ok(bill) => bill,
         };
+        let ticket = Cell::new(ticket);
         let write = async |owner: &Partition<D, R>| loop {
-            let waited_ms = waited().as_millis().try_into().unwrap_or(u16::MAX);
-            match owner.write(target.key, change, WriteOptions { waited_ms, ..options }).await {
-                // Others have taken the room while this write read its item.
-                Err(error)
-                    if error.retry_after().is_some()
-                        && !wait_left().is_zero()
-                        && self.is_paced(session, owner, &request) =>
-                {
-                    let max_wait = error.retry_after().unwrap_or_default().min(wait_left());
-                    Box::pin(self.admission.until_wakeup(owner, max_wait)).await;
-                    Box::pin(self.admission.pace(owner, target.header, request.units_min(), wait_left()))
-                        .await?;
+            match owner.write(target.key, change, options).await {
+                Err(error) if error.shortage().is_some() && !session.principal.is_node => {
+                    let owner = self.context.owner(target)?;
+                    let mut waiting = ticket.get();
+                    Box::pin(self.admission.pass_gate_again(&owner, &mut waiting, error)).await?;
+                    ticket.set(waiting);
                 }
                 result => return Ok::<_, Rejection>(result?),
             }

@@ -15,12 +15,9 @@ use evenkeel_model::Units;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::TRANSACTION_ITEMS_MAX;
 use evenkeel_model::units::{read_units, write_units};
-use evenkeel_partition::Partition;
+use evenkeel_partition::{Partition, WriteClass};
 use evenkeel_wire::message::{Done, Finish, GetTogether, Prepare};
 use evenkeel_wire::{Cause, Frame, Kind, decode};
-
-/// A prepare waits only briefly for room, because its other parts may hold locks.
-const PREPARE_WAIT_MAX: std::time::Duration = std::time::Duration::from_millis(100);
 
 fn twice(units: impl Iterator<Item = Units>) -> Units {
     let units: Units = units.sum();
@@ -37,12 +34,15 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let least = twice(prepare.actions.iter().map(|_| write_units(0)));
         let hint = prepare.hint(frame);
         // A router also cancels calls that were throttled. That writes no item.
-        let charge = if hint.is_some_and(|hint| hint.cancels) && !session.is_native() {
+        let is_cancel = hint.is_some_and(|hint| hint.cancels) && !session.is_native();
+        let class = if is_cancel { WriteClass::Exempt } else { WriteClass::Prepare };
+        let arrived_ns = permit.arrived_ns().unwrap_or_else(|| self.context.runtime.now_ns());
+        let mut ticket = self.admission.ticket(class, &frame.header, least, arrived_ns);
+        let passed = self.admission.pass_gate(&owner, &mut ticket).await;
+        passed.map_err(|error| self.admission.gate_rejection(session, &owner, error))?;
+        let charge = if is_cancel {
             None
         } else {
-            if self.admission.must_pace(&owner, &frame.header, least) {
-                self.admission.pace(&owner, &frame.header, least, PREPARE_WAIT_MAX).await?;
-            }
             self.admission.admit(session, &owner, AccessKind::Write, least).await?
         };
         let call = async |owner: &Partition<D, R>| {

@@ -6,7 +6,7 @@ use crate::Refused;
 use crate::limits::{PACED_PART, PENDING_MEMORY_PART};
 use crate::wal::log::Class;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::PartitionId;
+use evenkeel_model::{PartitionId, Shortage};
 
 /// A follower reports its space once that is below 1/N of the memtable budget.
 const REPORTED_SPACE_PART: u64 = 8;
@@ -15,7 +15,7 @@ const SPACE_STEP_PART: u64 = 4 * PACED_PART;
 
 /// A write's approximate bytes, and how close to the limits it may go.
 #[derive(Clone, Copy, Debug)]
-pub enum WriteDemand {
+pub enum RoomNeeded {
     /// Up to the limits.
     Light(u64),
     /// It leaves part of the memtables and of the WAL queue to others.
@@ -23,37 +23,47 @@ pub enum WriteDemand {
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Whether a new write should wait for a flush or for WAL writes. False on a full disk, where waiting cannot help.
+    /// What a new write should wait for. `None` on a full disk too, where waiting cannot help.
     #[inline]
-    pub fn is_congested(&self, id: PartitionId, demand: WriteDemand) -> bool {
+    pub fn shortage(&self, id: PartitionId, room: RoomNeeded) -> Option<Shortage> {
+        let shortage = self.find_shortage(id, room).filter(|_| !self.is_waiting_futile())?;
+        self.inner.schedule.wake_flusher();
+        Some(shortage)
+    }
+
+    #[inline]
+    fn find_shortage(&self, id: PartitionId, room: RoomNeeded) -> Option<Shortage> {
         let partitions = self.inner.state.partitions.borrow();
         let log = self.inner.state.log.borrow();
-        let (WriteDemand::Light(bytes) | WriteDemand::Heavy(bytes)) = demand;
-        let is_heavy = matches!(demand, WriteDemand::Heavy(_));
-        let is_queue_long = |divisor| log.queued_frames() > log.config().frames_queued_max / divisor;
+        let (RoomNeeded::Light(bytes) | RoomNeeded::Heavy(bytes)) = room;
+        let is_heavy = matches!(room, RoomNeeded::Heavy(_));
+        let frames_max = log.config().frames_queued_max;
         let has_backlog = || !partitions.get(id).is_none_or(can_move);
+        if log.queued_frames() > frames_max {
+            return Some(Shortage::WalQueue);
+        }
+        if is_heavy && log.queued_frames() > frames_max / 2 && has_backlog() {
+            return Some(Shortage::WalQueue);
+        }
+        if self.has_many_pending() && has_backlog() {
+            return Some(Shortage::Quorum);
+        }
         // No flush frees pending entries. If they filled the memtables, leaders would reject each other's for ever.
-        let pins_memory = || self.has_pending_above(id, partitions.flushable_bytes().1 / PENDING_MEMORY_PART);
+        if self.has_pending_above(id, partitions.flushable_bytes().1 / PENDING_MEMORY_PART) {
+            return Some(Shortage::Quorum);
+        }
+        // Allows for keys, and for a copy in the change log.
+        let growth = 2 * bytes;
+        if partitions.is_rationed(id, growth)
+            && (is_heavy && self.is_throttled() || growth >= partitions.available_bytes(is_heavy))
+        {
+            return Some(Shortage::Flush);
+        }
         let lacks_segments = || {
             partitions.check_log_share(id, bytes, log.config().wal_bytes_max).is_err()
                 || matches!(log.admit(Class::Entry, bytes as usize), Err(Refused::LogFull { .. }))
         };
-        // Allows for keys, and for a copy in the change log.
-        let growth = 2 * bytes;
-        let awaits_flush = || {
-            partitions.is_rationed(id, growth)
-                && (is_heavy && self.is_throttled() || growth >= partitions.available_bytes(is_heavy))
-        };
-        let is_congested = is_queue_long(1)
-            || (is_heavy && is_queue_long(2) || self.has_many_pending()) && has_backlog()
-            || pins_memory()
-            || awaits_flush()
-            || log.ring.is_nearly_full() && lacks_segments();
-        if !is_congested || self.is_waiting_futile() {
-            return false;
-        }
-        self.inner.schedule.wake_flusher();
-        true
+        (log.ring.is_nearly_full() && lacks_segments()).then_some(Shortage::WalSpace)
     }
 
     /// Whether the shard's pending entries exceed `bytes`. False for a partition without any, so that a group that is
@@ -113,7 +123,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         closed_until_ns.inspect(|&at_ns| self.wake_waiters_at(at_ns)).is_some()
     }
 
-    fn is_waiting_futile(&self) -> bool {
+    /// Whether a full disk keeps flushes or the WAL from making space.
+    pub fn is_waiting_futile(&self) -> bool {
         self.inner.schedule.is_out_of_space() || self.inner.state.log.borrow().ring.is_starved()
     }
 }

@@ -105,6 +105,7 @@ impl RequestTimes {
     fn sum(&self) -> StageTimes {
         let mut sum = self.earlier;
         self.latest.iter().flat_map(|(times, _)| times.iter()).for_each(|(stage, time)| sum.add(stage, time));
+        sum.shortage = self.latest.and_then(|(times, _)| times.shortage).or(sum.shortage);
         sum
     }
 

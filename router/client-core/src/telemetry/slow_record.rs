@@ -3,7 +3,7 @@
 //! It is stored as a trace whose first step holds all fields as text, so nodes of any release keep and list it.
 
 use evenkeel_caller::{Stage, StageTimes};
-use evenkeel_model::{NodeId, PartitionId};
+use evenkeel_model::{NodeId, PartitionId, Shortage};
 use evenkeel_wire::message::TraceStep;
 use std::fmt::{self, Display};
 use std::time::Duration;
@@ -41,6 +41,7 @@ impl SlowRecord {
                 ("leader", id) => record.leader = Some(NodeId(id.parse().ok()?)),
                 ("status", status) => record.status = Some(status.parse().ok()?),
                 ("traceparent", parent) => record.traceparent = Some(parent.to_owned()),
+                ("shortage", name) => record.times.shortage = Shortage::from_name(name),
                 (name, time) => {
                     // A later release may have more fields.
                     if let Some(stage) = Stage::ALL.iter().find(|stage| stage.name() == name) {
@@ -59,7 +60,11 @@ impl SlowRecord {
         let total = self.times.total();
         let mut stages: Vec<_> = self.times.iter().filter(|(_, time)| *time >= total / 20).collect();
         stages.sort_by_key(|(_, time)| std::cmp::Reverse(*time));
-        stages.into_iter().map(stage_text).collect::<Vec<_>>().join(", ")
+        let text = stages.into_iter().map(stage_text).collect::<Vec<_>>().join(", ");
+        match self.times.shortage {
+            Some(shortage) => format!("{text} (shortage: {shortage})"),
+            None => text,
+        }
     }
 
     /// The steps of its trace: the record, and then each stage at the sum of the times so far.
@@ -85,6 +90,7 @@ impl Display for SlowRecord {
         self.leader.iter().try_for_each(|id| write!(f, " leader={}", id.0))?;
         self.status.iter().try_for_each(|status| write!(f, " status={status}"))?;
         self.traceparent.iter().try_for_each(|parent| write!(f, " traceparent={parent}"))?;
+        self.times.shortage.iter().try_for_each(|shortage| write!(f, " shortage={shortage}"))?;
         self.times.iter().try_for_each(|(stage, time)| write!(f, " {}={}us", stage.name(), time.as_micros()))
     }
 }
@@ -101,6 +107,9 @@ mod tests {
         assert_eq!(record.main_stages(), "wal 590.0 ms, network 40.2 ms");
         assert_eq!(record.steps().last().unwrap().after_ns, 630_280_000);
         assert_eq!(SlowRecord::parse(&format!("{text} later=field")), Some(record));
+        let paced = SlowRecord::parse("PutItem shortage=flush pacing=90000us").unwrap();
+        assert_eq!(paced.to_string(), "PutItem shortage=flush pacing=90000us");
+        assert_eq!(paced.main_stages(), "pacing 90.0 ms (shortage: flush)");
         for other in ["PutItem has arrived, 61 bytes", "authenticated", ""] {
             assert_eq!(SlowRecord::parse(other), None);
         }

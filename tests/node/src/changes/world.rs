@@ -262,7 +262,7 @@ impl World {
                 Err(
                     WriteError::Refused(_)
                     | WriteError::NotReady(_)
-                    | WriteError::Unchosen
+                    | WriteError::Shortage(_)
                     | WriteError::Behind(_),
                 ) => {
                     self.pass(SECOND / 10);

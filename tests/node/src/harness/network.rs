@@ -3,7 +3,7 @@
 use super::{TestPartition, TestShard, core_at};
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::{Random, TestRuntime};
-use evenkeel_model::ShardAddr;
+use evenkeel_model::{ShardAddr, TableId};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
 use evenkeel_paxos::Message;
 use std::cell::{Cell, RefCell};
@@ -51,6 +51,8 @@ pub struct Network {
     pub links: RefCell<BTreeSet<(usize, usize)>>,
     /// Commit notices.
     pub notices: Cell<u64>,
+    /// The backlog that every link reports.
+    pub backlog: Cell<Duration>,
     pub shaper: RefCell<Option<Shaper>>,
 }
 
@@ -129,6 +131,10 @@ pub struct Link {
 impl Outbox for Link {
     fn release(&self, to: ShardAddr) {
         self.network.links.borrow_mut().remove(&(core_at(self.from), core_at(to)));
+    }
+
+    fn backlog(&self, _: ShardAddr, _: TableId) -> Duration {
+        self.network.backlog.get()
     }
 
     fn send(&self, to: ShardAddr, message: CoreMessage) {

@@ -1,11 +1,11 @@
 //! Leaders pace their writers for the followers that their quorum needs.
 
-use super::world::{GENERATION, ID, Tuning, World, descriptor, item, place};
+use super::world::{GENERATION, ID, Tuning, World, descriptor, item, place, shortage};
 use crate::harness::SECOND;
 use evenkeel_host::{Mutant, Runtime};
-use evenkeel_model::PartitionId;
+use evenkeel_model::{PartitionId, Shortage};
 use evenkeel_partition::mutants::{FOLLOWER_SPACE_IGNORED, PACED_BY_ANY_FOLLOWER};
-use evenkeel_partition::{Body, CoreMessage, GroupMessage, WriteDemand};
+use evenkeel_partition::{Body, CoreMessage, GroupMessage, WriteClass, WriteDemand};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -13,7 +13,6 @@ use std::time::Duration;
 
 const GROUPS: [PartitionId; 3] = [ID, PartitionId(8), PartitionId(9)];
 const ITEM_BYTES: usize = 2000;
-const DEMAND: WriteDemand = WriteDemand::Heavy(ITEM_BYTES as u64);
 const MILLISECOND: Duration = Duration::from_millis(1);
 
 /// Three groups with these leaders. The `slow` cores have a slow page file, but a fast WAL.
@@ -41,7 +40,7 @@ fn cluster(leaders: [usize; 3], slow: &[usize], mutants: &'static [Mutant]) -> W
     world
 }
 
-fn lead(world: &mut World, id: PartitionId, leader: usize) {
+pub(super) fn lead(world: &mut World, id: PartitionId, leader: usize) {
     let replicas = [0, 1, 2].map(|core| world.shard(core).serving(id, GENERATION).unwrap());
     assert!(world.until(10 * SECOND, |_| {
         replicas.iter().for_each(|replica| _ = replica.pass_lead(descriptor(leader).member));
@@ -79,7 +78,7 @@ fn load(world: &mut World, leaders: [usize; 3]) -> Counts {
         let (runtime, written) = (world.runtime.clone(), written.clone());
         world.runtime.spawn(async move {
             loop {
-                while partition.is_congested(DEMAND) {
+                while shortage(&partition, &runtime, WriteClass::Heavy, ITEM_BYTES).is_some() {
                     runtime.sleep(MILLISECOND).await;
                 }
                 let key = [&[11][..], &runtime.random().to_be_bytes()].concat();
@@ -156,7 +155,11 @@ fn a_report_holds_while_it_is_repeated_and_then_expires() {
     assert_eq!(load(&mut world, [0; 3]).stalls, 0);
     let leader = world.partition(0);
     let end = leader.report().end;
-    assert!(leader.is_congested(DEMAND) && !leader.is_congested(WriteDemand::Light(100)));
+    assert_eq!(
+        shortage(&leader, &world.runtime, WriteClass::Heavy, ITEM_BYTES),
+        Some(Shortage::FollowerMemory)
+    );
+    assert_eq!(shortage(&leader, &world.runtime, WriteClass::Light, 100), None);
     world.network.shaper.replace(Some(Box::new(|_, _, message| {
         (!matches!(message.body, Body::Space { .. })).then_some(Duration::ZERO)
     })));
@@ -164,7 +167,7 @@ fn a_report_holds_while_it_is_repeated_and_then_expires() {
 }
 
 /// Hands the leader on core 0 this report from both followers.
-fn report_room(world: &World, bytes: Option<u64>) {
+pub(super) fn report_room(world: &World, bytes: Option<u64>) {
     (1..3).for_each(|core| report_room_of(world, core, bytes));
 }
 
@@ -186,7 +189,8 @@ fn wait_for_room(world: &World) -> Rc<Cell<Option<u64>>> {
     let resumed_ns = Rc::new(Cell::new(None));
     let result = resumed_ns.clone();
     world.runtime.spawn(async move {
-        leader.until_space(|| !leader.is_congested(DEMAND)).await;
+        let demand = WriteDemand::new(WriteClass::Heavy, ITEM_BYTES as u64, runtime.now_ns(), 60 * SECOND);
+        leader.until_admitted(&demand).await.unwrap();
         resumed_ns.set(Some(runtime.now_ns()));
     });
     result
@@ -220,7 +224,8 @@ fn a_follower_counts_as_saturated_for_a_flush_cycle_of_the_memtables() {
         report_room_of(&world, 2, None);
         world.pass(pause_seconds * SECOND);
         report_room_of(&world, 1, Some(0));
-        assert_eq!(world.partition(0).is_congested(DEMAND), waits, "after {pause_seconds} s");
+        let shortage = shortage(&world.partition(0), &world.runtime, WriteClass::Heavy, ITEM_BYTES);
+        assert_eq!(shortage, waits.then_some(Shortage::FollowerMemory), "after {pause_seconds} s");
     }
 }
 

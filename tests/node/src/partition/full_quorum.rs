@@ -6,7 +6,7 @@ use evenkeel_host::Runtime;
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{KeyValue, MemberKind, ReplicaDescriptor, Timestamp};
 use evenkeel_partition::mutants::FULL_FOLLOWERS_IGNORED;
-use evenkeel_partition::{Action, Change, CoreConfig, Preparation, PrepareOutcome, WriteDemand, WriteError};
+use evenkeel_partition::{Action, Change, CoreConfig, Preparation, PrepareOutcome, WriteClass, WriteError};
 use evenkeel_storage::{EngineConfig, Limits};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -182,7 +182,7 @@ fn many_writers_do_not_overrun_the_reserve() {
         let (item, writers) = (table.item.clone(), writers.clone());
         table.world.runtime.spawn(async move {
             for number in (writer..).step_by(WRITERS as usize) {
-                while partition.is_congested(WriteDemand::Heavy(ITEM_BYTES as u64)) {
+                while super::world::shortage(&partition, &runtime, WriteClass::Heavy, ITEM_BYTES).is_some() {
                     runtime.sleep(Duration::from_millis(1)).await;
                 }
                 match partition.put(&key(number), &item).await {

@@ -126,6 +126,14 @@ fn entries_of_a_single_full_replica_survive_in_the_log_replica() {
     }
 }
 
+/// A group whose log replica is full. Returns the leader's core too.
+pub(super) fn with_full_log_replica() -> (World, usize) {
+    let (mut world, leader, other) = with_log_replica(1);
+    world.crash(other);
+    assert!((0..60).any(|number| put(&mut world, leader, [14, number], &"x".repeat(300_000)).is_err()));
+    (world, leader)
+}
+
 #[test]
 fn writes_stall_before_a_log_replica_is_full() {
     let (mut world, leader, other) = with_log_replica(1);

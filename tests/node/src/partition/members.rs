@@ -123,7 +123,10 @@ fn a_write_behind_a_change_that_stays_unchosen_reports_it() {
     let (mut world, leader) = World::with_leader(4);
     world.cut_off(leader, true);
     let written = put_behind_a_change(&mut world, leader, SECOND);
-    assert!(matches!(written, Err(WriteError::Unchosen)), "{written:?}");
+    assert!(
+        matches!(written, Err(WriteError::Shortage(evenkeel_model::Shortage::Membership))),
+        "{written:?}"
+    );
     world.cut_off(leader, false);
     world.pass(SECOND);
     crate::partition::world::put(&mut world, leader, 11, "x").unwrap().unwrap();

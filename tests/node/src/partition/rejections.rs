@@ -45,8 +45,8 @@ fn a_rejected_write_is_not_logged_as_the_no_op_of_a_new_leader() {
         while engine.end(ID).slot == pending {
             let partition = world.partition(leader);
             world.runtime.spawn(async move {
-                // This write has no time left to wait for the entry.
-                let options = WriteOptions { waited_ms: u16::MAX, ..WriteOptions::default() };
+                // This write has passed the gate before the entry was pending.
+                let options = WriteOptions { is_admitted: true, ..WriteOptions::default() };
                 assert!(partition.write(&[12], Change::Put(&item("rejected")), options).await.is_err());
             });
             world.turn();

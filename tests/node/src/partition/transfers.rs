@@ -131,7 +131,9 @@ impl Transfer {
                             load.written_bytes.update(|sum| sum + ITEM_BYTES);
                             number = (number + clients) % ITEMS;
                         }
-                        Err(WriteError::CatchingUp) => load.throttled.update(|count| count + 1),
+                        Err(WriteError::Shortage(evenkeel_model::Shortage::CatchUp)) => {
+                            load.throttled.update(|count| count + 1)
+                        }
                         Err(error) => assert!(
                             matches!(error, WriteError::Refused(_) | WriteError::NotReady(_)),
                             "{error}"
@@ -146,6 +148,14 @@ impl Transfer {
 
     fn until_received(&mut self, bytes: u64) {
         assert!(self.world.until(30 * SECOND, |_| self.link.received_bytes.get() >= bytes));
+    }
+
+    /// Cuts the link in the middle of the transfer, until a write is rejected. The receiver does not count as stalled yet.
+    fn pause_until_rejection(&mut self, load: &Load) {
+        self.until_received(DATA_BYTES / 2);
+        assert_eq!(load.throttled.get(), 0, "delays suffice while the receiver makes progress");
+        self.link.loses.set(Some(|_| true));
+        assert!(self.world.until(2 * SECOND, |_| load.throttled.get() > 0));
     }
 
     /// Runs until the receiver has caught up under the load, and checks the cost. Returns false if it starts over.
@@ -173,6 +183,15 @@ impl Transfer {
     }
 }
 
+/// A group whose backlog for a receiver is at its limit, and stays there for a second. Returns the leader's core too.
+pub(super) fn with_full_backlog() -> (World, usize) {
+    let mut transfer = Transfer::new(0, &[]);
+    let load = transfer.load(ID, 500, 20 * MILLISECOND);
+    transfer.pause_until_rejection(&load);
+    load.is_stopped.set(true);
+    (transfer.world, transfer.leader)
+}
+
 #[test]
 fn a_transfer_finishes_under_writes_that_are_faster_than_its_link() {
     for seed in seeds(3) {
@@ -198,8 +217,9 @@ fn a_transfer_finishes_under_writes_that_are_faster_than_its_link() {
 fn writes_are_rejected_when_delays_do_not_suffice() {
     let mut transfer = Transfer::new(0, &[]);
     let load = transfer.load(ID, 500, 20 * MILLISECOND);
+    transfer.pause_until_rejection(&load);
+    transfer.link.loses.set(None);
     assert!(transfer.finishes(&load));
-    assert!(load.throttled.get() > 0);
 }
 
 #[test]

@@ -1,21 +1,22 @@
-//! Writers that are faster than the flushes are slowed evenly, and never stopped for long.
+//! Writers that are faster than the flushes are slowed evenly, and never stopped for long. Slower ones are never rejected.
 //!
 //! Two cases run with all tests, and `EVENKEEL_LONG=1` runs all of them (`cargo xtask long write-stalls`).
 //! `EVENKEEL_CASE=256MiB,3p,1r,no-runs` runs those whose names have all the given terms.
 
-use super::world::{GENERATION, ID, TestPartition, World, descriptor, item_of, row, seeds};
-use crate::harness::{SECOND, TestEngine};
+use super::world::{Front, GENERATION, ID, World, descriptor, item_of, row, seeds};
+use crate::harness::SECOND;
 use evenkeel_host::memory::{DriveProfile, MemoryDrive, Random, TestRuntime};
 use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{AttributeValue, PartitionId, encode_item};
-use evenkeel_partition::{CoreConfig, WriteDemand};
+use evenkeel_partition::CoreConfig;
 use evenkeel_storage::mutants::FLUSH_RATE_IGNORED;
 use evenkeel_storage::{EngineConfig, Limits, PageSettings, RunLimits, WalConfig};
+use evenkeel_wire::Refusal;
+use evenkeel_wire::message::{Put, WriteOptions};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::Mutex;
 
 /// The bound on a partition's slowest write, as a multiple of its mean.
 const RATIO_MAX: f64 = 20.0;
@@ -28,6 +29,12 @@ const BURST_WRITES: u64 = 2000;
 /// The CPU time of a flush per leaf, or per key that goes into a run. It is high because the trees are only twice the
 /// size of the memtables, where real ones are ten times that or more.
 const SLICE_COST: Duration = Duration::from_micros(140);
+/// The CPU time of a request on its leader.
+const REQUEST_COST: Duration = Duration::from_micros(10);
+/// A router's default.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The rate of the open loop, as a share of the closed loop's.
+const OPEN_LOOP_SHARE: f64 = 0.85;
 const GATE_CASES: [Case; 2] = [
     Case { memtable_mib: 16, partitions: 3, replicas: 1, has_runs: true },
     Case { memtable_mib: 16, partitions: 3, replicas: 3, has_runs: false },
@@ -74,7 +81,7 @@ fn selected_cases() -> Vec<Case> {
         return GATE_CASES.to_vec();
     }
     let mut cases = Vec::new();
-    for memtable_mib in [16, 64, 256, 1024] {
+    for memtable_mib in [16, 32, 256, 1024] {
         for partitions in [1, 3, 48] {
             for replicas in [1, 3] {
                 cases.extend([false, true].map(|has_runs| Case {
@@ -93,11 +100,10 @@ fn selected_cases() -> Vec<Case> {
     cases
 }
 
-/// A partition's leader, with the queue and the latencies of its writes.
+/// A partition's leader, with the latencies of its writes.
 struct Leader {
-    partition: Rc<TestPartition>,
-    engine: TestEngine,
-    queue: Mutex<()>,
+    id: PartitionId,
+    front: Rc<Front>,
     writes: Cell<u64>,
     total_ns: Cell<u64>,
     slowest_ns: Cell<u64>,
@@ -105,7 +111,7 @@ struct Leader {
 
 impl Leader {
     /// Creates the partition with this index. Consecutive ones are led by different cores.
-    fn elect(world: &mut World, case: Case, index: usize) -> Leader {
+    fn elect(world: &mut World, fronts: &[Rc<Front>], case: Case, index: usize) -> Leader {
         let id = PartitionId(ID.0 + index as u64);
         let stored_row = encode_item(&PartitionRow { id, ..row() }.to_attributes());
         let members: Vec<_> = (0..case.replicas).map(descriptor).collect();
@@ -122,23 +128,21 @@ impl Leader {
             replicas[core].serves()
         }));
         Leader {
-            partition: replicas[core].clone(),
-            engine: world.engine(core).clone(),
-            queue: Mutex::new(()),
+            id,
+            front: fronts[core].clone(),
             writes: Cell::new(0),
             total_ns: Cell::new(0),
             slowest_ns: Cell::new(0),
         }
     }
 
-    /// Waits for room as the service does, and then puts.
     async fn write(&self, runtime: &TestRuntime, key: &[u8], item: &[u8]) {
         let began_ns = runtime.now_ns();
-        let demand = WriteDemand::Heavy(item.len() as u64);
-        let turn = self.queue.lock().await;
-        self.engine.until_space(|| !self.partition.is_congested(demand)).await;
-        drop(turn);
-        self.partition.put(key, item).await.unwrap();
+        runtime.advance_to(began_ns + REQUEST_COST.as_nanos() as u64);
+        let put =
+            Put { partition: self.id, generation: GENERATION, options: WriteOptions::default(), key, item };
+        let response = self.front.send(&put, TIMEOUT).await.unwrap();
+        assert!(Refusal::read(&response).is_err(), "{:?}", Refusal::read(&response));
         let took_ns = runtime.now_ns() - began_ns;
         self.writes.update(|count| count + 1);
         self.total_ns.update(|total_ns| total_ns + took_ns);
@@ -184,14 +188,41 @@ impl Load {
     }
 
     async fn write_in_loop(self: Rc<Self>, runtime: TestRuntime, remaining: Rc<Cell<u64>>) {
-        let mut random = Random(runtime.random());
         while remaining.get() > 0 {
             remaining.update(|count| count - 1);
-            let number = random.below(self.key_count);
-            let key = [&[11][..], &number.to_be_bytes()].concat();
-            let item = &self.items[random.index(self.items.len())];
-            self.leaders[number as usize % self.leaders.len()].write(&runtime, &key, item).await;
+            self.write(&runtime).await;
         }
+    }
+
+    async fn write(&self, runtime: &TestRuntime) {
+        let mut random = Random(runtime.random());
+        let number = random.below(self.key_count);
+        let key = [&[11][..], &number.to_be_bytes()].concat();
+        let item = &self.items[random.index(self.items.len())];
+        self.leaders[number as usize % self.leaders.len()].write(runtime, &key, item).await;
+    }
+
+    /// Sends `count` writes at random times, however long the earlier ones take, and waits for them.
+    fn run_open(self: &Rc<Self>, world: &World, count: u64, per_second: f64) {
+        self.leaders.iter().for_each(|leader| leader.slowest_ns.set(0));
+        let in_flight = Rc::new(());
+        let mut due_ns = world.runtime.now_ns();
+        for _ in 0..count {
+            let uniform = (world.runtime.random() >> 11) as f64 / (1u64 << 53) as f64;
+            due_ns += (-(1.0 - uniform).ln() * 1e9 / per_second) as u64;
+            if let Some(early_ns) = due_ns.checked_sub(world.runtime.now_ns()) {
+                world.runtime.pass(world.disk(0), Duration::from_nanos(early_ns));
+            }
+            let (load, runtime, in_flight) = (self.clone(), world.runtime.clone(), in_flight.clone());
+            world.runtime.spawn(async move {
+                load.write(&runtime).await;
+                drop(in_flight);
+            });
+        }
+        world.runtime.pass(world.disk(0), TIMEOUT);
+        let slowest_ns = self.leaders.iter().map(|leader| leader.slowest_ns.get()).max().unwrap();
+        println!("open loop: slowest {:.2} ms", slowest_ns as f64 / 1e6);
+        assert_eq!(Rc::strong_count(&in_flight), 1, "some writes have timed out");
     }
 }
 
@@ -216,22 +247,35 @@ fn model_hardware(world: &World, case: Case) {
     world.runtime.pass(world.disk(0), SECOND);
 }
 
-/// Runs a case, and returns the highest ratio of a partition's slowest write to its mean.
-fn worst_ratio(case: Case, seed: u64, mutants: &'static [Mutant]) -> f64 {
+impl Case {
+    /// The writes of a measurement.
+    fn writes(self) -> u64 {
+        2 * (self.memtable_mib << 20) / ITEM_BYTES as u64
+    }
+}
+
+/// A cluster whose memtables have filled once, and the rate of writes before that.
+fn warmed_up(case: Case, seed: u64, mutants: &'static [Mutant]) -> (World, Rc<Load>, f64) {
     let mut world = World::without_cores(seed, move |engine, core| case.configure(engine, core));
     world.runtime.set_mutants(mutants);
     (0..case.replicas).for_each(|core| world.start(core));
-    let leaders = (0..case.partitions).map(|index| Leader::elect(&mut world, case, index)).collect();
+    let fronts: Vec<_> = (0..case.replicas).map(|core| Front::start(&world, core)).collect();
+    let leaders = (0..case.partitions).map(|index| Leader::elect(&mut world, &fronts, case, index)).collect();
     let items = (0..VALUE_COUNT).map(|_| incompressible_item(&mut world.random)).collect();
-    let memtable_items = (case.memtable_mib << 20) / ITEM_BYTES as u64;
-    let load = Rc::new(Load { leaders, items, key_count: 2 * memtable_items });
+    let load = Rc::new(Load { leaders, items, key_count: case.writes() });
     model_hardware(&world, case);
 
     let burst_rate = load.run(&world, BURST_WRITES);
     // Not measured: writes into empty memtables wait for nothing, and would lower the mean.
-    load.run(&world, memtable_items);
+    load.run(&world, case.writes() / 2);
+    (world, load, burst_rate)
+}
+
+/// Runs a closed loop. Returns the highest ratio of a partition's slowest write to its mean, and the writes per second.
+fn closed_loop(case: Case, seed: u64, mutants: &'static [Mutant]) -> (f64, f64) {
+    let (world, load, burst_rate) = warmed_up(case, seed, mutants);
     let before = world.engine(0).flush_counts();
-    let rate = load.run(&world, 2 * memtable_items);
+    let rate = load.run(&world, case.writes());
     let after = world.engine(0).flush_counts();
 
     let name = case.name();
@@ -249,15 +293,19 @@ fn worst_ratio(case: Case, seed: u64, mutants: &'static [Mutant]) -> f64 {
     assert!(flushes >= 3 && flushed_mib >= case.memtable_mib, "{name}: only {flushed_mib} MiB were flushed");
     assert_eq!(runs > 0, case.has_runs, "{name}: {runs} runs");
     assert!(burst_rate > 3.0 * rate, "{name}: flushes are not the bottleneck");
-    worst.ratio()
+    (worst.ratio(), rate)
 }
 
 #[test]
-fn no_write_takes_more_than_20_times_the_mean() {
+fn no_write_takes_more_than_20_times_the_mean_and_an_open_loop_has_no_rejection() {
     let mut stalled = Vec::new();
     for seed in seeds(1) {
         for case in selected_cases() {
-            if worst_ratio(case, seed, &[]) > RATIO_MAX {
+            let (ratio, rate) = closed_loop(case, seed, &[]);
+            // A growing tree lowers the capacity, so both loops start from the same state.
+            let (world, load, _) = warmed_up(case, seed, &[]);
+            load.run_open(&world, case.writes(), OPEN_LOOP_SHARE * rate);
+            if ratio > RATIO_MAX {
                 stalled.push(format!("EVENKEEL_SEED={seed} EVENKEEL_CASE={}", case.name()));
             }
         }
@@ -267,5 +315,5 @@ fn no_write_takes_more_than_20_times_the_mean() {
 
 #[test]
 fn writes_stall_without_the_throttle() {
-    assert!(worst_ratio(GATE_CASES[0], 0, &[FLUSH_RATE_IGNORED]) > RATIO_MAX);
+    assert!(closed_loop(GATE_CASES[0], 0, &[FLUSH_RATE_IGNORED]).0 > RATIO_MAX);
 }

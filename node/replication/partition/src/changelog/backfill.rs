@@ -72,7 +72,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         filter: RowFilter<'_>,
     ) -> Result<BackfillProgress, WriteError> {
         self.check_backfill_space(walk.index)?;
-        self.partition.catch_up().delay_write().await;
+        self.partition.pass_gate().await?;
         let (page, next) = self.rows_from(&walk.from, items_max).await.map_err(WriteError::from_read)?;
         let bytes = page.items.iter().map(|(key, image)| key.len() + image.len()).sum::<usize>() as u64;
         let mut walked = BackfillProgress { next, rows: page.items.len(), bytes, slot: Slot(0) };

@@ -102,7 +102,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         self.partition.count_request();
         let rows = self.partition.check_all(&batch.rows).await?;
         self.partition.lead().await?;
-        self.partition.backpressure().apply().await?;
+        self.partition.pass_gate().await?;
         // A partition that does not yet know it belongs to an index would lose its cursors in a split.
         let is_index =
             self.partition.features.newest().is_some_and(|plan| plan.table.features.role == Role::Index);

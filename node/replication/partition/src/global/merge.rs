@@ -6,6 +6,7 @@
 use super::GlobalReplica;
 use super::versions::Versioning;
 use crate::error::{NotReady, WriteError};
+use crate::gate::{WriteClass, WriteDemand};
 use crate::hub::steps::Cost;
 use crate::mutants;
 use crate::partition::encoding::checked;
@@ -17,7 +18,6 @@ use evenkeel_model::changes::Cause;
 use evenkeel_model::global::{ReplicaId, Version};
 use evenkeel_model::system_rows::is_item;
 use evenkeel_model::{ItemError, Timestamp};
-use evenkeel_storage::Refused;
 use evenkeel_storage::limits::FRAME_BYTES;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -232,36 +232,17 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         rows: &[RemoteRow<'r>],
         merge: &mut Merge<'r>,
     ) -> Result<(), MergeError> {
-        self.partition.backpressure().apply().await?;
         let conflicts = merge.merged.conflicts;
         let locked_count = merge.locked.len();
         let bytes =
             rows.iter().map(|row| row.key.len() + row.item.map_or(0, <[u8]>::len)).sum::<usize>() as u64;
-        let runtime = &self.hub().runtime;
-        let began_ns = self.hub().runtime.now_ns();
+        let demand =
+            WriteDemand::new(WriteClass::Heavy, bytes, self.hub().runtime.now_ns(), CONGESTION_TIMEOUT);
         for _ in 0..BUSY_WAITS_MAX {
-            let tenure = merge.tenure;
-            let has_space = || {
-                !self.partition.is_congested(crate::WriteDemand::Heavy(bytes))
-                    || self.partition.tenure() != Some(tenure)
-            };
-            let waited = Duration::from_nanos(runtime.now_ns().saturating_sub(began_ns));
-            runtime
-                .within(CONGESTION_TIMEOUT.saturating_sub(waited), self.partition.until_space(has_space))
-                .await;
+            self.partition.until_admitted(&demand).await?;
             match self.merge_group(rows, merge).await {
-                Err(MergeError::Write(
-                    WriteError::Refused(
-                        Refused::QueueFull
-                        | Refused::TooManyPending
-                        | Refused::Sealed
-                        | Refused::SegmentNotReady
-                        | Refused::MemtableFull { .. }
-                        | Refused::AboveShare { .. },
-                    )
-                    | WriteError::NotReady(_)
-                    | WriteError::Unchosen,
-                )) => {}
+                Err(MergeError::Write(WriteError::NotReady(_))) => {}
+                Err(MergeError::Write(error)) if self.partition.shortage_of(&error).is_some() => {}
                 result => return result,
             }
             // The next attempt finds these rows again.

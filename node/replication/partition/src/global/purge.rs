@@ -48,7 +48,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         upto: Timestamp,
         rows_max: usize,
     ) -> Result<Purged, WriteError> {
-        self.partition.catch_up().delay_write().await;
+        self.partition.pass_gate().await?;
         let due = self.schedule(from, self.purge_limit(upto), rows_max.clamp(1, PURGE_BATCH_MAX)).await?;
         let Some(&(newest, _)) = due.rows.last() else { return Ok(Purged::default()) };
         let owned: Vec<_> = due.rows.iter().filter(|(_, key)| self.partition.row.owns(key)).collect();

@@ -4,7 +4,7 @@
 //! therefore passes no timer around, and a request that never waits pays nothing.
 
 use evenkeel_host::queue::{Flow, ShardQueue};
-use evenkeel_model::TableId;
+use evenkeel_model::{Shortage, TableId};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -16,8 +16,10 @@ const WAL_WRITES_MAX: usize = 256;
 /// What a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// Throughput, room, or a lagging replica.
+    /// Throughput, or memory for the request.
     Pacing,
+    /// The end of a shortage, at the write gate. The request may be dropped as in `Queue`.
+    Gate(Shortage),
     /// A latch, or a turn on the core. A request that has proposed nothing may be dropped during this wait.
     Queue,
     /// A turn at the drive, for a page. The request may be dropped as in `Queue`.

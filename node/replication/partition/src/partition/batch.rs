@@ -44,7 +44,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Ok(());
         }
         self.lead().await?;
-        self.backpressure().apply().await?;
+        self.pass_gate().await?;
         let proposal = self.propose_all(Source::Proposal, &checked, tenure)?;
         on_proposed();
         self.committed(proposal).await

@@ -8,7 +8,6 @@ use crate::changelog::ChangeLog;
 use crate::changelog::cursors::IndexWriter;
 use crate::global::GlobalReplica;
 use crate::replication::Replication;
-use crate::replication::backpressure::Backpressure;
 use crate::replication::catch_up::CatchUp;
 use crate::replication::membership::Reconfiguration;
 use crate::replication::retention::LogRetention;
@@ -69,10 +68,6 @@ pub(crate) use component;
 impl<D: Disk, R: Runtime> Partition<D, R> {
     pub(crate) fn replication(&self) -> Replication<'_, D, R> {
         Replication::new(self, &self.group)
-    }
-
-    pub(crate) fn backpressure(&self) -> Backpressure<'_, D, R> {
-        Backpressure::new(self, &self.group)
     }
 
     pub(crate) fn retention(&self) -> LogRetention<'_, D, R> {

@@ -33,36 +33,6 @@ pub struct ProposedWrite {
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Whether a new write should wait for room in the memtables or the WAL. A heavy one also waits for the
-    /// followers that the quorum needs, whose margin is left to the light ones.
-    #[inline]
-    pub fn is_congested(&self, demand: crate::WriteDemand) -> bool {
-        let is_heavy = matches!(demand, crate::WriteDemand::Heavy(_));
-        (self.engine.is_congested(self.row.id, demand)
-            || is_heavy && self.replication().quorum_lacks_space()
-            || self.awaits_disk_space())
-            && !self.is_closed()
-    }
-
-    /// Waits until `has_space` is true. It is called at once, and after each event that can end
-    /// [congestion](Self::is_congested) or this replica's leadership. Cancel-safe.
-    pub async fn until_space(&self, mut has_space: impl FnMut() -> bool) {
-        let check = || {
-            if has_space() {
-                return true;
-            }
-            self.replication().wake_at_report_expiry();
-            false
-        };
-        self.engine.until_space(check).await;
-    }
-
-    /// Makes [`Self::until_space`] check again by this time, which must be in the future. The request lasts until the
-    /// next wake-up, so `has_space` must repeat it.
-    pub fn wake_waiters_at(&self, at_ns: u64) {
-        self.engine.wake_waiters_at(at_ns);
-    }
-
     /// Checks, without any effect, that a write can be proposed now. If not, use [`Partition::write`].
     #[inline]
     pub fn try_write<'a>(

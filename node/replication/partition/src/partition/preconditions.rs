@@ -6,6 +6,7 @@
 
 use super::{Partition, WriteOptions};
 use crate::error::WriteError;
+use crate::gate::{Admission, WriteDemand};
 use evenkeel_host::{Disk, Runtime};
 
 #[derive(Clone, Copy)]
@@ -13,7 +14,8 @@ pub(super) enum Precondition {
     ValidKey,
     /// This member leads, and its clock may stamp writes.
     Leader,
-    NoBackpressure,
+    /// The [gate](crate::gate) lets it go.
+    Admitted,
     /// No transaction has locked the key.
     Unlocked,
     /// The table's features allow the write without measuring its item collection.
@@ -24,7 +26,7 @@ impl Precondition {
     /// Only the leader of the key's partition can look up the write's token.
     pub const BEFORE_TOKEN: &[Self] = &[Self::ValidKey, Self::Leader];
     /// These follow the token, because they must not reject a write that another attempt has applied.
-    pub const AFTER_TOKEN: &[Self] = &[Self::NoBackpressure, Self::Unlocked, Self::FeaturesAllow];
+    pub const AFTER_TOKEN: &[Self] = &[Self::Admitted, Self::Unlocked, Self::FeaturesAllow];
 }
 
 /// The limits under which a write may proceed.
@@ -38,9 +40,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Whether a write is new and meets all preconditions now. Has no effect.
     #[inline]
     pub(super) fn meets_preconditions(&self, key: &[u8], options: &WriteOptions<'_>) -> bool {
-        Precondition::BEFORE_TOKEN.iter().all(|&precondition| self.is_met(precondition, key))
-            && Precondition::AFTER_TOKEN.iter().all(|&precondition| self.is_met(precondition, key))
-            && options.token.is_none_or(|token| self.is_fresh(token, options.attempt))
+        Precondition::BEFORE_TOKEN.iter().all(|&precondition| self.is_met(precondition, key, options))
+            && Precondition::AFTER_TOKEN.iter().all(|&precondition| self.is_met(precondition, key, options))
+            && self.is_new(options)
+    }
+
+    /// Whether this replica knows of no other attempt of a write, whose outcome it would return.
+    #[inline]
+    pub fn is_new(&self, options: &WriteOptions<'_>) -> bool {
+        options.token.is_none_or(|token| self.is_fresh(token, options.attempt))
     }
 
     /// Waits for each of these preconditions in turn, or rejects the write.
@@ -59,13 +67,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                     limits.is_collection_full =
                         self.features.is_any() && self.changelog().is_full_for(key).await?;
                 }
-                _ if self.is_met(precondition, key) => {}
+                _ if self.is_met(precondition, key, options) => {}
                 Precondition::ValidKey => self.check_key(key)?,
                 Precondition::Leader => self.lead().await?,
                 // These two are boxed, because few writes need them.
-                Precondition::NoBackpressure => {
-                    Box::pin(self.backpressure().apply_after(options.waited_ms)).await?;
-                }
+                Precondition::Admitted => Box::pin(self.pass_gate()).await?,
                 Precondition::Unlocked => Box::pin(self.transactions().until_unlocked(key)).await?,
             }
         }
@@ -74,14 +80,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     // Inlined so that the constant lists can be unrolled into plain checks.
     #[inline(always)]
-    fn is_met(&self, precondition: Precondition, key: &[u8]) -> bool {
+    fn is_met(&self, precondition: Precondition, key: &[u8], options: &WriteOptions<'_>) -> bool {
         match precondition {
             Precondition::ValidKey => self.check_key(key).is_ok(),
             Precondition::Leader => {
                 let group = self.group.borrow();
                 group.leads() && !self.awaits_clock(&group)
             }
-            Precondition::NoBackpressure => !self.backpressure().may_throttle(),
+            Precondition::Admitted => {
+                let admit = |demand: WriteDemand| self.admit(&demand, demand.arrived_ns);
+                options.is_admitted || matches!(admit(self.internal_demand()), Admission::Go)
+            }
             Precondition::Unlocked => !self.locks.holds(key),
             Precondition::FeaturesAllow => {
                 !self.features.is_any() || matches!(self.changelog().check_write(key), Ok(false))

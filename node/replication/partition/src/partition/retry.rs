@@ -54,8 +54,7 @@ impl FinalError {
             | WriteError::Refused(_)
             | WriteError::NotReady(_)
             | WriteError::LacksReplica { .. }
-            | WriteError::CatchingUp
-            | WriteError::Unchosen
+            | WriteError::Shortage(_)
             | WriteError::Behind(_)
             | WriteError::QuorumFull
             | WriteError::IndexFull(_)

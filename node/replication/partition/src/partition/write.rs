@@ -22,7 +22,7 @@ use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::changes::Cause;
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::limits::ENCODED_KEY_BYTES_MAX;
-use evenkeel_model::{ItemError, Slot, StoredHeader, Timestamp, stamp_item};
+use evenkeel_model::{ItemError, Shortage, Slot, StoredHeader, Timestamp, stamp_item};
 use evenkeel_paxos as paxos;
 use evenkeel_storage::{self as storage, Entry, LatestImage, Operation, Operations, Purpose, Source};
 use std::future::poll_fn;
@@ -122,6 +122,8 @@ pub(crate) enum ProposalRejected {
     Engine(storage::Refused),
     /// The followers that a quorum needs have no disk space for it.
     QuorumFull,
+    /// They may have none once the pending entries have arrived.
+    FollowerDisk,
     Group(paxos::ProposeError),
 }
 
@@ -152,8 +154,8 @@ pub struct WriteOptions<'a> {
     pub attempt: AttemptKind,
     /// Fences the write to this tenure ([`Partition::tenure`]), so that reads from that tenure are still valid.
     pub tenure: Option<u64>,
-    /// How long the write has already been delayed at this leader.
-    pub waited_ms: u16,
+    /// Whether the caller has taken the write through the [gate](Partition::admit).
+    pub is_admitted: bool,
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
@@ -208,7 +210,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         change: Change<'_>,
         options: WriteOptions<'_>,
     ) -> Result<Outcome, WriteError> {
-        // The waits for backpressure and for a lock precede the latch. A transaction needs that latch to release its
+        // The waits at the gate and for a lock precede the latch. A transaction needs that latch to release its
         // lock, so waiting for the lock while holding it would always time out.
         let limits = self.await_preconditions(Precondition::AFTER_TOKEN, key, &options).await?;
         let reads = self.reads_old(change, &options);
@@ -518,9 +520,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// The error for an item write whose proposal was rejected.
     pub(super) fn write_error(&self, refused: ProposalRejected) -> WriteError {
         match refused {
-            ProposalRejected::Group(paxos::ProposeError::SwapPending | paxos::ProposeError::Full) => {
-                WriteError::Unchosen
+            ProposalRejected::Group(paxos::ProposeError::SwapPending) => {
+                WriteError::Shortage(Shortage::Membership)
             }
+            ProposalRejected::Group(paxos::ProposeError::Full) => WriteError::Shortage(Shortage::Quorum),
             refused => self.propose_error(refused),
         }
     }
@@ -530,6 +533,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         match refused {
             ProposalRejected::Engine(refused) => self.engine_error(refused),
             ProposalRejected::QuorumFull => WriteError::QuorumFull,
+            ProposalRejected::FollowerDisk => WriteError::Shortage(Shortage::FollowerDisk),
             ProposalRejected::Group(paxos::ProposeError::SwapPending | paxos::ProposeError::Full) => {
                 NotReady::AwaitingQuorum.into()
             }

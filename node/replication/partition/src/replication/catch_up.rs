@@ -4,12 +4,11 @@
 //! it overflows or times out. The receiver then catches up from the WAL if it can, or starts over.
 
 use super::Group;
-use crate::error::WriteError;
 use crate::mutants;
 use crate::partition::{Partition, component};
 use crate::replication::backlog::{Backlog, ChunkLocation, Phase};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{PartitionId, Slot};
+use evenkeel_model::Slot;
 use evenkeel_paxos::{Anchor, Configuration, Environment, MemberId};
 use evenkeel_storage::{Position, ReadBack, Spilled};
 use std::cell::RefCell;
@@ -132,10 +131,6 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
         true
     }
 
-    pub(super) fn has_backlog(self) -> bool {
-        !self.backlogs.borrow().is_empty()
-    }
-
     /// Releases what receivers have acknowledged, and queues the loads whose window has opened.
     pub(super) fn advance_backlogs(self, group: &mut Group) {
         for backlog in self.backlogs.borrow_mut().iter_mut() {
@@ -183,33 +178,17 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
         is_reachable && group.replica.replication(id).is_some()
     }
 
-    /// Delays a write while a backlog is near its limit, and returns whether it did. The catalogue is exempt, because all
-    /// repairs depend on it.
-    pub(crate) async fn delay_write(self) -> bool {
-        self.delay_write_after(0).await
+    /// How long to delay each write, if a backlog is near its limit.
+    #[inline]
+    pub(crate) fn write_delay(self) -> Option<Duration> {
+        let pressure = self.backlog_pressure(BACKLOG_TIMEOUT_NS).filter(|&pressure| pressure > 0.0)?;
+        let delay = WRITE_DELAY_MAX.mul_f64(pressure * pressure);
+        (!self.mutant_enabled(mutants::WRITES_NOT_THROTTLED)).then_some(delay)
     }
 
-    async fn delay_write_after(self, waited_ms: u16) -> bool {
-        let pressure = self.backlog_pressure(BACKLOG_TIMEOUT_NS).unwrap_or(0.0);
-        if pressure <= 0.0
-            || self.id() == PartitionId::CATALOGUE
-            || self.mutant_enabled(mutants::WRITES_NOT_THROTTLED)
-        {
-            return false;
-        }
-        let waited = Duration::from_millis(waited_ms.into());
-        self.hub().runtime.sleep(WRITE_DELAY_MAX.mul_f64(pressure * pressure).saturating_sub(waited)).await;
-        true
-    }
-
-    /// Delays a write as [`Self::delay_write`] does, less the time that it has already waited.
-    ///
-    /// # Errors
-    /// [`WriteError::CatchingUp`] if the backlog is still at its limit afterwards.
-    pub(super) async fn throttle_write(self, waited_ms: u16) -> Result<(), WriteError> {
-        let is_full =
-            self.delay_write_after(waited_ms).await && self.backlog_pressure(STALLED_NS) >= Some(1.0);
-        if is_full { Err(WriteError::CatchingUp) } else { Ok(()) }
+    /// Whether a backlog is at its limit, although its receiver makes progress.
+    pub(crate) fn is_at_limit(self) -> bool {
+        self.backlog_pressure(STALLED_NS) >= Some(1.0)
     }
 }
 

@@ -80,35 +80,30 @@ struct Follower {
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Whether a new write should wait, because this leader has no quorum without a link whose backlog exceeds
-    /// `tolerated` or the general limit.
+    /// `tolerated` or the general limit. If so, waiters are woken when it should have drained.
     #[inline]
-    pub fn lacks_bandwidth(&self, tolerated: Duration) -> bool {
+    pub(crate) fn awaits_bandwidth(&self, tolerated: Duration) -> bool {
+        let limit = tolerated.min(LINK_BACKLOG_MAX);
+        if !self.lacks_bandwidth(limit) {
+            return false;
+        }
+        let wait = self.drain_time(limit).clamp(DRAIN_WAIT_MIN, DRAIN_WAIT_MAX);
+        self.engine.wake_waiters_at(self.hub.runtime.now_ns() + wait.as_nanos() as u64);
+        true
+    }
+
+    #[inline]
+    fn lacks_bandwidth(&self, limit: Duration) -> bool {
         let group = self.group.borrow();
         let members = group.replica.configuration();
         let environment = self.environment(&group.addresses);
-        let is_backlogged =
-            |id| environment.has_backlog(id, tolerated.min(LINK_BACKLOG_MAX).as_nanos() as u64);
+        let is_backlogged = |id| environment.has_backlog(id, limit.as_nanos() as u64);
         // A member that is down or catching up cannot stand in for another.
         let keeps_up = |id| {
             !is_backlogged(id) && group.replica.lags(id, Slot(0), self.hub.now(), &environment).is_some()
         };
         members.ids().iter().any(|&id| is_backlogged(id))
-            && group.leads()
-            && !self.is_closed()
             && (!members.quorum(keeps_up) || self.hub.runtime.mutant_enabled(mutants::PACED_BY_ANY_FOLLOWER))
-    }
-
-    /// Waits while this leader [lacks bandwidth](Self::lacks_bandwidth). Cancel-safe.
-    pub async fn until_bandwidth(&self, tolerated: Duration) {
-        let has_bandwidth = || {
-            if !self.lacks_bandwidth(tolerated) {
-                return true;
-            }
-            let wait = self.drain_time(tolerated.min(LINK_BACKLOG_MAX)).clamp(DRAIN_WAIT_MIN, DRAIN_WAIT_MAX);
-            self.engine.wake_waiters_at(self.hub.runtime.now_ns() + wait.as_nanos() as u64);
-            false
-        };
-        self.engine.until_space(has_bandwidth).await;
     }
 
     /// About how long until the first of the backlogs above `limit` has fallen to it.

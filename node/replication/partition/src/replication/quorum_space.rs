@@ -38,7 +38,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 return Ok(());
             }
             if self.has_follower_with_space(group, limit, bytes) {
-                return Err(ProposalRejected::Engine(self.engine.count_refusal(Refused::TooManyPending)));
+                self.engine.count_refusal(Refused::TooManyPending);
+                return Err(ProposalRejected::FollowerDisk);
             }
             // The entry alone is too large. If no follower could take it, it would block the deletes behind it for ever.
         }

@@ -21,7 +21,7 @@ use crate::message::{Body, GroupMessage};
 use crate::mutants;
 use crate::partition::component;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{PartitionId, Slot};
+use evenkeel_model::Slot;
 use evenkeel_paxos::{Anchor, Configuration, MemberId, MemberKind, ReplicaRole, Time};
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -223,23 +223,19 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         group.retained.report.filter(is_so)
     }
 
-    /// Delays a write while a log replica has a large backlog, longer as it grows. The catalogue is exempt, because all
-    /// repairs depend on it.
+    /// How long to delay each write, if a log replica has a large backlog.
     ///
     /// # Errors
     /// [`WriteError::LacksReplica`] if the log replica is full.
-    pub(crate) async fn wait_for_log_replica(self) -> Result<(), WriteError> {
-        let Some(Report { bytes, bytes_max, .. }) = self.backlog() else { return Ok(()) };
-        if self.id() == PartitionId::CATALOGUE {
-            return Ok(());
-        }
+    #[inline]
+    pub(crate) fn write_delay(self) -> Result<Option<Duration>, WriteError> {
+        let Some(Report { bytes, bytes_max, .. }) = self.backlog() else { return Ok(None) };
         if bytes >= bytes_max {
             return Err(WriteError::LacksReplica { used: bytes, max: bytes_max });
         }
         let free = (bytes_max - bytes) as f64;
         let half = bytes_max as f64 / 2.0;
-        self.hub().runtime.sleep(WRITE_DELAY_MAX.mul_f64((1.0 - free / half).clamp(0.0, 1.0))).await;
-        Ok(())
+        Ok(Some(WRITE_DELAY_MAX.mul_f64((1.0 - free / half).clamp(0.0, 1.0))))
     }
 
     pub(crate) fn is_backlogged(self) -> bool {

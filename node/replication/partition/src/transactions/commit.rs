@@ -3,6 +3,7 @@
 use super::Transactions;
 use crate::error::WriteError;
 use crate::format::features::TransactionState;
+use crate::gate::{WriteClass, WriteDemand};
 use crate::hub::steps::Cost;
 use crate::mutants;
 use crate::partition::Image;
@@ -43,8 +44,8 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         self.partition.lead().await?;
         let tenure = self.partition.lifecycle.tenure();
         if commits {
-            // The prepare was throttled already, and the keys stay locked until this is done.
-            self.partition.retention().wait_for_log_replica().await?;
+            let demand = WriteDemand { class: WriteClass::Decided, ..self.partition.internal_demand() };
+            self.partition.until_admitted(&demand).await?;
         }
         self.load_locks().await.map_err(WriteError::from_read)?;
         // Recorded even if nothing is prepared, because an abort can overtake its prepare.

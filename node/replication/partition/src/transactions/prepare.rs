@@ -71,7 +71,6 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let Some(keys) = self.keys_of(preparation)? else { return Ok(PrepareOutcome::NeedsTwoPhases) };
         self.partition.lead().await?;
         let tenure = self.partition.lifecycle.tenure();
-        self.partition.backpressure().apply().await?;
         // Locks are in memory. A new leader must rebuild them from the prepared rows, or it would promise an item to
         // two transactions.
         self.load_locks().await.map_err(WriteError::from_read)?;

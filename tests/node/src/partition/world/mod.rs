@@ -1,5 +1,6 @@
 //! One group with a replica per core, under random message delays, disk completions and torn writes.
 
+mod front;
 mod requests;
 mod tables;
 
@@ -21,6 +22,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub use evenkeel_host::memory::seeds;
+pub use front::Front;
 pub use requests::*;
 pub use tables::*;
 

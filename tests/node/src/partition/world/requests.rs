@@ -3,9 +3,12 @@
 use super::{ID, TestPartition, World, item, text};
 use crate::harness::SECOND;
 use evenkeel_expression::{Action, Comparator, Condition, Operand, Path, Test, Update, UpdateView};
+use evenkeel_host::Runtime;
+use evenkeel_model::Shortage;
 use evenkeel_model::compact::Item;
 use evenkeel_model::item::ReturnContent;
 use evenkeel_model::{AttributeValue, Attributes, encode_item};
+use evenkeel_partition::{Admission, WriteClass, WriteDemand};
 use evenkeel_partition::{Change, Outcome, RequestToken, WriteError, WriteOptions, Written};
 use std::rc::Rc;
 
@@ -85,4 +88,18 @@ pub fn half(world: &mut World, at: usize) -> Rc<TestPartition> {
     };
     assert!(world.until(20 * SECOND, |world| find(world).is_some()), "child {at} has no leader");
     find(world).unwrap()
+}
+
+/// What a write of this class and size would wait for now.
+pub fn shortage(
+    partition: &TestPartition,
+    runtime: &impl Runtime,
+    class: WriteClass,
+    bytes: usize,
+) -> Option<Shortage> {
+    let demand = WriteDemand::new(class, bytes as u64, runtime.now_ns(), 2 * SECOND);
+    match partition.admit(&demand, runtime.now_ns()) {
+        Admission::Wait(shortage) => Some(shortage),
+        Admission::Go | Admission::Reject(_) => None,
+    }
 }
