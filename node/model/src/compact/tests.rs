@@ -215,6 +215,12 @@ fn packed_rows_changes_and_outlines_are_converted() {
     assert_eq!(*Format::Archive.convert(&header_of(5)), outline(5));
 }
 
+#[test]
+fn a_packed_row_has_the_structure_of_its_archive() {
+    let archive = encode_item(&item_of(L(vec![N(1u64.into()); 10_000])));
+    assert_eq!(structure_bytes(&packed::testing::pack(&archive).unwrap()), structure_bytes(&archive));
+}
+
 proptest! {
     #[test]
     fn both_conversions_are_exact(one in any_value(), other in any_value()) {

@@ -156,7 +156,6 @@ impl<R: Runtime> Hub<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_model::item::packed::testing::pack;
     use evenkeel_model::{AttributeValue, Attributes, encode_item};
 
     #[test]
@@ -165,7 +164,6 @@ mod tests {
         let list = |count| item(AttributeValue::L(vec![AttributeValue::N(1u64.into()); count]));
         assert!(!Cost::of(&item(AttributeValue::S("x".repeat(400_000)))).needs_turn());
         assert!(!Cost::of(&list(1_000)).needs_turn() && Cost::of(&list(10_000)).needs_turn());
-        assert_eq!(Cost::of(&pack(&list(10_000)).unwrap()), Cost::of(&list(10_000)));
 
         let [text, digits] = [item(AttributeValue::S("x".repeat(400_000))), list(40_000)]
             .map(|item| Format::Compact.convert_owned(item));
