@@ -52,6 +52,26 @@ fn overwrites_of_an_aged_table_take_few_large_operations() {
 }
 
 #[test]
+fn a_table_of_a_few_memtables_takes_few_operations() {
+    const ITEMS: u64 = 24_000;
+    // A flush has a third of the table, and then a sixth.
+    for (flushed, has_runs) in [(ITEMS / 3, false), (ITEMS / 6, true)] {
+        let mut table = blind(ITEMS, &[(1024, 1024)], RunLimits::DEFAULT.sample_interval);
+        table.shard.config.pages.limits.runs.size_ratio_min = RunLimits::DEFAULT.size_ratio_min;
+        table.shard.config.memtable_bytes_max = 12 << 20;
+        table.shard = table.shard.restarted();
+        table.shard.engine.trees().allow_blind_runs(P1, true);
+        let pages = table.shard.engine.pages().clone();
+        let operations = || pages.cache_counts().device_reads + pages.write_counts().writes;
+        let before = operations();
+        (0..6).for_each(|_| table.overwrite(flushed, ITEMS));
+        let per_put = (operations() - before) as f64 / (6 * flushed) as f64;
+        assert!(per_put <= 0.15, "{per_put} operations per put in flushes of {flushed}");
+        assert_eq!(pages.write_counts().runs > 0, has_runs);
+    }
+}
+
+#[test]
 fn counts_are_close_and_a_fold_makes_them_exact() {
     const ITEMS: u64 = 20_000;
     // One item in a thousand is huge.

@@ -46,15 +46,13 @@ impl<'a, D: Disk, R: Runtime> LayoutPolicy<'a, D, R> {
         let layout = self.layout(id);
         // Memtables are not compressed, so they are compared with the size of the items.
         let plain_bytes = self.stored_bytes().max(self.tree_counts.bytes);
-        let is_large =
-            plain_bytes >= self.memtable_bytes_max.saturating_mul(layout.limits.runs.size_ratio_min);
         let budget = rewrite_bytes.map_or(RewriteBudget::UNLIMITED, RewriteBudget::of);
         Flush {
             pages: self.pages,
             batch,
             layout,
             pace,
-            starts_runs: is_large,
+            shard_ratio: plain_bytes / self.memtable_bytes_max,
             may_be_blind: false,
             purged: None,
             budget,

@@ -98,7 +98,7 @@ impl World {
                 batch: &mut batch,
                 layout,
                 pace: &pace,
-                starts_runs: true,
+                shard_ratio: u64::MAX,
                 may_be_blind,
                 purged,
                 budget: RewriteBudget::UNLIMITED,

@@ -32,6 +32,9 @@ const SCATTERED_BYTES: u64 = 64 * 1024;
 const LARGE_ITEM_BYTES: u64 = 6 * 1024;
 /// A base with this many bytes of items is worth keeping in long extents, even if it has too few items for blind runs.
 const LARGE_BASE_BYTES: u64 = 32 << 20;
+/// Blind runs are cheap, so they start at a lower [size ratio](super::RunLimits::size_ratio_min). Below that, a flush changes
+/// most leaves and rewrites all in long extents. Above it, most changes would take a read and a write of their own.
+const BLIND_RATIO_DIVISOR: u64 = 2;
 /// The work for a change whose replaced image is read, as a multiple of that for a blind one.
 const EXACT_COST: f64 = 4.0;
 
@@ -41,13 +44,13 @@ pub(crate) struct Flush<'a, D: Disk, R: Runtime> {
     pub batch: &'a mut Batch<D, R>,
     pub layout: TreeLayout,
     pub pace: &'a Pacer<D, R>,
-    /// Whether a partition without runs may get one.
-    pub starts_runs: bool,
+    /// The shard's data as a multiple of its memtable budget. A small shard starts no runs.
+    pub shard_ratio: u64,
     /// Whether a large partition may get blind runs.
     pub may_be_blind: bool,
     /// A range that is folded first, and whose changes go into the base, because its tombstones slow reads.
     pub purged: Option<KeyRange>,
-    /// If it does not cover rewriting the base, all changes go into a run, even without `starts_runs`.
+    /// If it does not cover rewriting the base, all changes go into a run, also in a small shard.
     pub budget: RewriteBudget,
 }
 
@@ -89,7 +92,14 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
     ) -> Result<Option<RootReference>, TreeError> {
         let limits = self.layout.limits.runs;
         let has_runs = root.is_some_and(|root| root.has_runs());
-        if has_runs || self.starts_runs || self.budget.is_limited() {
+        let is_blind = self.is_blind(root);
+        let (shard_ratio_min, ratio_min) = match limits.size_ratio_min {
+            // Writers slow down before the memtables are full, so a flush has about half of the budget.
+            ratio if is_blind => (ratio / BLIND_RATIO_DIVISOR / 2, ratio / BLIND_RATIO_DIVISOR),
+            ratio => (ratio, ratio),
+        };
+        let starts_runs = self.shard_ratio >= shard_ratio_min;
+        if has_runs || starts_runs || self.budget.is_limited() {
             let stack = Stack::read(self.pages, root).await?;
             let base_bytes = stored_bytes(self.pages, stack.base).await?;
             // Every leaf may split. A single one still takes less than a run.
@@ -97,8 +107,8 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                 stack.base.is_none_or(|base| base.height == 0) || self.budget.try_spend(2 * base_bytes);
             // The changes are not compressed, so they are compared with the size of the items.
             let plain_bytes = base_bytes.max(stack.base.map_or(0, |base| base.item_bytes));
-            let is_large = plain_bytes > limits.base_bytes_min.max(changes.bytes() * limits.size_ratio_min);
-            if has_runs || !changes_base || self.starts_runs && is_large {
+            let is_sparse = plain_bytes > limits.base_bytes_min.max(changes.bytes() * ratio_min);
+            if has_runs || !changes_base || starts_runs && is_sparse {
                 if has_runs && let Some(root) = root {
                     self.batch.release(root.page.extent);
                 }
@@ -108,7 +118,9 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                 return flushed.map_err(|error| self.root_cause(error));
             }
         }
-        self.merge(false, on_change_flushed).apply(root, changes).await
+        let rewrites_ranges = is_blind && !self.budget.is_limited();
+        let mut merge = Merge { rewrites_ranges, ..self.merge(false, on_change_flushed) };
+        merge.apply(root, changes).await
     }
 
     /// Folds the keys from `lower` on out of all runs, as far as the budget allows. Returns the new root, and the key at
@@ -145,8 +157,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
             self.batch.make_all_readable().await?;
         }
         stack.start_jobs(self.layout, self.is_fold_due(&stack, base_bytes).await?);
-        let base_items = stack.base.map_or(0, |base| base.item_count);
-        let is_blind = self.may_be_blind && base_items >= self.layout.limits.runs.blind_items_min;
+        let is_blind = self.is_blind(stack.base);
         let progress = Progress::new(on_change_flushed);
         let own_cost = if is_blind { 1.0 } else { EXACT_COST };
         let job_cost = stack.job_cost(self.layout, changes.bytes()) / changes.bytes().max(1) as f64;
@@ -176,6 +187,11 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         self.pages.count(|counts| counts.runs += u64::from(root.is_some()));
         self.rewrite_old_keys(&mut stack).await?;
         Ok(stack.write(self.batch, self.layout.partition).await?)
+    }
+
+    /// Whether new runs in front of a base are blind.
+    fn is_blind(&self, base: Option<RootReference>) -> bool {
+        self.may_be_blind && base.map_or(0, |base| base.item_count) >= self.layout.limits.runs.blind_items_min
     }
 
     /// Whether a base is written in long extents, at the price of some more bytes.
