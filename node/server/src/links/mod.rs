@@ -77,6 +77,8 @@ struct Link {
     used_ns: Cell<Option<u64>>,
     /// The last logged connection error.
     reported: RefCell<String>,
+    /// Whether the last handshake found no common version.
+    is_incompatible: Cell<bool>,
     /// The highest format version that both WALs are known to use. It survives disconnects, because WALs never
     /// downgrade.
     log_version: Cell<u16>,
@@ -199,7 +201,7 @@ impl Links {
         }
         let (lowest, written) = (join.log_version_min.into(), join.log_version.into());
         let log_version = self
-            .common_version(from.node, lowest, written)
+            .negotiate(from, lowest, written)
             .map_err(|message| Refusal::new(Cause::VersionMismatch, message))?;
         self.peers.observe(&node.host, connection.remote_address().ip());
         self.nodes.learn(node);
@@ -342,7 +344,7 @@ impl Links {
             return Err("this core switched to a newer log format during the handshake".to_owned());
         }
         let named = u16::from(joined.log_version);
-        let log_version = self.common_version(to.node, named, named)?;
+        let log_version = self.negotiate(to, named, named)?;
         let node = NodeAddress::from(&joined.node);
         if node.id == to.node {
             self.nodes.learn(node);

@@ -3,7 +3,7 @@
 use super::Links;
 use super::limits::RENEW_PAUSE;
 use evenkeel_host::Runtime;
-use evenkeel_model::NodeId;
+use evenkeel_model::{NodeId, ShardAddr};
 use evenkeel_quic::CloseCode;
 use evenkeel_storage::{LOG_VERSION, LOG_VERSION_MIN};
 
@@ -31,8 +31,19 @@ impl Links {
     }
 
     /// The log entry version to use with a peer that reads `lowest` and writes `written`, or the upgrade step required
-    /// first.
-    pub(super) fn common_version(&self, other: NodeId, lowest: u16, written: u16) -> Result<u16, String> {
+    /// first. That is logged once, because the operator must take it.
+    pub(super) fn negotiate(&self, peer: ShardAddr, lowest: u16, written: u16) -> Result<u16, String> {
+        let version = self.common_version(peer.node, lowest, written);
+        let was_incompatible = self.link(peer).is_incompatible.replace(version.is_err());
+        if let Err(reason) = &version
+            && !was_incompatible
+        {
+            tracing::warn!(%peer, "cannot replicate: {reason}");
+        }
+        version
+    }
+
+    fn common_version(&self, other: NodeId, lowest: u16, written: u16) -> Result<u16, String> {
         let (own, present) = (self.own.node, self.log_version.get());
         common_version(lowest, written, present).ok_or_else(|| {
             if written < LOG_VERSION_MIN {

@@ -137,7 +137,7 @@ async fn stopped_nodes_migrate_and_a_late_old_node_is_kept_out_until_it_is_upgra
     nodes.stop(&ALL);
     nodes.start(binary::evenkeel(), &[1, 2]);
     nodes.start(&former, &[3]);
-    nodes.running[2].as_ref().expect("it runs").until_logged("node 3 has WAL version 8");
+    nodes.running[0].as_ref().expect("it runs").until_logged("cannot replicate: node 3 has WAL version 8");
     let (plain, key) = (nodes.client().await.items("plain"), json!({ "pk": "written without node 3" }));
     plain.put(&key).await.expect("the migrated nodes are a quorum");
 

@@ -92,8 +92,8 @@ impl<D: Driver> Executor<D> {
                     let nodes = self.client.admin().node_versions().await.unwrap_or_default();
                     crate::versions::summary(&nodes).lines().for_each(announce);
                     announce(
-                        "all machines run the new version; `evenkeel rollout --finish` finalizes the \
-                         upgrade and rules out a rollback",
+                        "all machines run that package; after an upgrade, `evenkeel rollout --finish` finalizes \
+                         it and rules out a rollback",
                     );
                     return Ok(());
                 }

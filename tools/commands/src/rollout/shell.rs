@@ -91,7 +91,10 @@ impl Shell {
                     let shown = self.on_all(&service, action, None, QUERY_TIMEOUT).await?;
                     Ok::<String, String>(shown.into_iter().map(|(_, text)| text).collect())
                 };
-                let action = if unit == "evenkeel-node" { Action::NodeConfig } else { Action::ServiceConfig };
+                let (action, command) = match unit.as_str() {
+                    "evenkeel-node" => (Action::NodeConfig, "node_config"),
+                    _ => (Action::ServiceConfig, "service_config"),
+                };
                 let (config, environment) = tokio::join!(output(action), output(Action::Environment));
                 match plain_http::faults(config, &environment.unwrap_or_default()) {
                     Some(found) => {
@@ -99,8 +102,8 @@ impl Shell {
                     }
                     // A site with its own commands must still be able to upgrade. A refusal would be rolled back.
                     None => announce(format_args!(
-                        "{host}: {unit} is not checked for plain HTTP, because the command `node_config` or \
-                         `service_config` of the machine list failed"
+                        "{host}: {unit} is not checked for plain HTTP, because the command `{command}` failed; \
+                         set it under [commands] in the machine list to print that service's configuration as JSON"
                     )),
                 }
             }
