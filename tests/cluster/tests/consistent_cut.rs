@@ -82,13 +82,15 @@ async fn rebuild(old: &Path, command: &[&str], tables: &[&str]) -> (String, Vec<
     let mut arguments = vec![
         format!("--config={}", node_file(old, 1).display()),
         format!("--target-config={}", node_file(new.path(), 1).display()),
-        format!("--into={}", new.path().display()),
         "--without-users".to_owned(),
         "--output=json".to_owned(),
     ];
+    let target = new.path().display();
     arguments.extend(match command[0] {
-        "recover" => [format!("--data={}/node-1", old.display()), "--yes".to_owned()],
-        _ => ["--from".to_owned(), cluster_id(old)],
+        "recover" => {
+            [format!("--data={}/node-1", old.display()), format!("--into={target}"), "--yes".to_owned()]
+        }
+        _ => ["--from".to_owned(), cluster_id(old), format!("--cluster={target}")],
     });
     let arguments: Vec<&str> = command.iter().copied().chain(arguments.iter().map(String::as_str)).collect();
     let result: Value = serde_json::from_str(&printed(&arguments).await).expect("it is JSON");

@@ -148,8 +148,7 @@ impl Scene {
         let settings = PartitionSettings { version: 1, throughput, ..PartitionSettings::default() };
         let partition = self.world.partition(self.leader);
         self.world.run(SECOND, async move { partition.renew_settings(settings).await }).unwrap().unwrap();
-        self.front.peers.overloaded.replace((1..3).map(place).collect());
-        self.pass(2 * SECOND);
+        self.front.report_overload(&mut self.world, self.leader, (1..3).map(place).collect());
         let item = &item(&"x".repeat(400_000));
         let options = WriteOptions::default();
         self.front

@@ -18,11 +18,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// Other cores, which answer no call.
-#[derive(Default)]
-pub struct Peers {
-    /// Those that report a saturated CPU.
-    pub overloaded: RefCell<Vec<ShardAddr>>,
-}
+struct Peers;
 
 impl Transport for Peers {
     fn request<'a>(&'a self, _: ShardAddr, _: Encoder<'a>) -> Reply<'a, Frame> {
@@ -40,7 +36,7 @@ impl Transport for Peers {
     fn announce_overload(&self) {}
 
     fn overloaded_peers(&self) -> Vec<ShardAddr> {
-        self.overloaded.borrow().clone()
+        Vec::new()
     }
 
     fn announce_log_version(&self, _: u16) {}
@@ -63,7 +59,6 @@ impl Channel for Connection {
 }
 
 pub struct Front {
-    pub peers: Rc<Peers>,
     service: Rc<Service<MemoryDisk, TestRuntime>>,
     connection: Rc<Connection>,
     requests: Cell<u64>,
@@ -84,14 +79,17 @@ impl Front {
             nodes: Rc::new(Nodes::new((0..4).map(address).collect(), Vec::new())),
             initial_members: Vec::new(),
         };
-        let node = NodeState::new(1, 1, &Settings { partition_units: 1_000_000, ..Settings::default() });
+        let node = NodeState::new(
+            1,
+            1,
+            &Settings { partition_units: 1_000_000, throttle: true, ..Settings::default() },
+        );
         let runtime = world.runtime.clone();
         let archive = ShardArchive::new(None, node.settings.clone(), world.engine(core), runtime.clone());
-        let peers = Rc::new(Peers::default());
-        let service = Service::start(identity, node, world.shard(core), archive, peers.clone(), runtime);
+        let service = Service::start(identity, node, world.shard(core), archive, Rc::new(Peers), runtime);
         let session = Session::established(Principal { is_router: true, ..Principal::default() });
         let connection = Rc::new(Connection { session, in_flight: RefCell::default() });
-        Rc::new(Front { peers, service, connection, requests: Cell::new(0) })
+        Rc::new(Front { service, connection, requests: Cell::new(0) })
     }
 
     /// Sends a request, and returns its future response.
@@ -103,6 +101,13 @@ impl Front {
         let channel: Rc<dyn Channel> = self.connection.clone();
         self.service.serve(&channel, &mut std::iter::once(request));
         response
+    }
+
+    /// Tells the core that these others have saturated CPUs.
+    pub fn report_overload(&self, world: &mut World, core: usize, busy: Vec<ShardAddr>) {
+        let (service, shard) = (self.service.clone(), world.shard(core));
+        let tick = async move { service.admission.meters.tick(&shard, busy).await };
+        world.run(Duration::from_secs(1), tick).unwrap();
     }
 
     /// The writes that the metric counts for a shortage.
