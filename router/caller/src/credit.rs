@@ -8,6 +8,7 @@ mod tests;
 mod window;
 
 use crate::lock;
+use evenkeel_model::Shortage;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Mutex;
@@ -18,6 +19,8 @@ use window::Window;
 const BACKLOG_US: u64 = 500_000;
 /// A pause between completions counts for at most this much of that, or this much per MiB of a larger request.
 const PAUSE_US_MAX: u64 = 50_000;
+/// For this long, a shortage that the destination has reported explains the waits for its credit.
+const SHORTAGE_US: u64 = 3_000_000;
 
 /// The credit of one destination, and the requests that wait for it. Times are monotonic microseconds.
 #[derive(Debug)]
@@ -37,6 +40,8 @@ struct State {
     completed_us: u64,
     /// The latest time that a caller has passed.
     now_us: u64,
+    /// The last shortage that the destination has reported, and when.
+    shortage: Option<(Shortage, u64)>,
 }
 
 #[derive(Debug)]
@@ -79,6 +84,7 @@ impl Credit {
             backlog_us: 0,
             completed_us: 0,
             now_us: 0,
+            shortage: None,
         }))
     }
 
@@ -101,6 +107,21 @@ impl Credit {
             Stage::Waiting { ticket }
         };
         CreditPermit { credit: self, bytes, stage, completed_us: None, is_long_path: false }
+    }
+
+    /// Records what a request has waited for at the destination.
+    pub(crate) fn record_shortage(&self, shortage: Shortage, now_us: u64) {
+        lock(&self.0).shortage = Some((shortage, now_us));
+    }
+
+    /// Why a request got no credit. Names a recent shortage of the destination, as its own rejections do.
+    pub(crate) fn explain(&self, reason: &str, now_us: u64) -> String {
+        match lock(&self.0).shortage {
+            Some((shortage, at_us)) if now_us < at_us + SHORTAGE_US => {
+                format!("shortage {shortage}: {reason}")
+            }
+            _ => reason.to_owned(),
+        }
     }
 
     pub fn waiting_count(&self) -> usize {

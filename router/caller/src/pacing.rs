@@ -22,14 +22,15 @@ impl<T: Transport> Caller<'_, T> {
         let waiting = Arc::clone(&self.0.state().waiting_writes);
         let must_shed = Arc::strong_count(&waiting) > PACED_WRITES_MAX + 1
             && credit.overload_wait_us(self.0.microseconds(self.0.now())) > OVERLOAD_WAIT_US_MAX;
+        let explain = |reason| credit.explain(reason, self.0.microseconds(self.0.now()));
         let late =
-            |_| Error::Expired { message: "earlier writes to the partition have not completed".to_owned() };
+            |_| Error::Expired { message: explain("earlier writes to the partition have not completed") };
         if !must_shed && self.0.timeout_at(deadline, permit.granted()).await.map_err(late)? {
             return Ok(());
         }
         Err(Error::Overloaded {
             cause: Cause::TooManyRequests,
-            message: "writes arrive faster than their partition completes them".to_owned(),
+            message: explain("writes arrive faster than their partition completes them"),
         })
     }
 }

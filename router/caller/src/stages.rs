@@ -185,6 +185,9 @@ impl<T: Transport> Caller<'_, T> {
             times.add(stage, Duration::from_nanos(time_ns));
         }
         times.shortage = node.shortage.or(times.shortage);
+        if let Some(shortage) = times.shortage {
+            route.replicas.credit().record_shortage(shortage, self.0.microseconds(ended));
+        }
         times.fill(Stage::Network, took);
         let table = Some(request.destination().table);
         let is_write = request.effect() != Effect::Read;

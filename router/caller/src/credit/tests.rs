@@ -80,3 +80,12 @@ fn a_stall_rejects_nothing_and_cancelled_requests_return_their_credit() {
     let state = lock(&credit.0);
     assert_eq!((state.used_bytes, state.in_flight, state.waiting.len(), state.decided.len()), (0, 0, 0, 0));
 }
+
+#[test]
+fn a_rejection_names_a_recent_shortage_of_the_destination() {
+    let credit = Credit::new(BYTES);
+    assert_eq!(credit.explain("too many", SECOND), "too many");
+    credit.record_shortage(Shortage::Flush, SECOND);
+    assert_eq!(credit.explain("too many", 2 * SECOND), "shortage flush: too many");
+    assert_eq!(credit.explain("too many", 5 * SECOND), "too many");
+}
