@@ -161,7 +161,7 @@ async fn nodes_that_are_killed_during_their_migration_resume_it() {
     loop {
         let children = ALL.map(|id| nodes.spawn(binary::evenkeel(), id));
         tokio::time::sleep(lifetime).await;
-        if children.iter().all(|child| child.logged().contains("WAL replayed")) {
+        if children.iter().all(|child| child.logged().lines().any(|line| line == "ready")) {
             break;
         }
         lifetime = lifetime * 5 / 4;
