@@ -65,7 +65,7 @@ pub use frames::WalReader;
 pub use install::{InstalledSnapshot, PreparedSnapshot};
 pub use load::{Content, LoadError, NewPartition};
 pub(crate) use quarantine::Quarantine;
-pub use read::{ItemReader, Pinned};
+pub use read::{ItemReader, Pinned, RangeEnd};
 pub use read_back::ReadBack;
 pub use reclaim::Reclaimer;
 pub use scrub::{ScrubCounts, ScrubFault, Scrubber};

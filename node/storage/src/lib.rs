@@ -42,8 +42,8 @@ pub use engine::{
     DiskReport, Engine, EngineConfig, EngineStatistics, Entry, FlushCounts, Fullness, InstalledSnapshot,
     ItemReader, KeyAndImage, KeyRotation, LatestImage, LoadError, LogRead, MetadataBytes, NewPartition,
     Operation, Operations, Page, PageSettings, PendingTreeSplit, Pinned, Position, PreparedSnapshot,
-    RangeQuery, ReadBack, Reclaimer, RecoveredPartition, Recovery, Schedule, ScrubCounts, ScrubFault,
-    Scrubber, Source, Spilled, TornTail, TreeWriter, WalReader,
+    RangeEnd, RangeQuery, ReadBack, Reclaimer, RecoveredPartition, Recovery, Schedule, ScrubCounts,
+    ScrubFault, Scrubber, Source, Spilled, TornTail, TreeWriter, WalReader,
 };
 pub use error::{
     AdoptError, OpenError, PartitionError, ReadError, Refused, SharedResource, TooManyFrozen, WalFailed,

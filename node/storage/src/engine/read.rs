@@ -31,6 +31,14 @@ use page_builder::{HIDDEN_BYTES_PER_SKIP, PageBuilder};
 use std::cell::RefCell;
 use std::{ops::ControlFlow, rc::Rc};
 
+/// Where a page of a range ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RangeEnd {
+    AtLimit,
+    /// Also after a few adjacent receipts of transactions. An item may have very many, and the reader seeks past them.
+    AtReceipts,
+}
+
 /// A tree with pinned pages.
 pub(super) struct PinnedTree<D: Disk, R: Runtime> {
     pub(super) epoch: ContentVersion,
@@ -130,11 +138,22 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
 
     /// The same page with packed rows as they are stored, for a reader that needs the content of only some.
     pub async fn stored_range(&self, id: PartitionId, query: RangeQuery) -> Result<Page, ReadError> {
+        self.stored_range_until(id, query, RangeEnd::AtLimit).await
+    }
+
+    /// The same, where the reader chooses what else ends the page.
+    pub async fn stored_range_until(
+        &self,
+        id: PartitionId,
+        query: RangeQuery,
+        end: RangeEnd,
+    ) -> Result<Page, ReadError> {
         let is_scan = self.scans.borrow_mut().resume(id, &query);
         let RangeQuery { lower, upper, reverse, items_max, bytes_max } = query;
         let mut rest = RemainingRange { lower, upper, reverse, leaf: None };
         let mut page = PageBuilder::new(items_max, bytes_max as u64, PAGE_MEMORY_BYTES_MAX);
         page.is_scan = is_scan;
+        page.ends_at_receipts = end == RangeEnd::AtReceipts;
         let present = |rest: &mut RemainingRange| {
             let partitions = self.state.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;

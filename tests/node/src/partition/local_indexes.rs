@@ -3,11 +3,12 @@
 use crate::harness::SECOND;
 use crate::partition::world::*;
 use evenkeel_expression::{Condition, ConditionView};
+use evenkeel_host::Runtime;
 use evenkeel_model::compact::Item;
 use evenkeel_model::index::in_local_index;
 use evenkeel_model::key::{collection_prefix, decode_key, encode_key, successor};
-use evenkeel_model::{AttributeValue, KeyValue};
-use evenkeel_partition::{Page, RangeRequest, ReadError};
+use evenkeel_model::{AttributeValue, KeyValue, Timestamp};
+use evenkeel_partition::{Action, Change, Page, Preparation, RangeRequest, ReadError};
 
 /// The index id of `by_value`.
 const INDEX: u8 = 2;
@@ -150,4 +151,50 @@ fn rows_are_answered_with_their_items_if_these_are_wanted() {
     assert_eq!(decode_key(key), None, "the page goes on in the index");
     let unknown = PageQuery { whole: true, ..all(Some(INDEX + 1)) };
     assert!(matches!(read(&mut world, leader, &unknown), Err(ReadError::NotCaughtUp)));
+}
+
+/// Moves everything into the tree, whose leaves are not cached yet.
+fn flush(world: &mut World, leader: usize) {
+    begin_comparison(world, leader);
+    world.pass(5 * SECOND);
+}
+
+#[test]
+fn a_read_seeks_past_the_receipts_of_an_item() {
+    let (mut world, leader) = indexed();
+    let of = partition_key("a");
+    (1..=3).for_each(|number| put_value(&mut world, leader, &of, number, None));
+    let (partition, runtime) = (world.partition(leader), world.runtime.clone());
+    let (key, item) = (encode_key(&of, Some(&KeyValue::N(2.into()))), item_of(&[("number", number(2))]));
+    let transactions = async move {
+        for transaction in 1..=2000 {
+            runtime.sleep(SECOND / 1000).await;
+            let change = Some(Change::Put(&item));
+            let preparation = Preparation {
+                transaction,
+                time: Timestamp(runtime.wall_ns()),
+                is_alone: true,
+                request: (transaction, 1),
+                has_first: true,
+                call: None,
+                actions: vec![Action { key: &key, change, condition: None, return_old_on_failure: false }],
+            };
+            partition.transactions().prepare(&preparation).await.unwrap();
+        }
+    };
+    world.run(300 * SECOND, transactions).unwrap();
+    flush(&mut world, leader);
+    assert!(rows(&mut world, leader).len() > 2000, "each transaction has left a receipt");
+    let leaves = |world: &World| {
+        let counts = world.engine(leader).pages().cache_counts();
+        counts.leaf_hits + counts.leaf_misses
+    };
+    for (reverse, expected) in [(false, [1, 2, 3]), (true, [3, 2, 1])] {
+        let query = |items_max| PageQuery { reverse, items_max, ..all(None) };
+        let before = leaves(&world);
+        assert_eq!(in_pages(&mut world, leader, query(4)), expected);
+        assert!(leaves(&world) - before <= 8, "{} leaves", leaves(&world) - before);
+        assert_eq!(in_pages(&mut world, leader, query(1)), expected);
+        assert_eq!(in_pages(&mut world, leader, query(usize::MAX)), expected);
+    }
 }

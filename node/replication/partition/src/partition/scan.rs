@@ -1,7 +1,7 @@
 //! Range scans, which skip system rows and the rows of other indexes.
 //!
 //! The system range is never read, whatever its size. At a row of another index, the scan seeks to the end of that
-//! index.
+//! index. It also seeks past the receipts of an item, one for each of its transactions in the last ten minutes.
 
 use super::{Image, Page, Partition, RangeRequest};
 use crate::error::ReadError;
@@ -13,8 +13,9 @@ use evenkeel_model::compact::{Format, Item};
 use evenkeel_model::item::{is_system_row, stored_item_bytes};
 use evenkeel_model::key::{INDEX_TABLE, successor};
 use evenkeel_model::limits::LOCAL_INDEXES_MAX;
-use evenkeel_model::system_rows::collection_of;
+use evenkeel_model::system_rows::{SystemRow, collection_of, kind_of};
 use evenkeel_storage as storage;
+use evenkeel_storage::RangeEnd;
 use evenkeel_storage::limits::PAGE_MEMORY_BYTES_MAX;
 use std::cmp::Ordering;
 use std::rc::Rc;
@@ -62,7 +63,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                     return Ok(page);
                 }
                 let query = stretch.query(&request, &page, left_out);
-                let storage::Page { mut items, more } = self.read_rows(query).await?;
+                let storage::Page { mut items, more } =
+                    self.read_rows_until(query, RangeEnd::AtReceipts).await?;
                 let end = items.last().map(|(key, _)| key.clone());
                 let others = skip_rows(&mut items, index);
                 let is_cut = left_out.rows > 0 && page.truncate(&mut items, &request);
@@ -139,7 +141,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Applied rows of any kind, system rows included.
     pub(crate) async fn read_rows(&self, query: storage::RangeQuery) -> Result<storage::Page, ReadError> {
-        let page = self.read_pages(self.engine.reader().stored_range(self.row.id, query)).await;
+        self.read_rows_until(query, RangeEnd::AtLimit).await
+    }
+
+    async fn read_rows_until(
+        &self,
+        query: storage::RangeQuery,
+        end: RangeEnd,
+    ) -> Result<storage::Page, ReadError> {
+        let page = self.read_pages(self.engine.reader().stored_range_until(self.row.id, query, end)).await;
         let mut page = page.map_err(|error| self.repair().read_error(error))?;
         self.hub.unpack_rows(&mut page.items).await;
         Ok(page)
@@ -165,7 +175,7 @@ impl Subrange {
 
     /// Advances past a row, for a reader of this index.
     fn advance(&mut self, row: &[u8], index: u8, reverse: bool) {
-        let next = seek_key(row, index, reverse);
+        let next = seek_key(row, index, reverse).or_else(|| past_receipts(row, reverse));
         if reverse {
             self.upper = Some(next.unwrap_or_else(|| row.to_vec()));
         } else {
@@ -260,4 +270,14 @@ fn seek_key(row: &[u8], index: u8, reverse: bool) -> Option<Vec<u8>> {
         (Ordering::Greater, false) => successor(collection),
         (Ordering::Greater, true) => Some([collection, &[index + 1]].concat()),
     }
+}
+
+/// The key to seek to after a receipt. `None` for any other row.
+fn past_receipts(row: &[u8], reverse: bool) -> Option<Vec<u8>> {
+    // The receipts of an item differ only in their token.
+    let prefix = &row[..row.len().checked_sub(size_of::<u128>())?];
+    if kind_of(prefix) != Some(SystemRow::Token) {
+        return None;
+    }
+    if reverse { Some(prefix.to_vec()) } else { successor(prefix) }
 }

@@ -5,7 +5,8 @@ use crate::engine::{KeyAndImage, Page, scans::SCAN_PAGE_BYTES_MIN};
 use crate::memtable::MemtableEntry;
 use crate::tree::{Leaf, compare::KeyRange};
 use evenkeel_host::BURST_BYTES;
-use evenkeel_model::item::{packed::unpacked_bytes, stored_item_bytes};
+use evenkeel_model::item::{is_system_row, packed::unpacked_bytes, stored_item_bytes};
+use evenkeel_model::system_rows::{SystemRow, kind_of};
 use std::{cmp::Ordering, iter::Peekable, rc::Rc};
 
 /// A read yields to other tasks each time it has skipped this many tombstones.
@@ -14,6 +15,8 @@ const SKIPS_PER_YIELD: u64 = 128;
 const FREE_SKIPS: u64 = 16;
 /// Fetching deleted items of this size costs about as much as skipping one tombstone.
 pub(super) const HIDDEN_BYTES_PER_SKIP: u64 = 512;
+/// Reading this many receipts costs about as much as a seek.
+const RECEIPTS_PER_SEEK: usize = 8;
 
 pub(super) struct PageBuilder {
     pub page: Page,
@@ -24,6 +27,10 @@ pub(super) struct PageBuilder {
     memory_bytes: usize,
     /// Whether the reader will probably want the next page too.
     pub is_scan: bool,
+    /// Whether the reader would rather seek than read the many receipts of an item.
+    pub ends_at_receipts: bool,
+    /// The receipts at the end of the page.
+    receipts: usize,
     /// Tombstones skipped, and how many of them were counted towards a flush.
     pub skips: u64,
     counted_skips: u64,
@@ -46,6 +53,8 @@ impl PageBuilder {
             item_bytes: 0,
             memory_bytes: 0,
             is_scan: false,
+            ends_at_receipts: false,
+            receipts: 0,
             skips: 0,
             counted_skips: 0,
             hidden_items: 0,
@@ -122,10 +131,13 @@ impl PageBuilder {
                 continue;
             };
             let full = self.item_bytes >= self.bytes_max || self.memory_bytes >= self.memory_bytes_max;
-            if full || self.page.items.len() >= self.items_max {
+            if full || self.page.items.len() >= self.items_max || self.receipts == RECEIPTS_PER_SEEK {
                 self.page.more = true;
                 return Step::PageFull;
             }
+            let is_receipt =
+                self.ends_at_receipts && is_system_row(image) && kind_of(key) == Some(SystemRow::Token);
+            self.receipts = if is_receipt { self.receipts + 1 } else { 0 };
             self.item_bytes += stored_item_bytes(image);
             self.memory_bytes += key.len() + unpacked_bytes(image);
             self.page.items.push((Rc::clone(key), Rc::clone(image)));
