@@ -198,3 +198,35 @@ fn a_read_seeks_past_the_receipts_of_an_item() {
         assert_eq!(in_pages(&mut world, leader, query(usize::MAX)), expected);
     }
 }
+
+#[test]
+fn cold_items_are_fetched_together() {
+    const ITEMS: u64 = 100;
+    let (mut world, leader) = indexed();
+    let of = partition_key("a");
+    for id in 0..ITEMS {
+        // It does not compress.
+        let padding = AttributeValue::B((0..3000).map(|_| world.random.below(256) as u8).collect());
+        let item =
+            item_of(&[("number", number(id)), ("padding", padding), ("value", number(id * 37 % ITEMS))]);
+        let (partition, key) = (world.partition(leader), encode_key(&of, Some(&KeyValue::N(id.into()))));
+        world.run(5 * SECOND, async move { partition.put(&key, &item).await }).unwrap().unwrap();
+    }
+    flush(&mut world, leader);
+    let (partition, (sender, mut page)) = (world.partition(leader), tokio::sync::oneshot::channel());
+    world.runtime.spawn(async move {
+        sender.send(partition.range_of_index(INDEX, true, RangeRequest::all(), true).await.unwrap()).unwrap();
+    });
+    let (disk, mut rounds) = (world.disk(leader).clone(), 0);
+    let page = loop {
+        world.runtime.run_ready();
+        if let Ok(page) = page.try_recv() {
+            break page;
+        }
+        rounds += 1;
+        assert!(rounds <= 12, "the reads wait for each other");
+        disk.operations_since(0).into_iter().for_each(|id| disk.complete_operation(id));
+    };
+    assert!(rounds > 0, "the items were cold");
+    assert!(numbers(&page).into_iter().map(|id| id * 37 % ITEMS).eq(0..ITEMS));
+}

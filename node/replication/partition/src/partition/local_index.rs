@@ -1,16 +1,22 @@
 //! Local indexes. Their rows are stored in the item collection, sorted by another attribute.
 
-use super::{Page, Partition, RangeRequest};
+use super::{Image, Page, Partition, RangeRequest};
 use crate::changelog::derived_rows::row_key;
 use crate::error::ReadError;
 use crate::hub::steps::Cost;
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::{Disk, Runtime, join};
 use evenkeel_model::compact::Item;
 use evenkeel_model::index::item_of_local;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::key::successor;
 use evenkeel_model::system_rows::collection_of;
 use evenkeel_storage::limits::PAGE_MEMORY_BYTES_MAX;
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+/// Items that are fetched together. The first fetch is small, because their size is not known yet.
+const FIRST_FETCH_ITEMS: usize = 4;
+const FETCH_ITEMS_MAX: usize = 32;
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Reads a page of a local index, with bounds given as index keys. With `whole`, returns each row's base item,
@@ -52,16 +58,23 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let mut memory_bytes = 0;
         let mut filter = self.hub.filter(request.filter).await;
         let mut spent = Cost::default();
-        for (key, row) in rows {
+        let mut fetched = VecDeque::new();
+        for (position, (key, row)) in rows.iter().enumerate() {
             if page.scanned_bytes >= request.bytes_max as u64 || memory_bytes >= PAGE_MEMORY_BYTES_MAX {
                 page.more = true;
                 return Ok(page);
             }
+            if fetched.is_empty() {
+                let count = fetch_count(&page, request.bytes_max as u64);
+                let fetches = rows[position..].iter().take(count).map(|(key, _)| self.item_of_row(key));
+                fetched = join::all(fetches).await.into();
+            }
             page.scanned += 1;
-            page.scanned_bytes += stored_item_bytes(&row);
+            page.scanned_bytes += stored_item_bytes(row);
             page.last = Some(key.clone());
-            let Some(item_key) = item_of_local(&key) else { continue };
-            let Some(image) = self.read(&item_key).await? else { continue };
+            let Some((item_key, image)) = fetched.pop_front().expect("this row was fetched")? else {
+                continue;
+            };
             let item = Item::read(&image)?;
             self.hub.yield_in_loop(&mut spent, Cost::of_read(Some(&image))).await;
             // It may have moved in the index since its row was read.
@@ -75,10 +88,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 continue;
             }
             memory_bytes += key.len() + image.len();
-            page.items.push((key, image));
+            page.items.push((Rc::clone(key), image));
         }
         page.last = end;
         Ok(page)
+    }
+
+    /// The key and the item that a row of a local index stands for, if that still exists.
+    async fn item_of_row(&self, row: &[u8]) -> Result<Option<(Vec<u8>, Image)>, ReadError> {
+        let Some(key) = item_of_local(row) else { return Ok(None) };
+        Ok(self.read(&key).await?.map(|image| (key, image)))
     }
 
     /// The size in bytes of this key's item collection, including local indexes. Excludes writes since the last flush.
@@ -92,4 +111,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let weighed = self.engine.reader().range_bytes(self.row.id, lower, &upper).await;
         weighed.map_err(|error| self.repair().read_error(error))
     }
+}
+
+/// How many items to fetch next: as many as probably still fit the page.
+fn fetch_count(page: &Page, bytes_max: u64) -> usize {
+    let Some(mean_bytes) = page.scanned_bytes.checked_div(page.scanned as u64) else {
+        return FIRST_FETCH_ITEMS;
+    };
+    let count = bytes_max.saturating_sub(page.scanned_bytes) / mean_bytes.max(1);
+    count.clamp(1, FETCH_ITEMS_MAX as u64) as usize
 }
