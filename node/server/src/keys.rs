@@ -248,7 +248,7 @@ const STORAGE: &[Key] = &[
         "Delay between an item's TTL expiry and its deletion. Reads return the item until then.",
     )
     .live(),
-    Key::default("ttl_deletes_per_second", ValueKind::Number, "1000", "Maximum TTL deletions per second.")
+    Key::default("ttl_deletes_per_second", ValueKind::Number, "1000", "TTL deletions per second while none is late. Doubles for every 15 s of delay.")
         .live(),
     Key::optional(
         "index_backfill_bytes_per_second",

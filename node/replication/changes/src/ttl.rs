@@ -2,6 +2,9 @@
 //!
 //! Items are not scanned. Each partition knows its earliest expiry, so it has one timer and rechecks after a write that
 //! may expire sooner.
+//!
+//! A fixed rate would let a table whose items expire faster grow for ever. The configured rate therefore holds only while
+//! the sweeper is on time, and [rises](speedup) with the age of the oldest due row.
 
 use crate::ledger::settle;
 use crate::mutants;
@@ -17,8 +20,12 @@ use evenkeel_model::compact::{Decoded, Item};
 use evenkeel_partition::{ExpiredRow, Job, Partition, Retry, SweepResult, WriteError};
 use std::time::Duration;
 
-/// Maximum rows deleted per entry.
-const SWEEP_ROWS_MAX: usize = 25;
+/// Rows deleted per entry at the configured rate, and at most.
+const SWEEP_ROWS: usize = 25;
+const SWEEP_ROWS_MAX: usize = 400;
+/// The rate doubles each time that the sweeper falls this much further behind, in milliseconds.
+const DOUBLING_MS: u64 = 15_000;
+const DOUBLINGS_MAX: u64 = 20;
 /// How long a peer's clock reading stays valid.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum sleep before rechecking the earliest expiry, in milliseconds: the clock may be stepped meanwhile.
@@ -39,6 +46,11 @@ pub(crate) struct TtlSweeper<'a, D: Disk, R: Runtime, W> {
 fn remaining_ms(at_ms: u64, delay: Duration, wall_ns: u64) -> u64 {
     let gone_ms = at_ms.saturating_add(delay.as_millis() as u64);
     gone_ms.saturating_sub(wall_ns / 1_000_000).min(SLEEP_MS_MAX)
+}
+
+/// The multiple of the configured rate for a sweeper that is this far behind.
+fn speedup(behind_ms: u64) -> u64 {
+    1 << (behind_ms / DOUBLING_MS).min(DOUBLINGS_MAX)
 }
 
 /// The transaction id of a ledger row.
@@ -118,7 +130,8 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
     async fn sweep(&mut self, pause: &mut JobRetry) -> Result<SweepResult, WriteError> {
         let delay_ms = (self.shared.limits.expiry_delay)().as_millis() as u64;
         let (mut from, mut is_left) = (ExpiredRow::default(), false);
-        let mut rows_max = SWEEP_ROWS_MAX;
+        let mut rows_max = SWEEP_ROWS;
+        let began_ns = self.shared.runtime.now_ns();
         loop {
             let Some(now_ms) = self.now_ms().await else {
                 self.clock.failed("no other replica reports its clock");
@@ -141,13 +154,17 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
                 swept => swept?,
             };
             pause.end();
-            rows_max = (2 * rows_max).min(SWEEP_ROWS_MAX);
+            // Rows that were long overdue at the start, as when TTL is enabled, do not show that the rate is too low.
+            let elapsed_ms = (self.shared.runtime.now_ns() - began_ns) / 1_000_000;
+            let overdue_ms = swept.next.as_ref().map_or(0, |next| now_ms.saturating_sub(next.at_ms));
+            let speedup = speedup(overdue_ms.min(elapsed_ms));
+            rows_max = (2 * rows_max).min(SWEEP_ROWS * speedup as usize).min(SWEEP_ROWS_MAX);
             self.shared.counts.expired.set(self.shared.counts.expired.get() + swept.expired as u64);
             is_left |= swept.is_left;
             for row in &swept.ledger {
                 is_left |= !self.settle(row).await;
             }
-            let per_second = || (self.shared.limits.expired_per_second)().into();
+            let per_second = || u64::from((self.shared.limits.expired_per_second)()) * speedup;
             self.shared.expiries.charge(&self.shared.runtime, swept.expired as u64, per_second).await;
             match swept.next.clone().filter(|next| next.at_ms <= now_ms) {
                 Some(next) => from = next,

@@ -12,7 +12,7 @@ use crate::hub::steps::Cost;
 use crate::mutants;
 use crate::partition::multi_write::{ExtraRows, Write};
 use crate::partition::{Image, component};
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::{Disk, Runtime, join};
 use evenkeel_model::catalogue::features::{Role, ledger};
 use evenkeel_model::changes::Cause;
 use evenkeel_model::compact::Item;
@@ -20,12 +20,17 @@ use evenkeel_model::limits::TOKENS_KEPT_MS;
 use evenkeel_model::system_rows::{SystemRange, SystemRow, is_item};
 use evenkeel_model::{Number, Slot, StoredHeader, TableId, Timestamp};
 use evenkeel_storage::RangeQuery;
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 /// As in DynamoDB, a TTL further in the past is treated as an error and ignored. Five years, in milliseconds.
 pub(crate) const TTL_AGE_MS_MAX: u64 = 5 * 365 * 24 * 3600 * 1000;
 /// Maximum item bytes deleted per entry, which includes them if there is a stream.
 const ENTRY_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Rows that are read together.
+const READ_ROWS: usize = 25;
+/// An entry takes further reads only below this size, because each item may bring several index rows.
+const SMALL_ENTRY_BYTES: usize = 256 * 1024;
 
 /// A row scheduled for deletion, ordered by time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -149,8 +154,20 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         let mut bytes = 0;
         let mut latest_ms = 0;
         let mut spent = Cost::default();
-        for (due, key) in rows.into_iter().zip(keys) {
-            match self.action(&due, &key, now_ms, &mut spent).await? {
+        let mut images = VecDeque::new();
+        for (position, due) in rows.into_iter().enumerate() {
+            if images.is_empty() {
+                if bytes + extra.delete.iter().map(Vec::len).sum::<usize>() > SMALL_ENTRY_BYTES {
+                    swept.next = Some(due);
+                    break;
+                }
+                images = join::all(keys[position..].iter().take(READ_ROWS).map(|key| self.image(key)))
+                    .await
+                    .into();
+            }
+            let key = Rc::clone(&keys[position]);
+            let image = images.pop_front().expect("this row was read");
+            match self.action(&due, &key, image, now_ms, &mut spent).await? {
                 SweepAction::Gone => extra.delete.push(due.row(&self.partition.system)),
                 SweepAction::Paused(at_ms) if at_ms > due.at_ms => {
                     swept.is_left = true;
@@ -205,11 +222,20 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         Ok(page.items.iter().filter_map(|(key, _)| ExpiredRow::parse(&self.partition.system, key)).collect())
     }
 
-    /// Decides the action for a latched row.
+    /// The newest image of a latched row; `None` also if a split has moved it.
+    async fn image(self, key: &Rc<[u8]>) -> Result<Option<Image>, WriteError> {
+        if !self.partition.row.owns(key) {
+            return Ok(None);
+        }
+        Ok(self.partition.newest(key).await.map_err(WriteError::from_read)?.image)
+    }
+
+    /// Decides the action for a latched row. A failure to read its image matters only if that is needed.
     async fn action(
         self,
         due: &ExpiredRow,
         key: &Rc<[u8]>,
+        image: Result<Option<Image>, WriteError>,
         now_ms: u64,
         spent: &mut Cost,
     ) -> Result<SweepAction, WriteError> {
@@ -224,8 +250,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         if self.partition.locks.holds(key) {
             return Ok(SweepAction::Keep);
         }
-        let newest = self.partition.newest(key).await.map_err(WriteError::from_read)?;
-        let Some(image) = newest.image else { return Ok(SweepAction::Gone) };
+        let Some(image) = image? else { return Ok(SweepAction::Gone) };
         self.hub().yield_in_loop(spent, Cost::of(&image)).await;
         if !is_item(key) {
             let is_expired = token_expiry_ms(StoredHeader::read(&image)?) <= now_ms;

@@ -146,3 +146,22 @@ fn a_restart_does_not_repeat_the_ttl_backfill() {
         assert_eq!(entries_per_restart(&mut world), without_ttl + 1, "only the progress row is written");
     }
 }
+
+#[test]
+fn a_late_sweeper_speeds_up_and_then_returns_to_its_rate() {
+    const ITEMS: u64 = 600;
+    let mut world = World::new(1);
+    world.topic.expired_per_second.set(Some(4));
+    world.renew(TABLES, with_ttl());
+    for round in 0..2 {
+        let until = world.runtime.wall_ns() / 1_000_000_000 + 30;
+        (0..ITEMS).for_each(|id| world.write(id, Some(attributes(id, &[("until", number(until))]))));
+        let expired = |world: &World| world.topic.counts.expired.get() - round * ITEMS;
+        world.wait_for("that items expire", |world| expired(world) > 0);
+        world.pass(10 * SECOND);
+        assert!(expired(&world) <= 50, "{} expire at the configured rate", expired(&world));
+        // At that rate, all would take 150 s.
+        world.pass(60 * SECOND);
+        assert_eq!(expired(&world), ITEMS);
+    }
+}

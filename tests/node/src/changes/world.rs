@@ -153,6 +153,8 @@ pub type World = Cluster<Workers>;
 pub struct Workers {
     pub counts: Rc<Counts>,
     pub batches: Rc<Batches>,
+    /// Replaces the default rate of TTL deletions.
+    pub expired_per_second: Rc<Cell<Option<u32>>>,
     /// Versions of the table's row, and ids of partitions.
     next: u64,
     /// The core whose page file has only [`SMALL_DISK_BYTES`].
@@ -180,9 +182,10 @@ impl Topic for Workers {
     fn start(&mut self, _: usize, boot: Boot) -> Rc<TestShard> {
         let port = Rc::new(Port { link: boot.link.clone(), batches: self.batches.clone() });
         let (process, shard, counts) = (boot.process.clone(), boot.open_shard(), self.counts.clone());
+        let expired_per_second = self.expired_per_second.clone();
         let pace = RateLimits {
             refill_bytes_per_second: Box::new(|| 64 * 1024),
-            expired_per_second: Box::new(|| 1000),
+            expired_per_second: Box::new(move || expired_per_second.get().unwrap_or(1000)),
             expiry_delay: Box::new(|| Duration::ZERO),
         };
         process.spawn(run_workers(shard.clone(), port, process.clone(), Rc::new(pace), counts, |_| ()));
