@@ -3,6 +3,7 @@
 //! A feed is identified by the lower bound of its partition, because the left child of a split continues it. A cached
 //! route that owns that key may predate the split that began the feed, but nodes reject a read of a split partition.
 
+use crate::join::alongside;
 use crate::{
     Caller, Destination, Effect, Error, LaneChoice, Options, Request, RequestWriter, Route, StoredItem,
     Transport,
@@ -96,16 +97,21 @@ impl<T: Transport> Caller<'_, T> {
         options: Options<'_, T>,
     ) -> Result<FeedPage, Error> {
         let stream = table.features.stream.ok_or_else(|| Error::invalid("the table has no stream"))?.since;
-        let page = self.call(&ReadShard { table, shard, stream, from, records_max }, options).await?;
+        let read = ReadShard { table, shard, stream, from, records_max };
+        let reading = self.call(&read, options);
         if shard.ends.is_some() {
-            return Ok(page);
+            return reading.await;
         }
         // The feed continues after a rotation or split, but its records belong to another shard.
-        let now = self.refresh_shard(table, shard, options).await?;
-        // An unlisted shard ended without records, or its records were trimmed.
-        Ok(match now.map_or(Some(Slot(0)), |now| now.ends) {
-            Some(end) => page.before(end),
-            None => page,
+        let mut now = Ok(None);
+        let page =
+            alongside(async { now = self.refresh_shard(table, shard, options).await }, reading).await?;
+        Ok(match now? {
+            Some(FeedShard { ends: Some(end), .. }) => page.before(end),
+            // The page may have been read later, and the shard may have ended in between.
+            Some(FeedShard { last, .. }) => page.up_to(last),
+            // An unlisted shard ended without records, or its records were trimmed.
+            None => page.before(Slot(0)),
         })
     }
 }
@@ -121,6 +127,16 @@ impl FeedPage {
     fn before(mut self, end: Slot) -> FeedPage {
         self.changes.retain(|(turn, _)| turn.slot < end);
         self.next = self.next.filter(|next| next.slot < end);
+        self
+    }
+
+    /// Leaves the records after a slot to the next page.
+    fn up_to(mut self, last: Slot) -> FeedPage {
+        let count = self.changes.partition_point(|(position, _)| position.slot <= last);
+        if let Some((position, _)) = self.changes.get(count) {
+            self.next = Some(*position);
+        }
+        self.changes.truncate(count);
         self
     }
 }
@@ -261,5 +277,7 @@ mod tests {
         for (found, expected) in cases {
             assert_eq!(found.before(Slot(6)), expected);
         }
+        assert_eq!(page(9, &[3, 4, 7, 8]).up_to(Slot(4)), page(7, &[3, 4]));
+        assert_eq!(page(9, &[3, 4]).up_to(Slot(4)), page(9, &[3, 4]));
     }
 }

@@ -420,3 +420,28 @@ async fn an_item_with_many_values_passes_through_the_pool_unchanged() {
         assert!(status == expected && text.contains(&list), "{operation:?}: {status} {text:.300}");
     }
 }
+
+/// Asserts that an operation sends `count` requests of these kinds before any of them is answered.
+pub async fn assert_sent_together(
+    cluster: &Cluster,
+    operation: impl Future,
+    kinds: &'static [Kind],
+    count: usize,
+) {
+    let (sender, mut held) = tokio::sync::mpsc::unbounded_channel();
+    cluster.intercept(move |request| match request.kind().filter(|kind| kinds.contains(kind)) {
+        Some(kind) => sender.send((kind, request)).err().map(|unsent| unsent.0.1),
+        None => Some(request),
+    });
+    let mut requests = Vec::new();
+    let receiving = async {
+        while requests.len() < count {
+            requests.extend(held.recv().await);
+        }
+    };
+    tokio::select! {
+        () = receiving => {}
+        _ = operation => panic!("the operation has ended"),
+    }
+    assert!(kinds.iter().all(|kind| requests.iter().any(|(sent, _)| sent == kind)), "some are retries");
+}
