@@ -177,6 +177,12 @@ impl<T: Transport> Caller<'_, T> {
         Ok(resolved.route)
     }
 
+    /// The lower bounds of a table's partitions, as far as their routes are cached without a gap. They may be stale.
+    pub fn cached_bounds(self, table: &TableRow) -> Vec<Vec<u8>> {
+        let upper = |lower: &Vec<u8>| self.cached(&Destination::owner(table, lower))?.upper.clone();
+        std::iter::successors(Some(Vec::new()), upper).collect()
+    }
+
     pub(crate) fn cached(self, to: &Destination<'_>) -> Option<Arc<Route>> {
         lock(self.0.cache()).find(to.table.id, to.sought, to.key)
     }

@@ -39,7 +39,7 @@ impl Client {
     /// Some partitions may have discarded their records. The call can be repeated.
     pub async fn discard_stream_records(&self, table: &TableRow) -> Result<DiscardedRecords, Error> {
         let shared = Arc::new(table.clone());
-        let discards = call_each(|key| {
+        let discards = call_each(self.caller().cached_bounds(table), |key| {
             let (client, table) = (self.clone(), shared.clone());
             async move { client.discard_in_owner(&table, &key).await }
         });

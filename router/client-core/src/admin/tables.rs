@@ -299,7 +299,7 @@ impl Client {
         Box::pin(async move {
             let table = Arc::new(table.clone());
             let is_eventual = self.catalogue_consistency == Consistency::Eventual;
-            call_each(|key| {
+            call_each(self.caller().cached_bounds(&table), |key| {
                 let (client, table) = (self.clone(), table.clone());
                 async move {
                     let request = CountPartition { table: &table, key: &key, is_eventual };

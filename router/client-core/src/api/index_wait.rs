@@ -29,7 +29,7 @@ impl Client {
         let missing = || Error::invalid(format!("table {} has no global index {index}", table.name));
         let (index, deadline) = (found.ok_or_else(missing)?.table, self.deadline());
         let table = Arc::new(table.clone());
-        let waits = call_each(|key| {
+        let waits = call_each(self.caller().cached_bounds(&table), |key| {
             let (client, table) = (self.clone(), table.clone());
             async move { Ok((client.wait_for_feed(&table, &key, index, deadline).await?, ())) }
         });

@@ -94,7 +94,7 @@ impl Client {
     ) -> BoxFuture<'a, Result<Vec<FeedShard>, Error>> {
         Box::pin(async move {
             let table = Arc::new(table.clone());
-            let feeds = call_each(|key| {
+            let feeds = call_each(self.caller().cached_bounds(&table), |key| {
                 let (client, table) = (self.clone(), table.clone());
                 async move { client.shards_at(&table, &key, deadline).await }
             });

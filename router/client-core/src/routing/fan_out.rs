@@ -2,7 +2,7 @@
 //!
 //! It needs no partition list, which only the catalogue could supply. Each response gives its partition's key range,
 //! and the remaining ranges on either side are bisected. Keys start with a hash, so a thousand partitions take about
-//! ten rounds and one request each.
+//! ten rounds and one request each. With the bounds of cached routes it takes one round.
 
 use crate::api::attributes::Bounds;
 use crate::limits::PARTITIONS_ASKED_MAX;
@@ -12,16 +12,20 @@ use tokio::task::JoinSet;
 use tracing::Instrument;
 
 /// Queries each partition of a table once, with bounded concurrency. `call` queries the owner of a key and returns its
-/// range and result. Results are in key order.
+/// range and result. Results are in key order. `bounds` are the known lower bounds of partitions, from the first on.
 ///
 /// # Errors
 /// The first error; in-flight requests are then dropped.
-pub(crate) async fn call_each<T, F>(call: impl Fn(Vec<u8>) -> F) -> Result<Vec<T>, Error>
+pub(crate) async fn call_each<T, F>(
+    bounds: Vec<Vec<u8>>,
+    call: impl Fn(Vec<u8>) -> F,
+) -> Result<Vec<T>, Error>
 where
     T: Send + 'static,
     F: Future<Output = Result<(Bounds, T), Error>> + Send + 'static,
 {
-    let mut left: Vec<Bounds> = vec![(Vec::new(), None)];
+    let uppers = bounds.iter().skip(1).cloned().map(Some).chain([None]);
+    let mut left: Vec<Bounds> = bounds.iter().cloned().zip(uppers).collect();
     let (mut in_flight, mut answers) = (JoinSet::new(), BTreeMap::new());
     loop {
         while in_flight.len() < PARTITIONS_ASKED_MAX
@@ -107,8 +111,31 @@ mod tests {
             assert_eq!(waiting.load(Ordering::Relaxed), PARTITIONS_ASKED_MAX);
             gate.close();
         };
-        let (places, ()) = tokio::join!(call_each(call), look);
+        let (places, ()) = tokio::join!(call_each(vec![Vec::new()], call), look);
         assert!(places.unwrap().into_iter().eq(0..PARTITIONS), "in the order of keys");
+    }
+
+    #[tokio::test]
+    async fn known_bounds_take_one_round_and_stale_ones_miss_no_partition() {
+        let bounds = even_bounds(48);
+        for (step, rounds) in [(1, 1), (2, 2)] {
+            let calls = Arc::new(AtomicUsize::new(0));
+            let call = |key: Vec<u8>| {
+                let place = bounds.partition_point(|lower| *lower <= key) - 1;
+                let owned = (bounds[place].clone(), bounds.get(place + 1).cloned());
+                let (calls, answered_before) = (calls.clone(), calls.load(Ordering::Relaxed));
+                async move {
+                    calls.fetch_add(1, Ordering::Relaxed);
+                    Ok((owned, (place, answered_before)))
+                }
+            };
+            let found = call_each(bounds.iter().step_by(step).cloned().collect(), call).await.unwrap();
+            assert!(found.iter().map(|(place, _)| *place).eq(0..48) && calls.load(Ordering::Relaxed) == 48);
+            assert_eq!(
+                found.iter().filter(|(_, answered_before)| *answered_before == 0).count(),
+                48 / rounds
+            );
+        }
     }
 
     #[test]

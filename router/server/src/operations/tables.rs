@@ -274,18 +274,25 @@ async fn describe_as(
     row: &TableRow,
     details: Details,
 ) -> Result<ApiResponse, ApiError> {
-    let (mut global, mut sse_key) = (None, None);
-    if !call.is_embedded {
-        global = details.check(call.client.replica_row(&row.name).await.map_err(api_error))?;
-        sse_key = details.check(encryption::key_of(call, row).await)?;
-    }
-    let global = global.filter(|global| global.is_global() || global.is_fenced());
-    let (items, bytes) = details.check(counts(call.client, row).await)?;
-    let indexes = &details.check(index_stats(call.client, row, details).await)?;
-    // The sample can be throttled like any read, which must not fail the description.
-    let local_indexes =
-        &call.client.within(LOCAL_COUNTS_TIMEOUT).local_index_counts(row, items).await.unwrap_or_default();
-    let source = details.check(restores::source_arn(call, row).await)?;
+    let global = async {
+        if call.is_embedded { Ok(None) } else { call.client.replica_row(&row.name).await.map_err(api_error) }
+    };
+    let sse_key = async { if call.is_embedded { Ok(None) } else { encryption::key_of(call, row).await } };
+    let counted = async {
+        let (items, bytes) = details.check(counts(call.client, row).await)?;
+        // The sample can be throttled like any read, which must not fail the description.
+        let client = call.client.within(LOCAL_COUNTS_TIMEOUT);
+        Ok::<_, ApiError>((items, bytes, client.local_index_counts(row, items).await.unwrap_or_default()))
+    };
+    let (indexes, source) = (index_stats(call.client, row, details), restores::source_arn(call, row));
+    // Boxed, to keep the futures of table operations small.
+    let (global, sse_key, counted, indexes, source) =
+        Box::pin(async { tokio::join!(global, sse_key, counted, indexes, source) }).await;
+    let global = details.check(global)?.filter(|global| global.is_global() || global.is_fenced());
+    let sse_key = details.check(sse_key)?;
+    let (items, bytes, local_indexes) = counted?;
+    let (indexes, local_indexes) = (&details.check(indexes)?, &local_indexes);
+    let source = details.check(source)?;
     let source = RestoreSource { table: source.as_deref(), backup: None };
     let (sse_key, global) = (sse_key.as_deref(), global.as_ref());
     Ok(table_response(
