@@ -31,6 +31,8 @@ pub struct Selection {
     pub reads: Vec<Read>,
     /// See [`Position::by_range`].
     pub by_range: bool,
+    /// The attributes that the columns and the filter need; `None` for all.
+    pub needed: Option<Projection>,
     /// The encoded filter for the items read.
     condition: Option<Vec<u8>>,
     /// The references to non-key attributes in that filter.
@@ -120,6 +122,7 @@ impl Statement {
             return Ok(Selection {
                 reads: vec![Read::Scan(scan)],
                 by_range: false,
+                needed: None,
                 condition: None,
                 path_count: 0,
             });
@@ -127,6 +130,7 @@ impl Statement {
         // Keys are short.
         let path_count =
             condition.iter().flat_map(Condition::paths).filter(|path| !is_key(&keys, path.root())).count();
+        let needed = self.needed(condition.as_ref());
         let condition = condition.map(|condition| condition.encode());
         if let Some(program) = &condition {
             ConditionView::check(program).map_err(|error| ApiError::validation(error.to_string()))?;
@@ -136,7 +140,7 @@ impl Statement {
         item_ranges.sort_by(|one, other| order(one, other, from_end));
         let page = page(self.filter(&keys));
         let reads = item_ranges.into_iter().map(|range| read(range, &keys, &page, from_end[1])).collect();
-        Ok(Selection { reads, by_range, condition, path_count })
+        Ok(Selection { reads, by_range, needed, condition, path_count })
     }
 
     /// Plans a SELECT in a batch or transaction, where it must read a single item.
@@ -262,6 +266,14 @@ impl Statement {
             );
         }
         Ok([partition, keys.sort.as_ref().and_then(asked)].map(|from_end| from_end.unwrap_or(false)))
+    }
+
+    /// The attributes of a SELECT's columns and condition; `None` if it selects all.
+    fn needed(&self, condition: Option<&Condition>) -> Option<Projection> {
+        let Verb::Select { columns: Some(columns), .. } = &self.verb else { return None };
+        let paths = columns.iter().chain(condition.into_iter().flat_map(Condition::paths));
+        let attributes: Vec<Path> = paths.map(|path| Path::attribute(path.root())).collect();
+        Some(Projection::new(&attributes))
     }
 
     /// The part of the condition pushed down to nodes. Query filters cannot use key attributes.

@@ -6,9 +6,10 @@ use super::{Call, OpenTable, RESPONSE_BYTES, batch_retry, consistency, injected,
 use crate::offload::{json_bytes, sized};
 use crate::response::{ApiResponse, api_error, caused_by, error_text, malformed};
 use evenkeel_client_core::{Change, Client, Error, KeyHint, StoredItem, WriteOptions};
+use evenkeel_dynamodb::expression::Projection;
 use evenkeel_dynamodb::key::{batch_item_key, check_index_keys, exact_key};
 use evenkeel_dynamodb::reply::{self, BatchGetResult, CapacityParts, CollectionSize};
-use evenkeel_dynamodb::request::{BatchGetItem, BatchKeys, BatchWrite, BatchWriteItem};
+use evenkeel_dynamodb::request::{BatchGetItem, BatchWrite, BatchWriteItem};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::Attributes;
 use evenkeel_model::catalogue::TableRow;
@@ -383,13 +384,18 @@ pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         let opened = opened?;
         let key = |key| exact_key(&opened.table.schema, key);
         let keys = input.keys.iter().map(key).collect::<Result<Vec<_>, _>>()?;
-        wanted.push((opened, keys));
+        wanted.push(TableKeys {
+            opened,
+            keys,
+            consistent: input.consistent,
+            needed: input.projection.as_ref(),
+        });
     }
-    check_distinct(wanted.iter().map(|(opened, keys)| (&opened.table, keys.iter())))?;
-    let mut outcomes = read_all(call, &request.tables, &wanted).await.into_iter();
+    check_distinct(wanted.iter().map(|wanted| (&wanted.opened.table, wanted.keys.iter())))?;
+    let mut outcomes = read_all(call, &wanted, BATCH_GET_BYTES_MAX).await.into_iter();
     let (mut bytes, mut progress) = (0, Progress::default());
     let mut found = Vec::with_capacity(wanted.len());
-    for ((opened, keys), input) in wanted.iter().zip(&request.tables) {
+    for &TableKeys { ref opened, ref keys, consistent, .. } in &wanted {
         let mut got =
             BatchGetResult { items: Vec::with_capacity(keys.len()), half_units: 0, left: Vec::new() };
         for (index, outcome) in outcomes.by_ref().take(keys.len()).enumerate() {
@@ -401,7 +407,7 @@ pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
                 continue;
             };
             bytes += item_bytes(&item);
-            got.half_units += reply::read_half_units(item_bytes(&item), input.consistent);
+            got.half_units += reply::read_half_units(item_bytes(&item), consistent);
             got.items.extend(item.map(StoredItem::into_received));
         }
         found.push(got);
@@ -418,26 +424,37 @@ pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 }
 
 /// Whether a node has returned only the size of an item.
-fn is_omitted(item: &Option<StoredItem>) -> bool {
+pub(super) fn is_omitted(item: &Option<StoredItem>) -> bool {
     item.as_ref().is_some_and(|item| item.received().len() == HEADER_BYTES)
 }
 
+/// The keys to read from one table.
+pub(super) struct TableKeys<'a> {
+    pub opened: OpenTable,
+    pub keys: Vec<Vec<u8>>,
+    pub consistent: bool,
+    pub needed: Option<&'a Projection>,
+}
+
 /// Reads all keys at once, and returns their outcomes in order. To bound memory, nodes omit the items that exceed an
-/// equal share of the response. A second round reads those of them that fit.
-async fn read_all(
+/// equal share of `bytes_max`. A second round reads those of them that fit.
+pub(super) async fn read_all(
     call: &Call<'_>,
-    requests: &[BatchKeys],
-    tables: &[(OpenTable, Vec<Vec<u8>>)],
+    tables: &[TableKeys<'_>],
+    bytes_max: u64,
 ) -> Vec<Result<Option<StoredItem>, Error>> {
-    let keys: Vec<_> =
-        tables.iter().enumerate().flat_map(|(at, (_, keys))| keys.iter().map(move |key| (at, key))).collect();
-    let share = BATCH_GET_BYTES_MAX / keys.len() as u64;
-    let selections = requests.iter().map(|request| selection(request.projection.as_ref()));
+    let keys: Vec<_> = tables
+        .iter()
+        .enumerate()
+        .flat_map(|(at, table)| table.keys.iter().map(move |key| (at, key)))
+        .collect();
+    let share = bytes_max / keys.len() as u64;
+    let selections = tables.iter().map(|table| selection(table.needed));
     let selections: Vec<_> =
         selections.map(|needed| [needed.clone().up_to(share).encode(), needed.encode()]).collect();
     let read = |number: usize, round: usize| {
         let (at, key) = keys[number];
-        let (OpenTable { client, table }, consistent) = (&tables[at].0, requests[at].consistent);
+        let (OpenTable { client, table }, consistent) = (&tables[at].opened, tables[at].consistent);
         let is_withheld = call.withholds(number, keys.len());
         let selection = &selections[at][round];
         let reading = async move {
@@ -453,7 +470,7 @@ async fn read_all(
     let (mut bytes, mut large) = (0, Vec::new());
     for (number, outcome) in outcomes.iter().enumerate() {
         if let Ok(item) = outcome
-            && bytes + item_bytes(item) <= BATCH_GET_BYTES_MAX
+            && bytes + item_bytes(item) <= bytes_max
         {
             bytes += item_bytes(item);
             large.extend(is_omitted(item).then_some(number));

@@ -1,13 +1,14 @@
 //! PartiQL operations. A statement is authorized, its table is opened, and it is then planned into ordinary requests.
 
-use super::batch::all;
+use super::batch::{TableKeys, all, is_omitted, read_all};
 use super::items::{self, EncodedPut, GetResult, PageResult, Written};
 use super::transactions::{self, TransactResult};
 use super::{Call, OpenTable, RESPONSE_BYTES, batch_retry, is_schema_error, may_be_stale, respond};
 use crate::offload::{INLINE_BYTES_MAX, Shared, json_bytes, parsed, sized};
 use crate::response::{ApiResponse, malformed};
 use bytes::Bytes;
-use evenkeel_client_core::{Client, KeyHint, StoredItem};
+use evenkeel_client_core::{Client, Error, KeyHint, StoredItem};
+use evenkeel_dynamodb::key::exact_key;
 use evenkeel_dynamodb::partiql::{
     BatchExecuteStatement, ExecuteStatement, ExecuteTransaction, Position, Read, RequestedStatement,
     Selection, in_transaction,
@@ -19,10 +20,9 @@ use evenkeel_dynamodb::request::{
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::Attributes;
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::key::encode_item_key;
-use evenkeel_model::limits::PAGE_BYTES_MAX;
-use std::collections::HashSet;
+use evenkeel_model::limits::{ITEM_BYTES_MAX, PAGE_BYTES_MAX};
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -76,13 +76,14 @@ async fn select(
     request: &Shared<ExecuteStatement>,
 ) -> Result<ApiResponse, ApiError> {
     let RequestedStatement { statement, options } = &request.subject;
+    let opened = OpenTable { client: call.client.clone(), table: table.clone() };
     let plan = move |ExecuteStatement { subject, from, .. }: &ExecuteStatement| {
         subject.statement.selection_from(&table, subject.options, from)
     };
     let selection = request.sized(PLAN_BYTES_PER_BODY_BYTE * call.body.len(), plan).await?;
     let plan_bytes = selection.reads.len() * call.body.len();
     let selection = Shared::new(selection, plan_bytes);
-    let Selected { items, next, used, .. } = read(call, &selection, request).await?;
+    let Selected { items, next, used, .. } = read(call, &opened, &selection, request).await?;
     let bytes = call.body.len() + selection.passes() * json_bytes(&items);
     let next = next.map(|position| (request.next_token(&position), position));
     let (shown, capacity) = (statement.shown(), options.capacity);
@@ -112,26 +113,33 @@ struct Selected {
 /// Runs a SELECT's reads in order until the page is full.
 async fn read(
     call: &Call<'_>,
+    opened: &OpenTable,
     selection: &Shared<Selection>,
     request: &ExecuteStatement,
 ) -> Result<Selected, ApiError> {
     let mut selected = Selected::default();
     let (mut left, mut start) = (request.limit, request.from.start.clone());
+    let mut items = VecDeque::new();
     for number in request.from.read..selection.reads.len() {
         let read = selection.sized(call.body.len(), move |selection| selection.reads[number].clone()).await;
         let (examined, next) = match read {
             Read::Get(get) => {
-                let GetResult { item, used } = items::run_get(call, &get).await?;
-                selected.used.add(&used);
-                selected.bytes += item.as_deref().map_or(0, stored_item_bytes) as usize;
+                if items.is_empty() {
+                    items = get_together(call, opened, selection, number, (left, selected.bytes)).await?;
+                }
+                let item = items.pop_front().expect("this key was read");
+                let item = item.map_err(|error| call.item_error(&opened.table, error))?;
+                let bytes = items::item_bytes(&item);
+                selected.used.add(&CapacityParts::of_table(reply::read_half_units(bytes, get.consistent)));
+                selected.bytes += bytes as usize;
                 let examined = u64::from(item.is_some());
-                selected.items.extend(item);
+                selected.items.extend(item.map(StoredItem::into_received));
                 (examined, None)
             }
             Read::Query(mut query) => {
                 (query.page.limit, query.page.start) = (left, start.take());
-                // The WHERE clause is evaluated again here, so it needs whole items.
-                selected.take(items::run_query(call, &Shared::new(query, call.body.len()), None).await?)
+                let query = Shared::new(query, call.body.len());
+                selected.take(items::run_query(call, &query, selection.needed.as_ref()).await?)
             }
             Read::Scan(mut scan) => {
                 (scan.page.limit, scan.page.start) = (left, start.take());
@@ -150,6 +158,28 @@ async fn read(
         }
     }
     Ok(selected)
+}
+
+/// Runs the adjacent gets from `first` on, as far as a page with `left` items to go and `used_bytes` may need them. Returns at
+/// least one outcome.
+async fn get_together(
+    call: &Call<'_>,
+    opened: &OpenTable,
+    selection: &Selection,
+    first: usize,
+    (left, used_bytes): (Option<u32>, usize),
+) -> Result<VecDeque<Result<Option<StoredItem>, Error>>, ApiError> {
+    let reads = selection.reads[first..].iter().take(left.map_or(usize::MAX, |left| left as usize));
+    let gets: Vec<_> =
+        reads.map_while(|read| if let Read::Get(get) = read { Some(get) } else { None }).collect();
+    let keys = gets.iter().map(|get| exact_key(&opened.table.schema, &get.key)).collect::<Result<_, _>>()?;
+    let opened = OpenTable { client: opened.client.clone(), table: opened.table.clone() };
+    let wanted =
+        TableKeys { opened, keys, consistent: gets[0].consistent, needed: selection.needed.as_ref() };
+    // The item that fills the page still belongs to it.
+    let bytes_max = PAGE_BYTES_MAX - used_bytes + ITEM_BYTES_MAX;
+    let outcomes = read_all(call, &[wanted], bytes_max as u64).await;
+    Ok(outcomes.into_iter().take_while(|outcome| !outcome.as_ref().is_ok_and(is_omitted)).collect())
 }
 
 impl Selected {
@@ -396,10 +426,11 @@ pub async fn execute_transaction(call: &Call<'_>) -> Result<ApiResponse, ApiErro
 
 #[cfg(test)]
 mod tests {
-    use crate::operations::tests::answer;
+    use crate::operations::tests::{answer, assert_sent_together};
     use evenkeel_client_core::testing::Cluster;
     use evenkeel_client_core::{Client, CreateTable, KeyType};
     use evenkeel_dynamodb::Operation;
+    use evenkeel_wire::Kind;
 
     async fn execute(client: &Client, members: &str) -> String {
         let (status, answer) =
@@ -423,6 +454,32 @@ mod tests {
             token = format!(",\"NextToken\":{}", next.trim_end_matches('}'));
         }
         panic!("{rest}: the pages do not end");
+    }
+
+    #[tokio::test]
+    async fn the_keys_of_a_list_are_read_together_and_a_page_ends_at_its_size() {
+        let cluster = Cluster::start().await;
+        let client = cluster.client().await;
+        client
+            .create_table_if_missing(CreateTable::with_keys("ports", ("berth", KeyType::N), None))
+            .await
+            .unwrap();
+        for berth in 1..=25 {
+            let (depth, log) = (berth % 2, "x".repeat(if berth <= 6 { 300_000 } else { 1 }));
+            let item =
+                format!(r#"{{"berth":{{"N":"{berth}"}},"depth":{{"N":"{depth}"}},"log":{{"S":"{log}"}}}}"#);
+            let put = format!(r#"{{"TableName":"ports","Item":{item}}}"#);
+            assert_eq!(answer(&client, Operation::PutItem, &put).await.0, 200);
+        }
+        let list = format!(" WHERE berth IN {:?}", Vec::from_iter(1..=25));
+        let page = execute(&client, &format!("\"SELECT * FROM ports{list}\"")).await;
+        assert!(page.matches("\"log\"").count() == 4 && page.contains("NextToken"));
+        assert_eq!(
+            berths(&client, &format!("{list} AND depth = 1")).await,
+            Vec::from_iter((1..=25).step_by(2))
+        );
+        let select = format!("\"SELECT berth FROM ports{list}\",\"ConsistentRead\":true");
+        assert_sent_together(&cluster, execute(&client, &select), &[Kind::Get], 25).await;
     }
 
     #[tokio::test]
