@@ -19,6 +19,9 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use std::io::Write;
 
+/// On JSON, the default level takes nearly twice as long, and its files are 4 % smaller.
+pub const GZIP_LEVEL: Compression = Compression::new(2);
+
 pub use lines::ItemChange;
 pub use manifest::{ExportInfo, ExportLocation};
 
@@ -126,7 +129,7 @@ impl<R: FnMut() -> u64> Export<R> {
 }
 
 fn empty() -> GzEncoder<Vec<u8>> {
-    GzEncoder::new(Vec::new(), Compression::default())
+    GzEncoder::new(Vec::new(), GZIP_LEVEL)
 }
 
 fn extension(format: ExportFormat) -> &'static str {

@@ -15,7 +15,7 @@ use evenkeel_client_core::limits::RANGE_BYTES_MAX;
 use evenkeel_client_core::{Client, Consistency, ItemPage, RangeRequest};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::item::stored_item_bytes;
-use flate2::Compression;
+use evenkeel_transfer::export::GZIP_LEVEL;
 use flate2::write::GzEncoder;
 use folder::Folder;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -225,7 +225,7 @@ struct NewFile {
 
 enum Writer {
     Plain(BufWriter<File>),
-    Gzip(GzEncoder<BufWriter<File>>),
+    Gzip(Box<GzEncoder<BufWriter<File>>>),
 }
 
 impl NewFile {
@@ -243,7 +243,7 @@ impl NewFile {
             if is_special { File::create(path) } else { evenkeel_driver::create_replacement(&partial, path) };
         let file = BufWriter::new(file.map_err(fault)?);
         let writer = if path.extension().is_some_and(|extension| extension == "gz") {
-            Writer::Gzip(GzEncoder::new(file, Compression::default()))
+            Writer::Gzip(Box::new(GzEncoder::new(file, GZIP_LEVEL)))
         } else {
             Writer::Plain(file)
         };
