@@ -193,7 +193,7 @@ fn a_read_seeks_past_the_receipts_of_an_item() {
         let query = |items_max| PageQuery { reverse, items_max, ..all(None) };
         let before = leaves(&world);
         assert_eq!(in_pages(&mut world, leader, query(4)), expected);
-        assert!(leaves(&world) - before <= 8, "{} leaves", leaves(&world) - before);
+        assert!((1..=8).contains(&(leaves(&world) - before)), "{} leaves", leaves(&world) - before);
         assert_eq!(in_pages(&mut world, leader, query(1)), expected);
         assert_eq!(in_pages(&mut world, leader, query(usize::MAX)), expected);
     }
@@ -215,17 +215,22 @@ fn cold_items_are_fetched_together() {
     flush(&mut world, leader);
     let (partition, (sender, mut page)) = (world.partition(leader), tokio::sync::oneshot::channel());
     world.runtime.spawn(async move {
-        sender.send(partition.range_of_index(INDEX, true, RangeRequest::all(), true).await.unwrap()).unwrap();
+        let lower = in_local_index(INDEX, collection_prefix(&of));
+        let request = RangeRequest { lower: &lower, ..RangeRequest::all() };
+        sender.send(partition.range_of_index(INDEX, true, request, true).await.unwrap()).unwrap();
     });
     let (disk, mut rounds) = (world.disk(leader).clone(), 0);
+    disk.hold_all();
     let page = loop {
         world.runtime.run_ready();
         if let Ok(page) = page.try_recv() {
             break page;
         }
         rounds += 1;
+        let reads = disk.operations_since(0);
+        println!("round {rounds}: {} reads", reads.len());
         assert!(rounds <= 12, "the reads wait for each other");
-        disk.operations_since(0).into_iter().for_each(|id| disk.complete_operation(id));
+        reads.into_iter().for_each(|id| disk.complete_operation(id));
     };
     assert!(rounds > 0, "the items were cold");
     assert!(numbers(&page).into_iter().map(|id| id * 37 % ITEMS).eq(0..ITEMS));
