@@ -23,21 +23,25 @@ pub(crate) struct Pacer<D, R> {
     pressure: Pressure,
 }
 
-/// The usage above which flushes are due.
+/// The memtable usage above which flushes are due. Near their capacity, writers add as much during a flush as it frees, and
+/// both must fit beside the reserves.
 pub(crate) fn due(budget: u64) -> u64 {
-    budget / 2
+    budget / 8 * 3
 }
 
-/// The usage above which flushes run at full speed and the remaining budget is released as they progress.
+/// The same for the WAL's files.
+pub(crate) fn wal_due(files_max: u64) -> u64 {
+    files_max / 2
+}
+
+/// The usage above which writers are slowed to the rate of the flushes.
 pub(crate) fn urgent(budget: u64) -> u64 {
     budget - budget / 4
 }
 
-/// Flush urgency for this budget.
-pub(crate) fn pressure(used: u64, budget: u64) -> f64 {
-    let due = due(budget);
-    let urgent = urgent(budget);
-    used.saturating_sub(due) as f64 / (urgent - due).max(1) as f64
+/// Flush urgency. It rises from 0 at `due` to 1 a quarter of the budget later.
+pub(crate) fn pressure(used: u64, due: u64, budget: u64) -> f64 {
+    used.saturating_sub(due) as f64 / (budget / 4).max(1) as f64
 }
 
 /// Current urgency of background work, from 0 (none) to 1 (full speed).

@@ -132,7 +132,8 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
     /// Flush urgency, set by the memtables or the WAL, whichever is fuller. It is at least 1 while writers are delayed.
     pub fn pressure(&self) -> f64 {
         let log = self.log.borrow();
-        let of_log = pace::pressure(log.ring.live_count() as u64, log.ring.files_max() as u64);
+        let files_max = log.ring.files_max() as u64;
+        let of_log = pace::pressure(log.ring.live_count() as u64, pace::wal_due(files_max), files_max);
         let partitions = self.partitions.borrow();
         let is_delaying = self.throttle.borrow().is_delaying() && partitions.is_flush_due();
         of_log.max(partitions.pressure()).max(f64::from(u8::from(is_delaying)))

@@ -10,7 +10,7 @@ use std::{cell::Cell, rc::Rc};
 /// Headroom of 1/N of a flush's remaining work is held back, for writers whom the throttle does not reach.
 const HELD_BACK_PART: u64 = 8;
 /// A flush's speed counts as known once it has done about 1/N of its work.
-const SETTLED_PART: u64 = 4;
+const SETTLED_PART: u64 = 8;
 
 /// Progress of a flush.
 #[derive(Debug, Default)]
@@ -69,7 +69,7 @@ impl Partitions {
             let flushed = flush.flushed_bytes() + flush.bytes / SETTLED_PART;
             flush.remaining_bytes() as f64 * (written as f64 / flushed.max(1) as f64).min(1.0)
         });
-        pace::pressure(used + growth as u64, budget)
+        pace::pressure(used + growth as u64, due(budget), budget)
     }
 
     /// Whether the memtables are so full that flushes are due.
@@ -95,7 +95,8 @@ impl Partitions {
             budget: max,
             free_bytes: (max - self.kept(max)).saturating_sub(self.totals.bytes + max / PACED_PART),
             rise: remaining + next.saturating_sub(frozen),
-            weight: pace::pressure(used, budget).min(1.0),
+            weight: (used.saturating_sub(due(budget)) as f64 / (urgent(budget) - due(budget)).max(1) as f64)
+                .min(1.0),
         })
     }
 
@@ -162,9 +163,12 @@ mod tests {
 
     #[test]
     fn a_flush_becomes_urgent_as_soon_as_writers_outrun_it() {
-        let (mut partitions, progress) = flushing();
+        let mut partitions = Partitions::new(1000, 0);
+        let progress = Progress::of(100, due(1000));
+        partitions.totals.bytes = due(1000);
+        partitions.begin_progress(&progress);
         assert_eq!(partitions.pressure(), 0.0);
-        partitions.totals.bytes = 560;
+        partitions.totals.bytes += 40;
         assert!(partitions.pressure() >= 1.0);
         (0..80).for_each(|_| progress.pass());
         assert!(partitions.pressure() < 0.3);

@@ -162,8 +162,9 @@ impl Outbox for Link {
             let jitter = Duration::from_micros(jitter_us.map_or(0, |end| network.draw_below(end)));
             let delay = network.handled_after(to, self.runtime.now_ns(), least + jitter + extra);
             let Link { runtime, network, delivery, .. } = self.clone();
+            let due_ns = runtime.now_ns() + delay.as_nanos() as u64;
             self.runtime.spawn(async move {
-                runtime.sleep(delay).await;
+                runtime.sleep(Duration::from_nanos(due_ns.saturating_sub(runtime.now_ns()))).await;
                 let is_lost = network.cut.borrow().contains(&(from, to))
                     || matches!(delivery, Delivery::IfConnected(_)) && !network.connects(from, to);
                 if let Some(shard) = network.shard(to).filter(|_| !is_lost) {

@@ -37,6 +37,7 @@ fn cluster(leaders: [usize; 3], slow: &[usize], mutants: &'static [Mutant]) -> W
             }
         });
     }
+    keep_reports_in_order(&world);
     world
 }
 
@@ -133,7 +134,6 @@ fn one_slow_follower_does_not_slow_the_writers() {
 #[test]
 fn a_stuck_follower_is_left_behind_even_if_the_other_is_slow() {
     let mut world = cluster([0; 3], &[1], &[]);
-    keep_reports_in_order(&world);
     world.disk(2).hold_all();
     load(&mut world, [0; 3]);
     let end = world.partition(0).report().end;
@@ -144,8 +144,16 @@ fn a_stuck_follower_is_left_behind_even_if_the_other_is_slow() {
 #[test]
 fn slow_leaders_that_follow_each_other_make_progress() {
     let all = [0, 1, 2];
-    let [paced, unpaced] = [&[][..], &[FOLLOWER_SPACE_IGNORED]].map(|mutants| run(all, &all, mutants));
-    assert!(paced.refusals == 0 && paced.written * 10 > unpaced.written * 7);
+    let [paced, unpaced] = [&[][..], &[FOLLOWER_SPACE_IGNORED]].map(|mutants| {
+        let mut world = cluster(all, &all, mutants);
+        let counts = load(&mut world, all);
+        // No leader waits for the slowest core while the other two have room, so only that one may be overrun.
+        let slowest = world.shard(2).statistics();
+        assert_eq!(counts.refusals, slowest.refused_memtable_full + slowest.refused_above_share);
+        counts
+    });
+    assert!(paced.refusals * 3 < unpaced.refusals && paced.stalls * 3 < unpaced.stalls);
+    assert!(paced.written * 10 > unpaced.written * 7);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use evenkeel_storage::mutants::FLUSH_RATE_IGNORED;
 use evenkeel_storage::{EngineConfig, Limits, PageSettings, RunLimits, WalConfig};
 use evenkeel_wire::Refusal;
 use evenkeel_wire::message::{Put, WriteOptions};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -28,13 +28,22 @@ const VALUE_COUNT: usize = 2048;
 const BURST_WRITES: u64 = 2000;
 /// The CPU time of a flush per leaf, or per key that goes into a run. It is high because the trees are only twice the
 /// size of the memtables, where real ones are ten times that or more.
-const SLICE_COST: Duration = Duration::from_micros(140);
+const SLICE_COST: Duration = Duration::from_micros(200);
 /// The CPU time of a request on its leader.
 const REQUEST_COST: Duration = Duration::from_micros(10);
 /// A router's default.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The rate of the open loop, as a share of the closed loop's.
 const OPEN_LOOP_SHARE: f64 = 0.85;
+/// By default, trees this small get no runs. With these limits, the work per flush varies widely.
+const UNEVEN_RUNS: RunLimits = RunLimits { step_bytes: RunLimits::DEFAULT.step_bytes, ..RunLimits::EAGER };
+/// With these, runs are folded as often as on a node.
+const STEADY_RUNS: RunLimits = RunLimits {
+    fan_in: RunLimits::DEFAULT.fan_in,
+    fold_percent: RunLimits::DEFAULT.fold_percent,
+    sample_interval: RunLimits::DEFAULT.sample_interval,
+    ..UNEVEN_RUNS
+};
 const GATE_CASES: [Case; 2] = [
     Case { memtable_mib: 16, partitions: 3, replicas: 1, has_runs: true },
     Case { memtable_mib: 16, partitions: 3, replicas: 3, has_runs: false },
@@ -55,15 +64,11 @@ impl Case {
     }
 
     /// A node's settings, scaled to the memtables.
-    fn configure(self, engine: &mut EngineConfig, core: &mut CoreConfig) {
+    fn configure(self, runs: RunLimits, engine: &mut EngineConfig, core: &mut CoreConfig) {
         *core = CoreConfig::new(core.place, core.outbox.clone());
         let bytes = self.memtable_mib << 20;
-        let runs = if self.has_runs {
-            // By default, trees this small get no runs.
-            RunLimits { step_bytes: RunLimits::DEFAULT.step_bytes, ..RunLimits::EAGER }
-        } else {
-            RunLimits { base_bytes_min: u64::MAX, ..RunLimits::DEFAULT }
-        };
+        let runs =
+            if self.has_runs { runs } else { RunLimits { base_bytes_min: u64::MAX, ..RunLimits::DEFAULT } };
         engine.memtable_bytes_max = bytes;
         engine.wal = WalConfig::new((bytes / 16).max(8 << 20), (4 * bytes).max(128 << 20));
         engine.pages = PageSettings {
@@ -162,6 +167,10 @@ struct Load {
     leaders: Vec<Leader>,
     items: Vec<Vec<u8>>,
     key_count: u64,
+    /// The keys below this have no item yet, and are written first.
+    unwritten: Cell<u64>,
+    /// When each flush of the last closed loop has ended on the first core, and how many writes had begun by then.
+    flush_ends: RefCell<Vec<(u64, u64)>>,
 }
 
 impl Load {
@@ -177,14 +186,28 @@ impl Load {
             world.runtime.spawn(self.clone().write_in_loop(world.runtime.clone(), remaining.clone()));
         }
         let began_ns = world.runtime.now_ns();
+        let mut flushes = world.engine(0).flush_counts().flushes;
+        self.flush_ends.take();
         // Each writer holds a reference until it ends.
         while Rc::strong_count(&remaining) > 1 {
             // `World::pass` would complete appends ahead of the drives.
             world.runtime.pass(world.disk(0), Duration::from_millis(1));
+            let flushes_before = std::mem::replace(&mut flushes, world.engine(0).flush_counts().flushes);
+            if flushes > flushes_before {
+                self.flush_ends.borrow_mut().push((world.runtime.now_ns(), count - remaining.get()));
+            }
             let allowed_ns = 10_000_000_000 + (count - remaining.get()) * 10_000_000;
             assert!(world.runtime.now_ns() - began_ns < allowed_ns, "fewer than 100 writes per second");
         }
         count as f64 * 1e9 / (world.runtime.now_ns() - began_ns) as f64
+    }
+
+    /// The writes per second of the last closed loop, over whole flushes. What only fills the memtables is no capacity.
+    fn sustained_rate(&self) -> f64 {
+        let [(first_ns, first), .., (last_ns, last)] = self.flush_ends.borrow()[..] else {
+            panic!("too few flushes")
+        };
+        (last - first) as f64 * 1e9 / (last_ns - first_ns) as f64
     }
 
     async fn write_in_loop(self: Rc<Self>, runtime: TestRuntime, remaining: Rc<Cell<u64>>) {
@@ -195,8 +218,9 @@ impl Load {
     }
 
     async fn write(&self, runtime: &TestRuntime) {
+        let unwritten = self.unwritten.replace(self.unwritten.get().saturating_sub(1));
         let mut random = Random(runtime.random());
-        let number = random.below(self.key_count);
+        let number = unwritten.checked_sub(1).unwrap_or_else(|| random.below(self.key_count));
         let key = [&[11][..], &number.to_be_bytes()].concat();
         let item = &self.items[random.index(self.items.len())];
         self.leaders[number as usize % self.leaders.len()].write(runtime, &key, item).await;
@@ -254,26 +278,32 @@ impl Case {
     }
 }
 
-/// A cluster whose memtables have filled once, and the rate of writes before that.
-fn warmed_up(case: Case, seed: u64, mutants: &'static [Mutant]) -> (World, Rc<Load>, f64) {
-    let mut world = World::without_cores(seed, move |engine, core| case.configure(engine, core));
+/// A cluster without items, and the rate of its first writes.
+fn start(case: Case, runs: RunLimits, seed: u64, mutants: &'static [Mutant]) -> (World, Rc<Load>, f64) {
+    let mut world = World::without_cores(seed, move |engine, core| case.configure(runs, engine, core));
     world.runtime.set_mutants(mutants);
     (0..case.replicas).for_each(|core| world.start(core));
     let fronts: Vec<_> = (0..case.replicas).map(|core| Front::start(&world, core)).collect();
     let leaders = (0..case.partitions).map(|index| Leader::elect(&mut world, &fronts, case, index)).collect();
     let items = (0..VALUE_COUNT).map(|_| incompressible_item(&mut world.random)).collect();
-    let load = Rc::new(Load { leaders, items, key_count: case.writes() });
+    let load = Rc::new(Load {
+        leaders,
+        items,
+        key_count: case.writes(),
+        unwritten: Cell::new(0),
+        flush_ends: RefCell::default(),
+    });
     model_hardware(&world, case);
 
     let burst_rate = load.run(&world, BURST_WRITES);
-    // Not measured: writes into empty memtables wait for nothing, and would lower the mean.
-    load.run(&world, case.writes() / 2);
     (world, load, burst_rate)
 }
 
-/// Runs a closed loop. Returns the highest ratio of a partition's slowest write to its mean, and the writes per second.
-fn closed_loop(case: Case, seed: u64, mutants: &'static [Mutant]) -> (f64, f64) {
-    let (world, load, burst_rate) = warmed_up(case, seed, mutants);
+/// Runs a closed loop, and returns the highest ratio of a partition's slowest write to its mean.
+fn worst_ratio(case: Case, seed: u64, mutants: &'static [Mutant]) -> f64 {
+    let (world, load, burst_rate) = start(case, UNEVEN_RUNS, seed, mutants);
+    // Not measured: writes into empty memtables wait for nothing, and would lower the mean.
+    load.run(&world, case.writes() / 2);
     let before = world.engine(0).flush_counts();
     let rate = load.run(&world, case.writes());
     let after = world.engine(0).flush_counts();
@@ -293,19 +323,15 @@ fn closed_loop(case: Case, seed: u64, mutants: &'static [Mutant]) -> (f64, f64) 
     assert!(flushes >= 3 && flushed_mib >= case.memtable_mib, "{name}: only {flushed_mib} MiB were flushed");
     assert_eq!(runs > 0, case.has_runs, "{name}: {runs} runs");
     assert!(burst_rate > 3.0 * rate, "{name}: flushes are not the bottleneck");
-    (worst.ratio(), rate)
+    worst.ratio()
 }
 
 #[test]
-fn no_write_takes_more_than_20_times_the_mean_and_an_open_loop_has_no_rejection() {
+fn no_write_takes_more_than_20_times_the_mean() {
     let mut stalled = Vec::new();
     for seed in seeds(1) {
         for case in selected_cases() {
-            let (ratio, rate) = closed_loop(case, seed, &[]);
-            // A growing tree lowers the capacity, so both loops start from the same state.
-            let (world, load, _) = warmed_up(case, seed, &[]);
-            load.run_open(&world, case.writes(), OPEN_LOOP_SHARE * rate);
-            if ratio > RATIO_MAX {
+            if worst_ratio(case, seed, &[]) > RATIO_MAX {
                 stalled.push(format!("EVENKEEL_SEED={seed} EVENKEEL_CASE={}", case.name()));
             }
         }
@@ -315,5 +341,28 @@ fn no_write_takes_more_than_20_times_the_mean_and_an_open_loop_has_no_rejection(
 
 #[test]
 fn writes_stall_without_the_throttle() {
-    assert!(closed_loop(GATE_CASES[0], 0, &[FLUSH_RATE_IGNORED]).0 > RATIO_MAX);
+    assert!(worst_ratio(GATE_CASES[0], 0, &[FLUSH_RATE_IGNORED]) > RATIO_MAX);
+}
+
+#[test]
+fn an_open_loop_below_capacity_has_no_rejection() {
+    for seed in seeds(1) {
+        for case in selected_cases() {
+            let (world, load, _) = start(case, STEADY_RUNS, seed, &[]);
+            let folds = || world.engine(0).pages().write_counts().folds;
+            // The capacity falls until the trees have stopped growing, and each has been folded.
+            load.unwritten.set(load.key_count);
+            load.run(&world, load.key_count + case.writes() / 4);
+            for turn in (0..).take_while(|_| case.has_runs && folds() < case.partitions as u64) {
+                assert!(turn < 40, "{}: only {} folds", case.name(), folds());
+                load.run(&world, case.writes() / 8);
+            }
+            load.run(&world, case.writes());
+            let rate = load.sustained_rate();
+            println!("{}: {rate:.0} writes per second", case.name());
+            // The open loop must not inherit the backlog of the closed one.
+            world.runtime.pass(world.disk(0), Duration::from_secs_f64(case.writes() as f64 / 4.0 / rate));
+            load.run_open(&world, case.writes(), OPEN_LOOP_SHARE * rate);
+        }
+    }
 }

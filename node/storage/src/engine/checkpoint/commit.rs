@@ -346,7 +346,7 @@ async fn all_rows<R: Runtime>(
 /// replicas once flushes are due, or they would speed up without freeing space. A ring that retains segments keeps as much
 /// without pins, which would lengthen the replay.
 pub(super) fn kept_from<D: Disk>(log: &Log<D>, partition: &Partition, segment: u32) -> u32 {
-    let is_due = log.ring.live_count() as u64 > pace::due(log.ring.files_max() as u64);
+    let is_due = log.ring.live_count() as u64 > pace::wal_due(log.ring.files_max() as u64);
     if is_due || log.ring.is_retaining() {
         return segment;
     }

@@ -167,14 +167,14 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
         }
     }
 
-    /// Whether the memtables and the WAL are each more than about half full.
+    /// Whether the memtables and the WAL are each so full that flushes are due.
     fn under_pressure(&self) -> (bool, bool) {
         let log = self.state.log.borrow();
         let (bytes, budget) = self.flushable_bytes();
         let offset = self.state.pages.background().phase() * (budget / PHASE_OFFSET_PART);
         (
             bytes > pace::due(budget) - offset,
-            log.ring.live_count() > pace::due(log.ring.files_max() as u64) as usize,
+            log.ring.live_count() > pace::wal_due(log.ring.files_max() as u64) as usize,
         )
     }
 

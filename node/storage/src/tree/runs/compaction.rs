@@ -22,9 +22,10 @@ use evenkeel_host::{Disk, Runtime};
 use std::ops::Range;
 
 /// A compaction moves this multiple of what a flush adds. A higher one leaves fewer runs, and makes flushes less even.
-const SPEED: u64 = 3;
-/// The same for a fold. It rewrites about four times what it moves, and the file must hold both copies until the commit.
-const FOLD_SPEED: u64 = 2;
+const SPEED: f64 = 2.0;
+/// The same for a fold. Folds are most of the work, so one should end only just before the next is due. Faster ones would
+/// lower the write capacity while they run, and partitions that fill evenly fold together.
+const FOLD_SPEED: f64 = 1.125;
 /// The work for what a fold moves, as a multiple of that for a compaction.
 const FOLD_COST: f64 = 4.0;
 /// A job may yield after moving this weight.
@@ -40,6 +41,8 @@ pub(super) struct Job {
     is_fold: bool,
     /// The weight to move.
     budget: u64,
+    /// What the inputs have of that, as far as their weights are known.
+    expected: u64,
 }
 
 impl Job {
@@ -90,15 +93,26 @@ impl Stack {
             // Small flushes can outnumber a large job's steps. Each further run then doubles its speed.
             let urgency = 1 << waiting.saturating_sub(limits.fan_in).min(16);
             let speed = if state == RunState::Folding { FOLD_SPEED } else { SPEED };
-            let budget = (speed * added).max(limits.step_bytes).saturating_mul(urgency);
-            jobs.push(Job { inputs, is_fold: state == RunState::Folding, budget });
+            let most = ((speed * added as f64) as u64).max(limits.step_bytes).saturating_mul(urgency);
+            // Equal steps end the job as soon as the largest ones would, and keep the work per flush even.
+            let weight: u64 = group.iter().map(|run| run.weight).sum();
+            let budget = match weight.div_ceil(most.max(1)) {
+                0 | 1 => most,
+                steps => weight.div_ceil(steps).max(limits.step_bytes),
+            };
+            jobs.push(Job {
+                inputs,
+                is_fold: state == RunState::Folding,
+                budget,
+                expected: budget.min(weight),
+            });
         }
         jobs
     }
 
     /// The work of those steps, in bytes of a compaction.
     pub(super) fn job_cost(&self, layout: TreeLayout, added: u64) -> f64 {
-        self.jobs(layout, added).iter().map(|job| job.budget as f64 * job.cost_per_byte()).sum()
+        self.jobs(layout, added).iter().map(|job| job.expected as f64 * job.cost_per_byte()).sum()
     }
 }
 
@@ -160,7 +174,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
     pub(super) async fn purge(&mut self, stack: &mut Stack, range: &mut KeyRange) -> Result<(), TreeError> {
         if !stack.runs.is_empty() && !self.budget.is_spent() {
             let budget = PURGE_STEPS * self.layout.limits.runs.step_bytes;
-            let job = Job { inputs: 0..stack.runs.len(), is_fold: true, budget };
+            let job = Job { inputs: 0..stack.runs.len(), is_fold: true, budget, expected: budget };
             self.pages.background().run_as(IoClass::Fold, self.step(stack, &job, range, &|| ())).await?;
         }
         Ok(())
