@@ -287,12 +287,10 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
     async fn claim_and_run(&mut self, claim: &mut Option<Claim<'a, H>>) -> Result<TransactOutcome, Error> {
         let mut first = None;
         if self.has_token {
-            if self.host.caller().is_stretched() {
-                first = Some(self.begin().await?);
-            }
-            // Between regions, prepares do not wait for the claim. A single group would commit at once, so it does.
+            let attempt = first.insert(self.begin().await?);
+            // Prepares do not wait for the claim. A single group would commit at once, so it does.
             let preparing = async {
-                if let Some(attempt) = first.as_mut().filter(|attempt| attempt.groups.len() > 1) {
+                if attempt.groups.len() > 1 {
                     attempt.run_until(Transaction::is_prepared).await;
                 }
             };
@@ -410,11 +408,11 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
         );
         attempt.grace = self.call.large_items_grace;
         let caller = self.host.caller();
-        if attempt.groups.len() > 1 && caller.is_stretched() {
-            let state = caller.0.state();
-            let route = caller.cached(&parts[0].destination());
+        if attempt.groups.len() > 1 {
+            // Between regions, the decision is fastest if the row is led where the first item is.
+            let route = caller.cached(&parts[0].destination()).filter(|_| caller.is_stretched());
             let zone = route.as_ref().map(|route| &*route.replicas.first().zone);
-            (attempt.number, attempt.has_spare_row) = match state.spare_rows.take(zone, attempt.time) {
+            (attempt.number, attempt.has_spare_row) = match spare_rows::take(caller.0, zone, attempt.time) {
                 Some(id) => (id, true),
                 None => (spare_rows::id_led_in(self.host, zone, self.options).await?, false),
             };

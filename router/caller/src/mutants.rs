@@ -16,6 +16,8 @@ pub const CANCELLATION_NOT_FINAL: Mutant = Mutant("client: the cancellation of a
 /// Recovery deletes the row without finishing the transaction.
 pub const PARTICIPANTS_NOT_RECORDED: Mutant =
     Mutant("client: a spare ledger row is committed without participants");
+/// One transaction's decision then counts for another.
+pub const SPARE_ROW_REUSED: Mutant = Mutant("client: a spare ledger row serves several transactions");
 /// Requests in an isolated region wait for their deadlines.
 pub const ISOLATION_IGNORED: Mutant = Mutant("client: isolation is never detected");
 /// A client that reaches one region fails, although that region's nodes would pass its requests on.

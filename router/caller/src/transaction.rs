@@ -2,7 +2,7 @@
 //!
 //! | step | when | purpose |
 //! |---|---|---|
-//! | open | first | writes the ledger row that a prepared partition consults if no decision arrives |
+//! | open | first, or in advance | writes the ledger row that a prepared partition consults if no decision arrives |
 //! | prepare | next, all groups in parallel | each validates its actions and locks its items |
 //! | decide | when all are prepared | one write decides the outcome, even in a race with recovery |
 //! | finish | next, all groups in parallel | each applies or discards its prepared writes |

@@ -88,7 +88,7 @@ const fn row(mutant: Mutant, scenario: Scenario, violation: &'static str) -> Row
 }
 
 /// All mutants of random runs. Those that need several rare events at once have [scripted](crate::scripted) tests.
-pub static TABLE: [Row; 83] = [
+pub static TABLE: [Row; 84] = [
     row(partition::SENT_BEFORE_DURABLE, Scenario::PowerCuts, "promise broken").trap(1),
     row(partition::SWAP_BEFORE_LEARNED, Scenario::LogReplicas, "taken in early").trap(8),
     row(IDENTITY_REUSED, Scenario::Replacements, "false alarm: * outdated disk image").trap(9),
@@ -184,7 +184,7 @@ pub static TABLE: [Row; 83] = [
     row(control::ADDED_SHARDS_IGNORED, Scenario::AddedShards, "no recovery: added shards"),
     row(partition::DELTA_KEEPS_DELETED, Scenario::CatchUp, "copies differ"),
     row(partition::DELTA_STARTS_LATE, Scenario::CatchUp, "wrong: an incremental snapshot"),
-    row(caller::PARTICIPANTS_NOT_RECORDED, Scenario::Stretched, "tables differ: * half of it is written")
+    row(caller::PARTICIPANTS_NOT_RECORDED, Scenario::Quiet, "tables differ: * half of it is written")
         .focus(Focus::Transactions),
     row(service::STREAM_READ_FORWARDED, Scenario::Splits, "wrong: a stream reader gets").focus(Focus::Splits),
     row(service::BATCH_FORWARDED, Scenario::Splits, "wrong: * an index batch reaches a child"),
@@ -193,4 +193,5 @@ pub static TABLE: [Row; 83] = [
         .focus(Focus::Retries),
     row(partition::LEASE_NOT_CONFIRMED, Scenario::HiddenPauses, "not linearizable").trap(12),
     row(partition::MARKER_IGNORED, Scenario::LostResponses, "not linearizable"),
+    row(caller::SPARE_ROW_REUSED, Scenario::Quiet, "tables differ: transaction").focus(Focus::Transactions),
 ];

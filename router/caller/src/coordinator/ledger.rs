@@ -1,8 +1,8 @@
 //! The ledger row that records a multi-partition transaction's decision. The ledger is a hidden table, created on first
 //! use.
 
-use super::TRANSACTION_BACKOFF;
 use super::attempt::Attempt;
+use super::{TRANSACTION_BACKOFF, spare_rows};
 use crate::mutants::PARTICIPANTS_NOT_RECORDED;
 use crate::{
     Cause, Change, Consistency, Error, GetItem, Options, StepOutcome, TransactionHost, Transport, WriteItem,
@@ -103,7 +103,12 @@ pub(super) async fn decide(
         let error = match write.run(attempt.host, attempt.options).await {
             Ok(()) => return Ok(StepOutcome::Decided(true)),
             // Only this coordinator can commit it.
-            Err(Error::ConditionFailed { .. }) if !may_be_done => return Ok(StepOutcome::Decided(false)),
+            Err(Error::ConditionFailed { old, .. }) if !may_be_done => {
+                if old.is_none() {
+                    spare_rows::discard_all(attempt.host.caller().0);
+                }
+                return Ok(StepOutcome::Decided(false));
+            }
             Err(error @ Error::OutcomeUnknown { .. }) => error,
             Err(error) if !may_be_done => return Err(error),
             Err(error) => {

@@ -1,10 +1,11 @@
-//! Ledger rows that are opened ahead of their transactions, which saves a round trip between regions.
+//! Ledger rows that are opened ahead of their transactions, which saves each of them a durable round.
 //!
 //! A row must exist before any prepare, because recovery takes a missing row for an abort. It need not list the
 //! participants until it is committed. Each transaction takes one row and orders another, so the pool grows to the
 //! client's concurrency. Rows that are never used expire.
 
 use super::{ledger, unique_id};
+use crate::mutants::SPARE_ROW_REUSED;
 use crate::{Destination, Error, Options, TransactionHost, Transport, lock};
 use evenkeel_model::catalogue::features::ledger::{KEPT_SECONDS, key};
 use std::collections::VecDeque;
@@ -26,15 +27,21 @@ struct SpareRow {
     opened_ns: u64,
 }
 
-impl SpareRows {
-    /// Takes the id of a row that was opened for this zone.
-    pub(super) fn take(&self, zone: Option<&str>, wall_ns: u64) -> Option<u128> {
-        let mut rows = lock(&self.0);
-        let is_usable =
-            |row: &SpareRow| row.zone.as_deref() == zone && wall_ns.abs_diff(row.opened_ns) < AGE_NS_MAX;
-        let at = rows.iter().rposition(is_usable)?;
-        rows.remove(at).map(|row| row.id)
+/// Takes the id of a row that was opened for this zone.
+pub(super) fn take(transport: &impl Transport, zone: Option<&str>, wall_ns: u64) -> Option<u128> {
+    let mut rows = lock(&transport.state().spare_rows.0);
+    let is_usable =
+        |row: &SpareRow| row.zone.as_deref() == zone && wall_ns.abs_diff(row.opened_ns) < AGE_NS_MAX;
+    let at = rows.iter().rposition(is_usable)?;
+    if transport.mutant_enabled(SPARE_ROW_REUSED) {
+        return Some(rows[at].id);
     }
+    rows.remove(at).map(|row| row.id)
+}
+
+/// Empties the pool, because one of its rows was missing. The others may have been lost or have expired with it.
+pub(super) fn discard_all(transport: &impl Transport) {
+    lock(&transport.state().spare_rows.0).clear();
 }
 
 /// Adds a row to the client's pool. If that fails, a later transaction opens its own.

@@ -1,8 +1,8 @@
 //! A transaction's token is bound to one set of actions, whatever their items and whichever client sends them.
 
 use crate::fake::{Action, table_row};
-use crate::transactions::{all_are, put_all, spread, with_ledger};
-use crate::{item, number, until};
+use crate::transactions::{all_are, put_all, with_ledger, without_spare_row};
+use crate::{item, number};
 use evenkeel_client::testing::{Failure, Request};
 use evenkeel_client_core::{
     Client, Error, ItemView, Transaction, TransactionFailure, attribute, encode_item, now_s,
@@ -21,9 +21,8 @@ async fn is_mismatch(transaction: Transaction) -> bool {
 
 /// Two tables, so that no partition sees both uses of a token.
 async fn two_tables() -> (crate::fake::Cluster, Client) {
-    let (cluster, client) = spread().await;
+    let (cluster, client) = without_spare_row().await;
     cluster.add_table(&table_row(900, "other", None), 1);
-    until(|| with_ledger(&cluster, |_| ()) == 0).await;
     (cluster, client)
 }
 
@@ -117,10 +116,11 @@ async fn a_token_costs_one_more_write() {
         ("one partition", one(), [0, 0, 1, 0]),
         ("one partition, token", one().named(1), [1, 0, 1, 0]),
         ("replay", one().named(1), [1, 1, 1, 0]),
-        ("mismatch", two().named(1), [1, 0, 0, 0]),
+        ("mismatch", client.transaction().put("spread", item("a", 1)).named(1), [1, 0, 0, 0]),
         ("cancelled", one().when(attribute("v").is_missing()).named(2), [1, 1, 1, 0]),
-        ("two partitions", two(), [1, 1, 2, 2]),
-        ("two partitions, token", two().named(3), [2, 1, 2, 2]),
+        ("two partitions, no spare row", two(), [2, 1, 2, 2]),
+        ("two partitions", two(), [2, 0, 2, 2]),
+        ("two partitions, token", two().named(3), [3, 0, 2, 2]),
     ];
     for (case, transaction, expected) in cases {
         let before = seen();

@@ -30,6 +30,14 @@ pub async fn spread() -> (Cluster, Client) {
     (cluster, client)
 }
 
+/// The same with a new client. The decision of its first transaction is an update, and later ones are puts.
+pub async fn without_spare_row() -> (Cluster, Client) {
+    let (cluster, _first) = spread().await;
+    until(|| with_ledger(&cluster, |_| ()) == 0).await;
+    let client = cluster.client().await;
+    (cluster, client)
+}
+
 pub fn put_all(client: &Client, value: u64) -> Transaction {
     KEYS.iter().fold(client.transaction(), |all, key| all.put("spread", item(key, value)))
 }
@@ -40,15 +48,23 @@ pub async fn all_are(client: &Client, value: u64) -> bool {
     found.iter().all(|item| item.as_ref().unwrap().to::<Row>().unwrap().v == value)
 }
 
-/// Applies `change` to each ledger row and returns their number.
+fn is_spare(row: &[u8]) -> bool {
+    LedgerRow::from_attributes(&ItemView::parse(row).unwrap().to_attributes())
+        .is_ok_and(|row| row.groups.is_empty())
+}
+
+/// Applies `change` to each ledger row that is in use, and returns their number.
 pub fn with_ledger(cluster: &Cluster, change: impl Fn(&mut Vec<u8>)) -> usize {
     let mut data = cluster.data();
     let ledger = data.table(LEDGER).unwrap().id;
     let own = data.partitions.values_mut().filter(|partition| partition.row.table == ledger);
-    own.flat_map(|partition| partition.items.values_mut()).fold(0, |count, row| {
-        change(row);
-        count + 1
-    })
+    own.flat_map(|partition| partition.items.values_mut()).filter(|row| !is_spare(row)).fold(
+        0,
+        |count, row| {
+            change(row);
+            count + 1
+        },
+    )
 }
 
 #[tokio::test]
@@ -102,18 +118,21 @@ async fn each_message_may_be_lost_before_or_after_it_has_arrived() {
         (Kind::Delete, Request::Delete),
     ];
     for (value, (kind, request)) in (1..).zip(steps) {
-        cluster.next(kind, Action::CloseConnection);
-        put_all(&client, 2 * value).await.unwrap();
+        let writer = async || if kind == Kind::Update { cluster.client().await } else { client.clone() };
+        // One put opens the next spare row, and one decides.
+        let count = if kind == Kind::Put { 2 } else { 1 };
+        (0..count).for_each(|_| cluster.next(kind, Action::CloseConnection));
+        put_all(&writer().await, 2 * value).await.unwrap();
         assert!(all_are(&client, 2 * value).await, "{kind:?}");
-        cluster.fail_next(request, Failure::LoseAnswer);
-        put_all(&client, 2 * value + 1).await.unwrap();
+        (0..count).for_each(|_| cluster.fail_next(request, Failure::LoseAnswer));
+        put_all(&writer().await, 2 * value + 1).await.unwrap();
         assert!(all_are(&client, 2 * value + 1).await, "{kind:?}");
     }
 }
 
 #[tokio::test]
 async fn items_that_wait_for_a_decision_are_in_no_other_transaction() {
-    let (cluster, client) = spread().await;
+    let (cluster, client) = without_spare_row().await;
     let mut held = cluster.hold(Kind::Update, 1);
     let first = tokio::spawn(put_all(&client, 1).into_future());
     let decision = held.recv().await.unwrap();
@@ -130,7 +149,8 @@ async fn items_that_wait_for_a_decision_are_in_no_other_transaction() {
 
 #[tokio::test]
 async fn a_transaction_that_others_have_cancelled_is_tried_again() {
-    let (cluster, client) = spread().await;
+    let (cluster, client) = without_spare_row().await;
+    let groups = cluster.seen(Kind::Prepare);
     let mut held = cluster.hold(Kind::Update, 1);
     let transaction = tokio::spawn(put_all(&client, 1).into_future());
     let decision = held.recv().await.unwrap();
@@ -144,12 +164,33 @@ async fn a_transaction_that_others_have_cancelled_is_tried_again() {
     decision.answer().await;
     transaction.await.unwrap().unwrap();
     assert!(all_are(&client, 1).await);
-    assert_eq!(cluster.seen(Kind::Update), 3, "the first one, the cancelled one, and another one");
+    assert_eq!(cluster.seen(Kind::Prepare), 3 * groups, "the first one, the cancelled one, and another one");
+}
+
+#[tokio::test]
+async fn a_transaction_commits_although_all_spare_rows_are_gone() {
+    let (cluster, client) = spread().await;
+    let of_own_items = |number: u64| {
+        (0..8).fold(client.transaction(), |all, at| all.put("spread", item(&format!("{number} {at}"), 1)))
+    };
+    let running = Vec::from_iter((0..20).map(|number| tokio::spawn(of_own_items(number).into_future())));
+    for transaction in running {
+        transaction.await.unwrap().unwrap();
+    }
+    until(|| with_ledger(&cluster, |_| ()) == 0).await;
+    {
+        let mut data = cluster.data();
+        let ledger = data.table(LEDGER).unwrap().id;
+        let own = data.partitions.values_mut().filter(|partition| partition.row.table == ledger);
+        assert!(own.map(|partition| std::mem::take(&mut partition.items).len()).sum::<usize>() > 10);
+    }
+    put_all(&client, 1).await.unwrap();
+    assert!(all_are(&client, 1).await);
 }
 
 #[tokio::test]
 async fn a_transaction_whose_decision_was_sent_before_the_client_was_closed_may_be_made() {
-    let (cluster, client) = spread().await;
+    let (cluster, client) = without_spare_row().await;
     let mut held = cluster.hold(Kind::Update, 1);
     let transaction = tokio::spawn(put_all(&client, 1).into_future());
     let _decision = held.recv().await.unwrap();
