@@ -27,6 +27,7 @@ mod trace;
 mod transactions;
 mod vectors;
 mod versions;
+mod write_batch;
 
 use crate::access::{authorize, is_allowed, removed_peer, require_role};
 use crate::budget::Permit;
@@ -54,6 +55,7 @@ use inline::Served;
 use std::cell::LazyCell;
 use std::pin::pin;
 use std::rc::Rc;
+use write_batch::Unpacked;
 
 /// Most requests are too cheap to read the clock after each.
 const REQUESTS_PER_CLOCK_READING: usize = 16;
@@ -90,6 +92,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     ) {
         let (session, began_ns) = (channel.session(), self.context.runtime.now_ns());
         let arrived_ns = postponed_since_ns.unwrap_or(began_ns);
+        let is_batch = channel.is_batch();
         let mut done = [0u32; Kind::TIMED.len()];
         for number in 1usize.. {
             let Some(frame) = batch.next() else { break };
@@ -104,7 +107,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 break;
             }
             let kind = Kind::from_number(frame.header.kind);
-            self.context.counts.begin(kind);
+            if is_batch {
+                self.context.counts.begin_uncounted();
+            } else {
+                self.context.counts.begin(kind);
+            }
             session.begin();
             let is_expired = postponed_since_ns.is_some() && has_expired(&frame.header, arrived_ns, began_ns);
             match self.serve_inline(channel, kind, &frame, began_ns, is_expired) {
@@ -113,6 +120,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                     channel.send(&frame.header, self.context.response(kind, &frame.header, Err(rejection)));
                 }
                 Some(Served::Proposed) => continue,
+                Some(Served::Unpacked(Unpacked { channel, writes })) => {
+                    self.serve_batch(&channel, &mut writes.into_iter(), postponed_since_ns);
+                }
                 None => {
                     self.spawn_request(Rc::clone(channel), detach(frame), arrived_ns);
                     continue;
@@ -238,6 +248,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             }
             Class::Routing(RoutingKind::Detour) => Box::pin(self.detours.detour(session, frame)).await,
             Class::Routing(RoutingKind::Detoured) => Box::pin(self.detours.detoured(session, frame)).await,
+            // It is unpacked on arrival, and cannot be part of another request.
+            Class::Routing(RoutingKind::WriteBatch) => Err(control::unknown_kind(frame)),
             Class::Auxiliary(kind) => Box::pin(self.dispatch_auxiliary(session, kind, frame, permit)).await,
             Class::Stream(kind) => Box::pin(self.dispatch_stream(kind, frame)).await,
             Class::Command(_) => Box::pin(self.run_table_command(frame)).await,
@@ -386,6 +398,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             _ if self.auditor.audited_access(channel.session(), frame).is_some() => None,
             Kind::Get => self.items.get_inline(&**channel, frame, began_ns),
             Kind::Put | Kind::Delete | Kind::Update => self.items.write_inline(channel, frame, began_ns),
+            Kind::WriteBatch => {
+                Some(write_batch::unpack(channel, frame).map_or_else(Served::Rejected, Served::Unpacked))
+            }
             // The client then prefers other servers. Look-ups that it waits for are still answered.
             Kind::LookUps
                 if self.slowness.sheds_lookups.get() && frame.header.timeout_us == LOOKUPS_BACKGROUND_US =>

@@ -82,6 +82,12 @@ impl RequestCounts {
         }
     }
 
+    /// A part of a request begins, and ends like a request.
+    #[inline]
+    pub(crate) fn begin_uncounted(&self) {
+        add(&self.in_flight);
+    }
+
     #[inline]
     pub fn end(&self) {
         self.in_flight.set(self.in_flight.get() - 1);

@@ -62,6 +62,11 @@ pub trait Channel {
 
     /// Drops a permit once the responses so far have been sent.
     fn keep_until_sent(&self, _permit: Box<dyn Any>) {}
+
+    /// Whether its requests are the writes of one batch, which has been counted as a request already.
+    fn is_batch(&self) -> bool {
+        false
+    }
 }
 
 impl dyn Channel + '_ {

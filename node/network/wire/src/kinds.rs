@@ -10,6 +10,7 @@
 use crate::Refusal;
 use crate::message::*;
 use crate::tagged::TAGGED_BIT;
+use crate::write_batch::{WriteBatch, WriteBatchResponse};
 
 const RESPONSE_BIT: u16 = 0x8000;
 
@@ -167,6 +168,8 @@ kinds! {
     requests Routing(RoutingKind) {
         LookUps<'_> = 0x0090, Anyone, timed;
         TakeChanges<'_> = 0x00A0, Node, timed;
+        // Each of its writes is authorized.
+        WriteBatch = 0x0390, Anyone;
         ToPartition<'_> = 0x0213, Node;
         // The destination authorizes the request within a detour.
         Detour<'_> = 0x0270, Anyone;
@@ -379,6 +382,7 @@ kinds! {
         StreamDiscarded = 0x8340;
         ArchiveProgress = 0x8380;
         Restorable = 0x8381;
+        WriteBatchResponse = 0x8390;
         Redirect = 0xFFFE;
         Refusal = 0xFFFF;
     }

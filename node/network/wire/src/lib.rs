@@ -23,6 +23,7 @@ pub mod refusal;
 mod send_buffer;
 pub mod table_command;
 pub mod tagged;
+pub mod write_batch;
 
 pub use cause::Cause;
 pub use encoder::{FrameWriter, encode_into, encode_with, encode_with_hint};

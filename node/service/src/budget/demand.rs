@@ -89,12 +89,13 @@ impl Demand {
             Class::Routing(RoutingKind::Detour) => {
                 Shape { partition: None, bytes_min: 0, item_bytes_max: FULL_PAGE_BYTES }
             }
-            // The request within a `Detoured` gets a permit of its own.
+            // The requests within a `Detoured` or a `WriteBatch` get permits of their own.
             Class::Routing(
                 RoutingKind::LookUps
                 | RoutingKind::TakeChanges
                 | RoutingKind::ToPartition
-                | RoutingKind::Detoured,
+                | RoutingKind::Detoured
+                | RoutingKind::WriteBatch,
             )
             | Class::Auxiliary(
                 AuxiliaryKind::PartitionStatistics

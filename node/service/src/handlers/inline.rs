@@ -5,6 +5,7 @@
 //! would need a [permit](crate::budget) because the transport's buffers are full.
 
 use super::items::{Items, WriteRecord};
+use super::write_batch::Unpacked;
 use crate::admission::cost;
 use crate::item_request::{KeyRequest, SizesWanted, WriteRequest};
 use crate::mutants::{THROTTLED_WRITE_APPLIED, WRITE_NOT_CHARGED};
@@ -28,6 +29,8 @@ pub(super) enum Served {
     Rejected(Rejection),
     /// It is a write that waits to be chosen.
     Proposed,
+    /// It is a batch, whose writes are still to be served.
+    Unpacked(Unpacked),
 }
 
 impl<D: Disk, R: Runtime> Items<D, R> {

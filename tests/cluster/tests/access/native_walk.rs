@@ -13,7 +13,8 @@ use evenkeel_model::key::successor;
 use evenkeel_model::{Generation, PartitionId, Slot};
 use evenkeel_wire::message::{self as wire, Range, SettingsChange, WriteOptions};
 use evenkeel_wire::tagged::{Tag, Tagged};
-use evenkeel_wire::{HEADER_BYTES, Kind, Message, frame};
+use evenkeel_wire::write_batch::{self, WriteBatch};
+use evenkeel_wire::{HEADER_BYTES, Kind, Message, encode_with, frame};
 
 /// `ghost` is a user that does not exist.
 const EVERYONE: &str = "admin router node metadata console all reader writer manager other ghost unbound";
@@ -26,7 +27,7 @@ const MANAGERS: &str = "admin router all manager";
 
 /// The kinds whose rule does not depend on their body.
 const BY_ROLE: [(&str, &str); 11] = [
-    (EVERYONE, "Hello LookUps AskMetadata ReadRevocations AskCatchUp Detour LocateNode"),
+    (EVERYONE, "Hello LookUps AskMetadata ReadRevocations AskCatchUp Detour LocateNode WriteBatch"),
     ("admin router node all reader writer manager other", "KeepTrace"),
     ("admin router all reader writer manager other", "MakeLedger"),
     (
@@ -69,6 +70,12 @@ fn empty(kind: Kind) -> Bytes {
     let mut bytes = vec![0; HEADER_BYTES];
     frame::seal(&mut bytes, kind as u16, 1, 10_000_000);
     bytes.into()
+}
+
+fn batch_of(write: &[u8]) -> Bytes {
+    encode_with(&|buffer| {
+        write_batch::encode::<WriteBatch>(buffer, 1, 10_000_000, |buffer| buffer.extend(write))
+    })
 }
 
 fn tagged(message: impl Message) -> Bytes {
@@ -140,6 +147,8 @@ fn item_cases(route @ (partition, generation): Route, key: &[u8]) -> Vec<Case> {
         ),
     ];
     cases.extend(writes(route, key, options).map(|write| (WRITERS, write)));
+    let [put, _, delete] = writes(route, key, options);
+    cases.extend([put, delete].map(|write| (WRITERS, batch_of(&write))));
     let returning = WriteOptions { return_old: ReturnContent::Item, ..options };
     cases.extend(writes(route, key, returning).map(|write| ("admin router node all", write)));
     cases

@@ -24,6 +24,9 @@ pub fn request(message: &impl Message) -> Bytes {
 }
 
 pub fn is_denied(response: &Frame) -> bool {
+    if response.header.kind == Kind::WriteBatchResponse as u16 {
+        return evenkeel_wire::write_batch::frames(response).all(|response| is_denied(&response.unwrap()));
+    }
     decode::<Refusal>(response).is_ok_and(|refusal| refusal.code == RefusalCode::Forbidden as u16)
 }
 
