@@ -1,5 +1,6 @@
 //! Runs several futures concurrently within one task.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
@@ -7,21 +8,41 @@ use std::task::Poll;
 /// A future and its output.
 type Running<F> = (Pin<Box<F>>, Option<<F as Future>::Output>);
 
+/// Futures that run concurrently, and whose results are taken in order.
+pub struct InOrder<F: Future>(VecDeque<Running<F>>);
+
+impl<F: Future> InOrder<F> {
+    pub fn new(futures: Vec<F>) -> InOrder<F> {
+        InOrder(futures.into_iter().map(|future| (Box::pin(future), None)).collect())
+    }
+
+    /// Runs all futures until the first has ended, and removes it.
+    pub async fn take_first(&mut self) -> Option<F::Output> {
+        let is_waiting =
+            |running: &VecDeque<Running<F>>| running.front().is_some_and(|first| first.1.is_none());
+        poll_fn(|context| {
+            if is_waiting(&self.0) {
+                for (future, output) in self.0.iter_mut().filter(|(_, output)| output.is_none()) {
+                    if let Poll::Ready(ended) = future.as_mut().poll(context) {
+                        *output = Some(ended);
+                    }
+                }
+            }
+            if is_waiting(&self.0) { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
+        self.0.pop_front()?.1
+    }
+}
+
 /// Runs futures concurrently and returns their results in order.
 pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
-    let mut running: Vec<Running<F>> = futures.into_iter().map(|future| (Box::pin(future), None)).collect();
-    poll_fn(|context| {
-        let mut ended = Poll::Ready(());
-        for (future, output) in running.iter_mut().filter(|(_, output)| output.is_none()) {
-            match future.as_mut().poll(context) {
-                Poll::Ready(yielded) => *output = Some(yielded),
-                Poll::Pending => ended = Poll::Pending,
-            }
-        }
-        ended
-    })
-    .await;
-    running.into_iter().map(|(_, output)| output.expect("all have ended")).collect()
+    let mut outputs = Vec::with_capacity(futures.len());
+    let mut running = InOrder::new(futures);
+    while let Some(output) = running.take_first().await {
+        outputs.push(output);
+    }
+    outputs
 }
 
 /// Runs futures until one finishes, and removes it. Returns `None` if there are none.

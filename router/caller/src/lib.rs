@@ -35,6 +35,7 @@ mod tokens;
 mod transaction;
 mod transport;
 mod vectors;
+mod write_batch;
 
 pub use attempt::refusal;
 pub use budget::{BudgetPolicy, RetryBudget};
@@ -51,7 +52,7 @@ pub use evenkeel_wire::Cause;
 pub use hedge::{HedgePolicy, Hedging};
 pub use isolation::Isolation;
 pub use item::{ItemFault, NUMBER, StoredItem, stored, stored_number};
-pub use join::join_all;
+pub use join::{InOrder, join_all};
 pub use operations::{Change, Consistency, GetItem, WriteItem, Written};
 pub use replicas::{Replicas, Target};
 pub use request::{Destination, LaneChoice, Options, Request, RequestWriter};

@@ -1,6 +1,10 @@
 //! Makes writes wait for their partition's [`Credit`].
 
-use crate::{Caller, Cause, Credit, CreditPermit, Error, Transport};
+use crate::item::size::credit_bytes;
+use crate::retry::Progress;
+use crate::{
+    Caller, Cause, Credit, CreditPermit, Error, Options, Request, Route, Stage, Transport, WriteItem,
+};
 use std::sync::Arc;
 
 /// A partition's least credit: 32 small writes.
@@ -13,7 +17,39 @@ const PACED_WRITES_MAX: usize = 1024;
 const OVERLOAD_WAIT_US_MAX: u64 = 50_000;
 
 impl<T: Transport> Caller<'_, T> {
+    #[inline]
+    pub(crate) fn request_credit<'r>(
+        self,
+        route: &'r Route,
+        writes: &[WriteItem<'_>],
+        options: &Options<'_, T>,
+    ) -> CreditPermit<'r> {
+        let bytes = writes.iter().map(|write| WRITE_OVERHEAD_BYTES + write.bytes(credit_bytes) as u64).sum();
+        let now_us = self.0.microseconds(options.now.unwrap_or_else(|| self.0.now()));
+        route.replicas.credit().request(bytes, now_us, self.0.microseconds(options.deadline))
+    }
+
+    /// Returns the credit of writes that have been answered.
+    #[inline]
+    pub(crate) fn return_credit(self, permit: CreditPermit<'_>) {
+        self.0.state().isolation.record_contact();
+        permit.complete_on_path(self.0.microseconds(self.0.now()), self.is_stretched());
+    }
+
+    /// Waits for credit that was not granted at once, and records that stage of the request.
     pub(crate) async fn wait_for_credit(
+        self,
+        request: &impl Request,
+        permit: &mut CreditPermit<'_>,
+        progress: &mut Progress<'_, T>,
+    ) -> Result<(), Error> {
+        let route = &progress.resolved.route;
+        let granted = self.until_granted(route.replicas.credit(), permit, progress.options.deadline).await;
+        progress.options.now = Some(self.end_stage(&mut progress.timer, Stage::Credit));
+        granted.inspect_err(|_| self.end_call(&progress.timer, request, route, None))
+    }
+
+    async fn until_granted(
         self,
         credit: &Credit,
         permit: &mut CreditPermit<'_>,

@@ -183,7 +183,8 @@ impl<T: Transport> Caller<'_, T> {
         std::iter::successors(Some(Vec::new()), upper).collect()
     }
 
-    pub(crate) fn cached(self, to: &Destination<'_>) -> Option<Arc<Route>> {
+    /// A route from the cache, without a look-up.
+    pub fn cached(self, to: &Destination<'_>) -> Option<Arc<Route>> {
         lock(self.0.cache()).find(to.table.id, to.sought, to.key)
     }
 

@@ -1,8 +1,6 @@
 //! The retry loop: resolves the route of a request, sends attempts, and does what [`Call`] decides after each failure.
 
-use crate::item::size::credit_bytes;
 use crate::mutants::LOST_WRITE_REPORTED_FAILED;
-use crate::pacing::WRITE_OVERHEAD_BYTES;
 use crate::request::check_payload;
 use crate::resolver::Resolution;
 use crate::spans::AttemptSpan;
@@ -33,7 +31,7 @@ pub struct CallerState {
     pub is_stretched: AtomicBool,
     /// Whether the client is confined to one of them.
     pub isolation: crate::Isolation,
-    /// Ledger rows for later transactions, in such a cluster.
+    /// Ledger rows for later transactions.
     pub spare_rows: crate::SpareRows,
     /// Present if slow eventually consistent gets are hedged.
     pub hedging: Option<Mutex<Hedging>>,
@@ -62,7 +60,7 @@ pub(crate) struct Progress<'o, T: Transport> {
     call: Call,
     pub resolved: Resolution<T>,
     pub options: Options<'o, T>,
-    hint: Hint,
+    pub hint: Hint,
     pub timer: CallTimer,
 }
 
@@ -103,26 +101,43 @@ impl<'t, T: Transport> Caller<'t, T> {
         let count = |error: &Error| self.counters().failed(error);
         let mut progress = self.begin(write, options).await.inspect_err(count)?;
         let route = progress.resolved.route.clone();
-        let Options { deadline, now, .. } = progress.options;
-        let [now_us, deadline_us] =
-            [now.unwrap_or_else(|| self.0.now()), deadline].map(|at| self.0.microseconds(at));
-        let credit = route.replicas.credit();
-        let mut permit =
-            credit.request(WRITE_OVERHEAD_BYTES + write.bytes(credit_bytes) as u64, now_us, deadline_us);
+        let mut permit = self.request_credit(&route, std::slice::from_ref(write), &progress.options);
         if !permit.is_granted() {
-            let granted = Box::pin(self.wait_for_credit(credit, &mut permit, deadline)).await;
-            progress.options.now = Some(self.end_stage(&mut progress.timer, Stage::Credit));
-            granted
-                .inspect_err(count)
-                .inspect_err(|_| self.end_call(&progress.timer, write, &route, None))?;
+            Box::pin(self.wait_for_credit(write, &mut permit, &mut progress)).await.inspect_err(count)?;
         }
         let answer = self.retry_loop(write, &mut progress).await.inspect_err(count)?;
-        self.0.state().isolation.record_contact();
-        permit.complete_on_path(self.0.microseconds(self.0.now()), self.is_stretched());
+        self.return_credit(permit);
         Ok(answer)
     }
 
-    async fn begin<'o, Q: Request + ?Sized>(
+    /// Runs a request whose route is known. `first` is the reply to an attempt that was part of another request.
+    pub(crate) async fn resume<Q: Request>(
+        self,
+        request: &Q,
+        route: &Arc<Route>,
+        first: Option<(&T::Link, Result<Frame, Failure>)>,
+        options: Options<'_, T>,
+    ) -> Result<Q::Answer, Error> {
+        let mut progress = Progress {
+            call: self.new_call(request.effect(), options.deadline),
+            resolved: Resolution::known(route.clone()),
+            options: Options { now: None, ..options },
+            hint: Hint::default(),
+            timer: self.start_timer(self.0.now()),
+        };
+        if let Some((link, reply)) = first {
+            let response = match self.classify(link, &mut progress.hint, reply) {
+                Ok(frame) => Some(frame),
+                Err(failure) => self.recover(request, link, &mut progress, Err(failure)).await?,
+            };
+            if let Some(frame) = response {
+                return decode_reply(request, route, &frame);
+            }
+        }
+        self.retry_loop(request, &mut progress).await
+    }
+
+    pub(crate) async fn begin<'o, Q: Request + ?Sized>(
         self,
         request: &Q,
         mut options: Options<'o, T>,
@@ -206,7 +221,7 @@ impl<'t, T: Transport> Caller<'t, T> {
         result
     }
 
-    async fn retry_loop<Q: Request + ?Sized>(
+    pub(crate) async fn retry_loop<Q: Request + ?Sized>(
         self,
         request: &Q,
         progress: &mut Progress<'_, T>,
@@ -406,7 +421,11 @@ impl<'t, T: Transport> Caller<'t, T> {
 }
 
 /// If the reply to a write is malformed, the outcome is unknown.
-fn decode_reply<Q: Request + ?Sized>(request: &Q, route: &Route, frame: &Frame) -> Result<Q::Answer, Error> {
+pub(crate) fn decode_reply<Q: Request + ?Sized>(
+    request: &Q,
+    route: &Route,
+    frame: &Frame,
+) -> Result<Q::Answer, Error> {
     request.read(route, frame).map_err(|error| match request.effect() {
         Effect::Read => Error::internal(error),
         Effect::Write | Effect::RepeatableWrite => {

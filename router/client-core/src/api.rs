@@ -15,6 +15,7 @@ pub(crate) mod indexes;
 pub(crate) mod lanes;
 pub(crate) mod named_table;
 pub(crate) mod page;
+pub(crate) mod range;
 pub(crate) mod streams;
 pub(crate) mod table_lookup;
 mod token;

@@ -12,7 +12,7 @@ pub use probe::{ProbedNode, probe};
 pub use samples::{SampleReader, SampleWriter, recent_details};
 
 use crate::admin::control::{Control, control_requests};
-use crate::api::encoded::RangeRequest;
+use crate::api::range::RangeRequest;
 use crate::client::Client;
 use crate::routing::catalogue::catalogue_table;
 use evenkeel_caller::Error;

@@ -54,7 +54,7 @@ pub use admin::versions::{Adoption, NodeVersions};
 pub use api::attributes::{PageKey, Query, ResultPage, SortCondition};
 pub use api::changes::{ChangeKind, ChangeRecord, ChangeStream, Checkpoint, StreamStart};
 pub use api::definition::TableDefinition;
-pub use api::encoded::{Attempt, AttemptHint, RangeRequest, WriteOptions};
+pub use api::encoded::{Attempt, AttemptHint, EncodedWrite, WriteOptions};
 pub use api::indexes::{FeaturesChange, IndexCapacity};
 pub use api::items::{
     AttributePath, AttributeSize, Batch, BatchFailure, Binary, Condition, Decimal, GetItem, GetItems, Index,
@@ -63,6 +63,7 @@ pub use api::items::{
 };
 pub use api::lanes::{Ended, Lanes};
 pub use api::page::ItemPage;
+pub use api::range::RangeRequest;
 pub use api::streams::{FeedPage, FeedShard};
 pub use api::table_lookup::KeyHint;
 pub use client::{Client, ConnectError};
@@ -71,6 +72,7 @@ pub use detailed::DetailedError;
 pub use evenkeel_availability::{
     EventKind, EventRow, Reporter, ReporterKind, Tally, Window, WindowRow, Windows,
 };
+pub use evenkeel_caller::join_all;
 pub use evenkeel_caller::{
     Blame, BudgetPolicy, Cause, Change, ClientStatistics, Consistency, Credit, CreditPermit, Error,
     HedgePolicy, Quota, RetryPolicy, SeedFailure, Stage, StageTimes, StoredItem, Transact, TransactCall,

@@ -3,7 +3,7 @@
 //! Partitions count their rows without telling indexes apart, so the client reads a bounded sample of the table's
 //! items. Item collections are in hash order, which makes the first ones a random sample.
 
-use crate::api::encoded::RangeRequest;
+use crate::api::range::RangeRequest;
 use crate::client::Client;
 use crate::erased::BoxFuture;
 use crate::limits::HEARD_LATELY;

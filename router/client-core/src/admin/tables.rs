@@ -2,7 +2,7 @@
 
 use crate::admin::control::{ControlMessage, control_requests};
 use crate::api::attributes::Bounds;
-use crate::api::encoded::RangeRequest;
+use crate::api::range::RangeRequest;
 use crate::client::Client;
 use crate::erased::BoxFuture;
 use crate::limits::{HEARD_LATELY, PARTITIONS_COUNTED_MAX};

@@ -2,8 +2,8 @@
 
 pub use crate::api::cursor::PageKey;
 use crate::api::cursor::Scope;
-use crate::api::encoded::RangeRequest;
 use crate::api::named_table::with_table;
+use crate::api::range::RangeRequest;
 use crate::api::table_lookup::KeyHint;
 use crate::client::Client;
 use crate::limits::{PAGE_ITEMS_MAX, RANGE_BYTES_MAX};

@@ -1,6 +1,6 @@
 //! Page cursors. A cursor only narrows the key range of a read, so it needs no signature.
 
-use crate::api::encoded::RangeRequest;
+use crate::api::range::RangeRequest;
 use crate::api::table_lookup::name_of;
 use crate::api::token::text_form;
 use evenkeel_caller::Error;

@@ -2,8 +2,8 @@
 
 use crate::admin::control::control_requests;
 use crate::admin::tables::{CreateTable, TableChange, billing, not_found_as, response_row, table_row};
-use crate::api::encoded::RangeRequest;
 use crate::api::page::ItemPage;
+use crate::api::range::RangeRequest;
 use crate::client::Client;
 use bytes::Bytes;
 use evenkeel_caller::{Cause, Destination, Effect, Error, Request, RequestWriter, Route};

@@ -1,10 +1,10 @@
 //! Concurrent bulk writes that preserve per-key order.
 //!
-//! An item's key selects its lane, and each lane writes one item at a time. Queues and total in-flight bytes are
+//! An item's key selects its lane, and each lane writes one batch at a time. Queues and total in-flight bytes are
 //! bounded, so a slow cluster blocks the producer.
 
 use crate::limits::TIMEOUT_DEFAULT;
-use crate::{Client, Error, TableRow};
+use crate::{Client, EncodedWrite, Error, TableRow, WriteOptions};
 use evenkeel_model::backoff::Backoff;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -18,8 +18,9 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 const STALL_TIMEOUT: Duration = Duration::from_secs(4);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// Items that wait in each lane behind the one being written.
-const LANE_ITEMS_MAX: usize = 4;
+const BATCH_ITEMS_MAX: u16 = 32;
+/// Batches that wait in each lane behind the one being written.
+const WAITING_BATCHES_MAX: usize = 4;
 /// Maximum size of in-flight encoded items, in KiB.
 const MEMORY_KIB_MAX: usize = 64 * 1024;
 
@@ -44,7 +45,7 @@ struct Job<T> {
     key: Vec<u8>,
     /// The encoded item; `None` for a delete.
     item: Option<Vec<u8>>,
-    memory: OwnedSemaphorePermit,
+    _memory: OwnedSemaphorePermit,
 }
 
 /// What all lanes share.
@@ -57,17 +58,19 @@ struct Writer {
 }
 
 impl<T: Send + 'static> Lanes<T> {
-    /// Starts `lanes` lanes, each with one write in flight. `ended` receives each result, and closes once submission
+    /// Starts lanes for up to `in_flight` writes at a time. `ended` receives each result, and closes once submission
     /// has ended and all items are written. An invalid item is skipped; any other error stops its lane.
-    pub fn start<E>(client: Client, table: Arc<TableRow>, lanes: u16, ended: mpsc::Sender<E>) -> Lanes<T>
+    pub fn start<E>(client: Client, table: Arc<TableRow>, in_flight: u16, ended: mpsc::Sender<E>) -> Lanes<T>
     where
         E: From<(T, Result<(), Error>)> + Send + 'static,
     {
         let started = Instant::now();
         let writer = Arc::new(Writer { client, table, started, last_acknowledged_ms: AtomicU64::new(0) });
+        let lanes = in_flight.div_ceil(BATCH_ITEMS_MAX);
         let lane = |_| {
-            let (sender, jobs) = mpsc::channel(LANE_ITEMS_MAX);
-            tokio::spawn(writer.clone().run_lane(jobs, ended.clone()));
+            let batch_items = usize::from(in_flight / lanes);
+            let (sender, jobs) = mpsc::channel(WAITING_BATCHES_MAX * batch_items);
+            tokio::spawn(writer.clone().run_lane(jobs, batch_items, ended.clone()));
             sender
         };
         let (lanes, memory) = ((0..lanes).map(lane).collect(), Arc::new(Semaphore::new(MEMORY_KIB_MAX)));
@@ -84,7 +87,7 @@ impl<T: Send + 'static> Lanes<T> {
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);
         let lane = (hasher.finish() % self.lanes.len() as u64) as usize;
-        self.lanes[lane].blocking_send(Job { name, key, item, memory }).map_err(|_| Ended)
+        self.lanes[lane].blocking_send(Job { name, key, item, _memory: memory }).map_err(|_| Ended)
     }
 }
 
@@ -92,37 +95,57 @@ impl Writer {
     async fn run_lane<T, E: From<(T, Result<(), Error>)>>(
         self: Arc<Self>,
         mut jobs: mpsc::Receiver<Job<T>>,
+        batch_items: usize,
         ended: mpsc::Sender<E>,
     ) {
-        while let Some(Job { name, key, item, memory }) = jobs.recv().await {
-            let written = self.write(&key, item.as_deref()).await;
-            let is_last = !matches!(written, Ok(()) | Err(Error::Invalid { .. } | Error::IndexKey { .. }));
-            drop((key, item, memory));
-            if ended.send((name, written).into()).await.is_err() || is_last {
+        let mut waiting = Vec::new();
+        while !waiting.is_empty() || jobs.recv_many(&mut waiting, batch_items).await > 0 {
+            // The writes of a batch are unordered, so it ends before a key that it has already.
+            let is_repeated = |at: &usize| waiting[..*at].iter().any(|job| job.key == waiting[*at].key);
+            let count = (1..waiting.len()).find(is_repeated).unwrap_or(waiting.len());
+            let options = WriteOptions::default();
+            let mut writes = Vec::with_capacity(count);
+            for Job { key, item, .. } in &waiting[..count] {
+                writes.push(EncodedWrite { key, item: item.as_deref(), options });
+            }
+            let results = self.write(&writes).await;
+            let is_fatal = |result: &Result<(), Error>| {
+                !matches!(result, Ok(()) | Err(Error::Invalid { .. } | Error::IndexKey { .. }))
+            };
+            let is_last = results.iter().any(is_fatal);
+            let names: Vec<T> = waiting.drain(..count).map(|job| job.name).collect();
+            for result in names.into_iter().zip(results) {
+                if ended.send(result.into()).await.is_err() {
+                    return;
+                }
+            }
+            if is_last {
                 return;
             }
         }
     }
 
-    async fn write(&self, key: &[u8], item: Option<&[u8]>) -> Result<(), Error> {
+    /// Writes a batch, and repeats the writes that fail transiently.
+    async fn write(&self, writes: &[EncodedWrite<'_>]) -> Vec<Result<(), Error>> {
         let deadline = Instant::now() + RETRY_MAX;
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
+        let mut results = vec![Ok(()); writes.len()];
+        let mut pending: Vec<usize> = (0..writes.len()).collect();
         loop {
-            let pause = backoff.next_delay();
-            let written = match item {
-                Some(item) => self.client.put_encoded(&self.table, key, item, false).await,
-                None => self.client.delete_encoded(&self.table, key, false).await,
-            };
-            match written {
-                Ok(_) => {
-                    self.last_acknowledged_ms.store(self.now_ms(), Ordering::Relaxed);
-                    return Ok(());
-                }
-                Err(error) if !self.is_transient(&error) || Instant::now() + pause > deadline => {
-                    return Err(error);
-                }
-                Err(_) => tokio::time::sleep(pause).await,
+            let attempt: Vec<EncodedWrite<'_>> = pending.iter().map(|index| writes[*index]).collect();
+            let written = self.client.write_all(&self.table, &attempt, None).await;
+            if written.iter().any(Result::is_ok) {
+                self.last_acknowledged_ms.store(self.now_ms(), Ordering::Relaxed);
             }
+            for (index, result) in pending.iter().zip(written) {
+                results[*index] = result.map(drop);
+            }
+            pending.retain(|index| results[*index].as_ref().is_err_and(|error| self.is_transient(error)));
+            let pause = backoff.next_delay();
+            if pending.is_empty() || Instant::now() + pause > deadline {
+                return results;
+            }
+            tokio::time::sleep(pause).await;
         }
     }
 

@@ -47,6 +47,7 @@ impl IncomingRequest {
             Some(Kind::Put) => self.put(),
             Some(Kind::Delete) => self.delete(),
             Some(Kind::Update) => self.update(),
+            Some(Kind::WriteBatch) => Ok(self.write_batch().await),
             Some(Kind::Range) => self.range(),
             Some(Kind::PartitionStatistics) => self.statistics(),
             Some(Kind::LookUps) => self.look_up(),

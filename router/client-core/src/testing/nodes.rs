@@ -6,7 +6,8 @@ use bytes::Bytes;
 use evenkeel_caller::lock;
 use evenkeel_model::NodeId;
 use evenkeel_wire::message::{NodeAddress, OnBehalf, Traced};
-use evenkeel_wire::{Frame, FrameDecoder, FrameError, Kind, Message, decode, encode, frame};
+use evenkeel_wire::write_batch::{self, WriteBatchResponse};
+use evenkeel_wire::{Frame, FrameDecoder, FrameError, Kind, Message, decode, encode, encode_with, frame};
 use quinn::{Connection, Endpoint, RecvStream, SendStream, ServerConfig};
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
@@ -45,6 +46,8 @@ struct Lane {
     connection: Connection,
     number: u64,
     answers: mpsc::UnboundedSender<Bytes>,
+    /// Whether its requests are the writes of one batch.
+    is_batch: bool,
 }
 
 /// A request that has arrived at a node.
@@ -82,7 +85,9 @@ async fn accept(state: Arc<State>, node: NodeId, endpoint: Endpoint) {
                 let (answers, outgoing) = mpsc::unbounded_channel();
                 tokio::spawn(write(send, outgoing));
                 let (state, connection, number) = (state.clone(), connection.clone(), receive.id().index());
-                tokio::spawn(Lane { state, node, connection, number, answers }.read(receive));
+                tokio::spawn(
+                    Lane { state, node, connection, number, answers, is_batch: false }.read(receive),
+                );
             }
         });
     }
@@ -166,6 +171,31 @@ impl IncomingRequest {
         self.lane.number
     }
 
+    /// Whether it is a write within a batch. An interceptor sees the batch, and then each of its writes.
+    pub fn is_batched(&self) -> bool {
+        self.lane.is_batch
+    }
+
+    /// Serves the writes of a batch as if each had come alone, and returns the response to all.
+    pub(super) async fn write_batch(&self) -> Bytes {
+        let (answers, mut received) = mpsc::unbounded_channel();
+        let lane = Lane { answers, is_batch: true, ..self.lane.clone() };
+        let mut count = 0;
+        for write in write_batch::frames(&self.frame).map_while(Result::ok) {
+            lane.take(write);
+            count += 1;
+        }
+        let mut responses = Vec::new();
+        while responses.len() < count {
+            responses.extend(received.recv().await);
+        }
+        encode_with(&|buffer| {
+            write_batch::encode::<WriteBatchResponse>(buffer, self.frame.header.request_id, 0, |buffer| {
+                buffer.extend_from_slice(&responses.concat());
+            });
+        })
+    }
+
     pub(super) fn state(&self) -> &State {
         &self.lane.state
     }
@@ -188,8 +218,9 @@ impl IncomingRequest {
 
     /// Executes the request and responds.
     pub async fn answer(self) {
-        if let Some(bytes) = self.carried_out().await {
-            self.send(bytes);
+        let request = self.unwrapped();
+        if let Some(bytes) = request.carried_out().await {
+            request.send(bytes);
         }
     }
 }

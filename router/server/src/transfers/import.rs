@@ -29,7 +29,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 /// Items that are written at the same time.
-const LANES: u16 = 64;
+const WRITES_IN_FLIGHT: u16 = 64;
 const EVENTS_MAX: usize = 1024;
 /// How long the new table's partitions may take to be created.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(120);
@@ -94,7 +94,7 @@ impl ImportJob {
         }
         let feed = Feed { notation: Some(notation(&self.format)), ..Feed::new(&table) };
         let (events, mut received) = mpsc::channel(EVENTS_MAX);
-        let lanes = Lanes::start(self.client.clone(), Arc::new(table), LANES, events.clone());
+        let lanes = Lanes::start(self.client.clone(), Arc::new(table), WRITES_IN_FLIGHT, events.clone());
         let (over, helper) = oneshot::channel();
         running.helper.replace(Some(helper));
         let shared = Arc::<Shared>::default();

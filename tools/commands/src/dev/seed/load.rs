@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 const JOURNAL_FILE: &str = "seeded.json";
 /// Puts in flight.
-const LANES: u16 = 64;
+const WRITES_IN_FLIGHT: u16 = 64;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long one step other than writing items may take.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -223,8 +223,8 @@ async fn write_items(client: &Client, row: &TableRow, table: &Table) -> Result<(
     let name = format!("table {}", row.name);
     // Repeated keys were checked before the cluster started.
     let feed = table.feed(row, true);
-    let mut events =
-        lanes::start(client.clone(), feed, row.clone(), LANES, ProgressBar::hidden()).context(SETUP)?;
+    let mut events = lanes::start(client.clone(), feed, row.clone(), WRITES_IN_FLIGHT, ProgressBar::hidden())
+        .context(SETUP)?;
     let mut read = None;
     let mut written = 0;
     while let Some(event) = events.recv().await {
