@@ -43,7 +43,7 @@ pub struct Throughput {
 struct WaitGuard<'a>(&'a Cell<usize>);
 
 /// The up-front charge of an in-flight request.
-struct Charge<'a> {
+pub struct Charge<'a> {
     throughput: &'a Throughput,
     table: &'a TableRow,
     counts: Rc<TableCounts>,
@@ -129,14 +129,23 @@ impl Throughput {
         may_be_retry: bool,
         writing: impl Future<Output = Result<Written, Error>>,
     ) -> Result<Written, Error> {
-        let charge = self.take(table, AccessKind::Write, write_units(new_bytes), now).await?;
+        let charge = self.charge_write(table, now, new_bytes).await?;
         let result = writing.await;
-        charge.settle(&result, |written| match written.charged_bytes {
-            Some(bytes) => Some(write_units(bytes)),
-            // The attempt that applied the write was already charged.
-            None => may_be_retry.then_some(Units::ZERO),
-        });
+        charge.settle_write(&result, may_be_retry);
         result
+    }
+
+    /// Takes the units of a write in advance.
+    ///
+    /// # Errors
+    /// [`Error::Throttled`].
+    pub fn charge_write<'a>(
+        &'a self,
+        table: &'a TableRow,
+        now: Instant,
+        new_bytes: u64,
+    ) -> impl Future<Output = Result<Charge<'a>, Error>> {
+        self.take(table, AccessKind::Write, write_units(new_bytes), now)
     }
 
     pub fn throttle_request(&self, table: &TableRow) {
@@ -218,6 +227,15 @@ impl Throughput {
 }
 
 impl Charge<'_> {
+    /// Adjusts the charge to what a write has cost.
+    pub fn settle_write(self, result: &Result<Written, Error>, may_be_retry: bool) {
+        self.settle(result, |written| match written.charged_bytes {
+            Some(bytes) => Some(write_units(bytes)),
+            // The attempt that applied the write was already charged.
+            None => may_be_retry.then_some(Units::ZERO),
+        });
+    }
+
     /// Adjusts the charge to the actual cost. If `cost` is unknown, the charge stays.
     fn settle<T>(self, result: &Result<T, Error>, cost: impl FnOnce(&T) -> Option<Units>) {
         let cost = match result {

@@ -181,7 +181,7 @@ impl Statement {
         if let Verb::Insert(item) = &self.verb {
             check_inserted(&table.schema, item)?;
             let write = self.request(options, Some(Condition::absent(partition)), ReturnValues::None);
-            return Ok(TransactWrite::Put(PutItem { write, item: item.clone() }));
+            return Ok(TransactWrite::Put(PutItem { write, item: item.clone().into() }));
         }
         let text = "Where clause does not contain a mandatory equality on all key attributes";
         let (key, rest) = self.keyed(&table.schema)?.ok_or_else(|| ApiError::validation(text))?;

@@ -1,6 +1,7 @@
 //! Requests for many items, each handled on its own.
 
-use super::Capacity;
+use super::item::{Extracted, PathStep};
+use super::{Capacity, RequestItem};
 use crate::attribute::{JsonAttributes, JsonItem};
 use crate::bounded::{BatchTables, BoundedList, TableEntries};
 use crate::constraint::Constraints;
@@ -53,15 +54,24 @@ struct DeleteRequestJson {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum BatchWrite {
-    Put(Attributes),
+    Put(RequestItem),
     Delete(Attributes),
 }
 
 impl BatchWrite {
+    /// Its item in stored form; `None` for a delete.
+    pub fn encoded_item(&self) -> Option<&[u8]> {
+        match self {
+            BatchWrite::Put(item) => Some(item.encoded()),
+            BatchWrite::Delete(_) => None,
+        }
+    }
+
     /// The attributes of its item, or of its key.
     pub fn attributes(&self) -> &Attributes {
         match self {
-            BatchWrite::Put(attributes) | BatchWrite::Delete(attributes) => attributes,
+            BatchWrite::Put(item) => item,
+            BatchWrite::Delete(key) => key,
         }
     }
 }
@@ -81,6 +91,27 @@ impl BatchWriteItem {
     /// # Errors
     /// See [`decode`].
     pub fn parse(body: &[u8]) -> Result<BatchWriteItem, ApiError> {
+        BatchWriteItem::parse_fast(body).map_or_else(|| BatchWriteItem::parse_general(body), Ok)
+    }
+
+    pub(super) fn parse_fast(body: &[u8]) -> Option<BatchWriteItem> {
+        use PathStep::{EachElement, EachTable, Member};
+        let path = [Member("RequestItems"), EachTable, EachElement, Member("PutRequest"), Member("Item")];
+        let Extracted { rest, mut items, .. } = Extracted::of(body, &path)?;
+        let mut request = BatchWriteItem::parse_general(&rest).ok()?;
+        for (table, writes) in &mut request.writes {
+            let mut of_table = items.extract_if(.., |(name, _)| *name == table.as_given());
+            for write in writes {
+                if let BatchWrite::Put(item) = write {
+                    *item = of_table.next()?.1;
+                }
+            }
+        }
+        // Some are left if a table occurs twice. Only its last list counts.
+        items.is_empty().then_some(request)
+    }
+
+    pub(super) fn parse_general(body: &[u8]) -> Result<BatchWriteItem, ApiError> {
         let json: BatchJson = decode_batch(body)?;
         let mut constraints = Constraints::default();
         let capacity = Capacity::parse(&mut constraints, json.return_consumed_capacity.as_deref());
@@ -134,7 +165,7 @@ fn batch_write(entry: BatchEntryJson) -> Result<BatchWrite, ApiError> {
     };
     match (entry.put_request, entry.delete_request) {
         (Some(put), None) => match put.item {
-            Some(item) => Ok(BatchWrite::Put(item.0)),
+            Some(item) => Ok(BatchWrite::Put(item.0.into())),
             None => Err(missing("putRequest.item")),
         },
         (None, Some(delete)) => match delete.key {

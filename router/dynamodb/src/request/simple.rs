@@ -20,7 +20,7 @@ use evenkeel_model::limits::{
     ITEM_BYTES_MAX, NESTING_LEVELS_MAX, TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN,
 };
 use evenkeel_model::{Attributes, KeySchema, Number};
-use scanner::Scanner;
+pub(super) use scanner::Scanner;
 
 #[derive(Debug, Default)]
 pub struct SimpleParser {
@@ -96,6 +96,13 @@ impl SimpleParser {
             write,
             is_get,
         })
+    }
+
+    /// Encodes the item that comes next. Its size is not checked.
+    pub(super) fn item(&mut self, json: &mut Scanner<'_>, expected_bytes: usize) -> Option<&[u8]> {
+        self.item.begin(expected_bytes);
+        self.entries(json, NESTING_LEVELS_MAX)?;
+        self.item.finish()
     }
 
     fn entries(&mut self, json: &mut Scanner<'_>, levels: usize) -> Option<()> {

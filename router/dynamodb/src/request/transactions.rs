@@ -1,5 +1,6 @@
 //! Transactional write and read requests.
 
+use super::item::{Extracted, PathStep};
 use super::reads::ReadJson;
 use super::writes::WriteJson;
 use super::{
@@ -130,6 +131,24 @@ impl TransactWriteItems {
     /// # Errors
     /// See [`decode`]; constraint violations; and the first invalid action, as for the single operation.
     pub fn parse(body: &[u8]) -> Outcome<TransactWriteItems> {
+        TransactWriteItems::parse_fast(body).map_or_else(|| TransactWriteItems::parse_general(body), Ok)
+    }
+
+    pub(super) fn parse_fast(body: &[u8]) -> Option<TransactWriteItems> {
+        use PathStep::{EachElement, Member};
+        let path = [Member("TransactItems"), EachElement, Member("Put"), Member("Item")];
+        let Extracted { rest, items, .. } = Extracted::of(body, &path)?;
+        let mut request = TransactWriteItems::parse_general(&rest).ok()?;
+        let mut items = items.into_iter();
+        for action in &mut request.actions {
+            if let TransactWrite::Put(put) = action {
+                put.item = items.next()?.1;
+            }
+        }
+        check_size(&request.actions).is_ok().then_some(request)
+    }
+
+    pub(super) fn parse_general(body: &[u8]) -> Outcome<TransactWriteItems> {
         let json: WritesJson = decode(body)?;
         let mut constraints = Constraints::default();
         constraints.token(json.client_request_token.as_deref());
@@ -145,9 +164,7 @@ impl TransactWriteItems {
             if expression_bytes > EXPRESSIONS_BYTES_MAX { Err(size_exceeded()) } else { Ok(action) }
         });
         let actions = actions.collect::<Outcome<Vec<TransactWrite>>>()?;
-        if actions.iter().map(TransactWrite::new_bytes).sum::<usize>() > TRANSACTION_BYTES_MAX {
-            return Err(size_exceeded());
-        }
+        check_size(&actions)?;
         Ok(TransactWriteItems {
             actions,
             token: json.client_request_token,
@@ -155,6 +172,11 @@ impl TransactWriteItems {
             metrics: metrics == Some("SIZE"),
         })
     }
+}
+
+fn check_size(actions: &[TransactWrite]) -> Outcome<()> {
+    let bytes: usize = actions.iter().map(TransactWrite::new_bytes).sum();
+    if bytes > TRANSACTION_BYTES_MAX { Err(size_exceeded()) } else { Ok(()) }
 }
 
 impl WriteActionJson {

@@ -1,5 +1,6 @@
 //! Requests that write one item: PutItem, DeleteItem, UpdateItem.
 
+use super::RequestItem;
 use super::{Capacity, Outcome};
 use crate::attribute::{JsonAttributes, JsonItem, JsonValue};
 use crate::constraint::Constraints;
@@ -164,7 +165,7 @@ impl WriteJson {
 #[derive(Clone, Debug, PartialEq)]
 pub struct PutItem {
     pub write: WriteRequest,
-    pub item: Attributes,
+    pub item: RequestItem,
 }
 
 impl PutItem {
@@ -179,7 +180,7 @@ impl PutItem {
     pub(super) fn of(mut json: WriteJson) -> Outcome<PutItem> {
         let item = json.item.take().map(|item| JsonAttributes(item.0));
         let (request, item) = json.check("item", item)?;
-        Ok(PutItem { write: json.plain(request)?, item })
+        Ok(PutItem { write: json.plain(request)?, item: item.into() })
     }
 }
 

@@ -5,7 +5,9 @@ use super::items::{collection_size, item_bytes, selection, send_write, wanted_fo
 use super::{Call, OpenTable, RESPONSE_BYTES, batch_retry, consistency, injected, respond};
 use crate::offload::{json_bytes, sized};
 use crate::response::{ApiResponse, api_error, caused_by, error_text, malformed};
-use evenkeel_client_core::{Change, Client, Error, KeyHint, StoredItem, WriteOptions};
+use evenkeel_client_core::{
+    Change, Client, EncodedWrite, Error, KeyHint, StoredItem, WriteOptions, Written, join_all,
+};
 use evenkeel_dynamodb::expression::Projection;
 use evenkeel_dynamodb::key::{batch_item_key, check_index_keys, exact_key};
 use evenkeel_dynamodb::reply::{self, BatchGetResult, CapacityParts, CollectionSize};
@@ -13,23 +15,12 @@ use evenkeel_dynamodb::request::{BatchGetItem, BatchWrite, BatchWriteItem};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::Attributes;
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::compact;
 use evenkeel_model::item::HEADER_BYTES;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::BATCH_GET_BYTES_MAX;
 use evenkeel_model::system_rows::collection_of;
 use std::collections::HashSet;
-use std::future::{Future, poll_fn};
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
-
-/// One write of a batch, ready to be sent.
-struct EncodedWrite {
-    key: Vec<u8>,
-    /// `None` for a delete.
-    item: Option<Vec<u8>>,
-}
 
 /// Tracks a batch's item outcomes. Unprocessed items are returned for the client to retry. The whole batch fails only
 /// if nothing succeeded or a retry cannot help.
@@ -126,29 +117,36 @@ fn none_processed(error: &Error) -> ApiError {
 async fn write_all(call: &Call<'_>) -> Result<ApiResponse, BatchError> {
     let request = call.share(call.read(BatchWriteItem::parse).await?);
     let writes = call.writes();
-    let input =
-        request.writes.iter().map(|(name, writes)| (&**name, writes.first().map(BatchWrite::attributes)));
-    let opened = open_all(call, input).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let opening = request
+        .writes
+        .iter()
+        .map(|(name, writes)| call.open(name, || KeyHint::among(writes[0].attributes())));
+    let opened = all(opening).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let (clients, tables): (Vec<Client>, Vec<_>) =
         opened.into_iter().map(|one| (one.client, one.table)).unzip();
     let is_retry = call.is_retry();
-    let ReadyBatch { tables, encoded, invalid } =
-        request.with(move |request| encode_all(request, tables, is_retry)).await?;
-    let capacity = request.capacity;
-    let count = encoded.iter().map(Vec::len).sum();
+    let ReadyBatch { tables, keys, invalid } =
+        request.with(move |request| check_all(request, tables, is_retry)).await?;
+    let count = keys.iter().map(Vec::len).sum();
     let mut items = Vec::with_capacity(count);
-    for ((client, table), of_table) in clients.iter().zip(&tables).zip(&encoded) {
-        for write in of_table {
+    for (at, (_, of_table)) in request.writes.iter().enumerate() {
+        let (client, table) = (&clients[at], &tables[at]);
+        for (write, key) in of_table.iter().zip(&keys[at]) {
             let options = WriteOptions {
-                return_old: wanted_for(capacity, table),
+                return_old: wanted_for(request.capacity, table),
                 attempt: writes.attempt(items.len()),
                 ..WriteOptions::default()
             };
-            let is_withheld = call.withholds(items.len(), count);
-            items.push(ItemWrite { client, table, write, options, is_withheld });
+            let write = EncodedWrite { key, item: write.encoded_item(), options };
+            items.push(ItemWrite { client, table, write, is_withheld: call.withholds(items.len(), count) });
         }
     }
-    let mut outcomes = all(items.iter().map(|item| item.send(call, invalid.is_some()))).await;
+    let mut outcomes = if invalid.is_some() || call.subject.injected.get().is_some() {
+        all(items.iter().map(|item| item.send_alone(call, invalid.is_some()))).await
+    } else {
+        let of_tables = items.chunk_by(|one, next| one.table.id == next.table.id);
+        all(of_tables.map(|items| send_together(call, items))).await.into_iter().flatten().collect()
+    };
     if call.is_batch_retry() {
         outcomes = Box::pin(conclude_full_disks(call, &items, outcomes)).await?;
     }
@@ -159,7 +157,7 @@ async fn write_all(call: &Call<'_>) -> Result<ApiResponse, BatchError> {
         ..Progress::default()
     };
     let mut results = Vec::with_capacity(tables.len());
-    for (writes, table) in encoded.iter().zip(&tables) {
+    for (writes, table) in keys.iter().zip(&tables) {
         let mut result = TableResult::default();
         for (index, outcome) in outcomes.by_ref().take(writes.len()).enumerate() {
             match progress.take(table, outcome)? {
@@ -179,7 +177,7 @@ async fn write_all(call: &Call<'_>) -> Result<ApiResponse, BatchError> {
         progress.check(|table, error| call.item_error(table, error))?;
     }
     if request.metrics {
-        for (at, sizes) in Box::pin(collections(&request, &clients, &tables, &encoded)).await {
+        for (at, sizes) in Box::pin(collections(&request, &clients, &tables, &keys)).await {
             results[at].collections = Some(sizes);
         }
     }
@@ -215,66 +213,56 @@ async fn collections(
     request: &BatchWriteItem,
     clients: &[Client],
     tables: &[Arc<TableRow>],
-    encoded: &[Vec<EncodedWrite>],
+    keys: &[Vec<Vec<u8>>],
 ) -> Vec<(usize, Vec<CollectionSize>)> {
     let mut found = Vec::new();
     let opened = clients.iter().zip(tables).enumerate();
-    for (((_, writes), encoded), (at, (client, table))) in request.writes.iter().zip(encoded).zip(opened) {
+    for (((_, writes), keys), (at, (client, table))) in request.writes.iter().zip(keys).zip(opened) {
         if table.features.local.is_empty() {
             continue;
         }
         let opened = OpenTable { client: client.clone(), table: table.clone() };
         let mut seen = HashSet::new();
-        let first =
-            writes.iter().zip(encoded).filter(|(_, encoded)| seen.insert(collection_of(&encoded.key)));
+        let first = writes.iter().zip(keys).filter(|(_, key)| seen.insert(collection_of(key)));
         let sizes = all(first.map(|(write, _)| collection_size(&opened, write.attributes()))).await;
         found.push((at, sizes.into_iter().flatten().collect()));
     }
     found
 }
 
-/// Opens a batch's tables concurrently, each with its first key or item as the hint.
-pub(super) async fn open_all<'a>(
-    call: &Call<'_>,
-    input: impl Iterator<Item = (&'a str, Option<&'a Attributes>)>,
-) -> Vec<Result<OpenTable, ApiError>> {
-    let open = |(name, first): (&'a str, Option<&'a Attributes>)| {
-        call.open(name, move || first.map_or(KeyHint::Nothing, KeyHint::among))
-    };
-    all(input.map(open)).await
-}
-
 struct ReadyBatch {
     tables: Vec<Arc<TableRow>>,
-    encoded: Vec<Vec<EncodedWrite>>,
+    /// The encoded keys of each table's writes.
+    keys: Vec<Vec<Vec<u8>>>,
     /// Why an item of a retry does not fit an index. That index may be newer than an attempt that was applied.
     invalid: Option<ApiError>,
 }
 
-fn encode_all(
+fn check_all(
     request: &BatchWriteItem,
     tables: Vec<Arc<TableRow>>,
     is_retry: bool,
 ) -> Result<ReadyBatch, ApiError> {
     let mut invalid = None;
-    let mut encoded = Vec::with_capacity(tables.len());
+    let mut keys = Vec::with_capacity(tables.len());
     for ((_, writes), table) in request.writes.iter().zip(&tables) {
         let mut of_table = Vec::with_capacity(writes.len());
         for write in writes {
-            let write = encode_write(table, write)?;
-            if let Some(Err(error)) = write.item.as_deref().map(|item| check_index_keys(table, item)) {
+            of_table.push(match write {
+                BatchWrite::Put(item) => item.key(&table.schema, batch_item_key)?,
+                BatchWrite::Delete(key) => exact_key(&table.schema, key)?,
+            });
+            if let Some(Err(error)) = write.encoded_item().map(|item| check_index_keys(table, item)) {
                 if !is_retry {
                     return Err(error);
                 }
                 invalid.get_or_insert(error);
             }
-            of_table.push(write);
         }
-        encoded.push(of_table);
+        keys.push(of_table);
     }
-    let keys = tables.iter().zip(&encoded);
-    check_distinct(keys.map(|(table, writes)| (table, writes.iter().map(|write| &write.key))))?;
-    Ok(ReadyBatch { tables, encoded, invalid })
+    check_distinct(tables.iter().zip(&keys).map(|(table, keys)| (table, keys.iter())))?;
+    Ok(ReadyBatch { tables, keys, invalid })
 }
 
 /// Whether no item occurs twice. A batch may name one table by its name and by its ARN.
@@ -289,21 +277,11 @@ fn check_distinct<'a, K: Iterator<Item = &'a Vec<u8>>>(
     Err(ApiError::validation("Provided list of item keys contains duplicates"))
 }
 
-fn encode_write(table: &TableRow, write: &BatchWrite) -> Result<EncodedWrite, ApiError> {
-    Ok(match write {
-        BatchWrite::Put(item) => {
-            EncodedWrite { key: batch_item_key(&table.schema, item)?, item: Some(compact::encode(item)) }
-        }
-        BatchWrite::Delete(key) => EncodedWrite { key: exact_key(&table.schema, key)?, item: None },
-    })
-}
-
 /// One item of a batch, with its table.
 struct ItemWrite<'a> {
     client: &'a Client,
     table: &'a Arc<TableRow>,
-    write: &'a EncodedWrite,
-    options: WriteOptions<'a>,
+    write: EncodedWrite<'a>,
     /// Whether an injected fault leaves it unprocessed.
     is_withheld: bool,
 }
@@ -311,9 +289,38 @@ struct ItemWrite<'a> {
 /// An item's consumed capacity, if it was written.
 type ItemOutcome = Result<CapacityParts, Error>;
 
+/// Charges and writes items of one table.
+async fn send_together(call: &Call<'_>, items: &[ItemWrite<'_>]) -> Vec<ItemOutcome> {
+    let ItemWrite { client, table, .. } = items[0];
+    let charges =
+        all(items.iter().map(|item| call.throughput.charge_write(table, call.began, item.new_bytes()))).await;
+    let admitted = items.iter().zip(&charges).filter(|(_, charge)| charge.is_ok());
+    let admitted: Vec<EncodedWrite<'_>> = admitted.map(|(item, _)| item.write).collect();
+    let mut written = client.write_all(table, &admitted, call.attempt_hint()).await.into_iter();
+    let results = charges.into_iter().map(|charge| {
+        let charge = charge?;
+        let result = written.next().expect("each admitted write has a result");
+        charge.settle_write(&result, call.is_retry());
+        result
+    });
+    all(items.iter().zip(results).map(|(item, result)| item.conclude(call, result))).await
+}
+
 impl ItemWrite<'_> {
-    /// Writes the item. An invalid retry only finds out whether it was written.
-    async fn send(&self, call: &Call<'_>, is_invalid: bool) -> ItemOutcome {
+    /// The outcome of an item that was sent with others.
+    async fn conclude(&self, call: &Call<'_>, result: Result<Written, Error>) -> ItemOutcome {
+        let ItemWrite { client, table, write, .. } = *self;
+        let written = match result {
+            Err(error) if call.is_retry() => {
+                Box::pin(call.conclude_retry(client, table, write.key, write.options, error)).await
+            }
+            result => result,
+        }?;
+        Ok(self.capacity(written.old).await)
+    }
+
+    /// Writes the item, unless a fault is injected. An invalid retry only finds out whether it was written.
+    async fn send_alone(&self, call: &Call<'_>, is_invalid: bool) -> ItemOutcome {
         if is_invalid {
             let cancelled = Error::Conflict { message: "the write was cancelled".to_owned() };
             return Box::pin(self.cancel(call, cancelled)).await;
@@ -326,16 +333,16 @@ impl ItemWrite<'_> {
                 Err(throttled)
             };
         }
-        let ItemWrite { client, table, write, options, .. } = *self;
-        let change = write.item.as_deref().map_or(Change::Delete, Change::Put);
+        let ItemWrite { client, table, write, .. } = *self;
+        let change = write.item.map_or(Change::Delete, Change::Put);
         let written =
-            send_write(call, client, table, (&write.key, change), self.new_bytes(), options).await?;
+            send_write(call, client, table, (write.key, change), self.new_bytes(), write.options).await?;
         Ok(self.capacity(written.old).await)
     }
 
     async fn cancel(&self, call: &Call<'_>, rejection: Error) -> ItemOutcome {
-        let ItemWrite { client, table, write, options, .. } = *self;
-        let written = batch_retry::cancel(call, client, table, &write.key, options, rejection).await?;
+        let ItemWrite { client, table, write, .. } = *self;
+        let written = batch_retry::cancel(call, client, table, write.key, write.options, rejection).await?;
         Ok(self.capacity(written.old).await)
     }
 
@@ -347,13 +354,13 @@ impl ItemWrite<'_> {
     }
 
     fn new_bytes(&self) -> u64 {
-        self.write.item.as_deref().map_or(0, stored_item_bytes)
+        self.write.item.map_or(0, stored_item_bytes)
     }
 
     async fn capacity(&self, old: Option<StoredItem>) -> CapacityParts {
         let bytes = self.new_bytes().max(item_bytes(&old));
-        let items = [old.as_ref().map(StoredItem::received), self.write.item.as_deref()];
-        write_capacity(self.table, self.options.return_old, bytes, items).await
+        let items = [old.as_ref().map(StoredItem::received), self.write.item];
+        write_capacity(self.table, self.write.options.return_old, bytes, items).await
     }
 }
 
@@ -378,7 +385,9 @@ async fn conclude_full_disks(
 
 pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(BatchGetItem::parse).await?;
-    let opened = open_all(call, request.tables.iter().map(|input| (&*input.table, input.keys.first()))).await;
+    let hint = |keys: &[Attributes]| keys.first().map_or(KeyHint::Nothing, KeyHint::among);
+    let opened =
+        all(request.tables.iter().map(|input| call.open(&input.table, move || hint(&input.keys)))).await;
     let mut wanted = Vec::with_capacity(request.tables.len());
     for (opened, input) in opened.into_iter().zip(&request.tables) {
         let opened = opened?;
@@ -481,24 +490,9 @@ pub(super) async fn read_all(
     outcomes
 }
 
-/// A future, and its result once it has one.
-type Running<F> = (Pin<Box<F>>, Option<<F as Future>::Output>);
-
 /// Runs futures concurrently and returns their results in order.
-pub(super) async fn all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
-    let mut running: Vec<Running<F>> = futures.map(|future| (Box::pin(future), None)).collect();
-    poll_fn(|context| {
-        let mut pending = false;
-        for (future, result) in running.iter_mut().filter(|(_, result)| result.is_none()) {
-            match future.as_mut().poll(context) {
-                Poll::Ready(output) => *result = Some(output),
-                Poll::Pending => pending = true,
-            }
-        }
-        if pending { Poll::Pending } else { Poll::Ready(()) }
-    })
-    .await;
-    running.into_iter().map(|(_, result)| result.expect("all have ended")).collect()
+pub(super) fn all<F: Future>(futures: impl Iterator<Item = F>) -> impl Future<Output = Vec<F::Output>> {
+    join_all(futures.collect())
 }
 
 #[cfg(test)]

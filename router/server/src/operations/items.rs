@@ -39,17 +39,6 @@ pub struct Written {
     pub used: CapacityParts,
 }
 
-pub struct EncodedPut {
-    item: Vec<u8>,
-    condition: Option<Vec<u8>>,
-}
-
-impl EncodedPut {
-    pub fn new(request: &request::PutItem) -> EncodedPut {
-        EncodedPut { item: compact::encode(&request.item), condition: encode_condition(&request.write) }
-    }
-}
-
 fn encode_condition(request: &WriteRequest) -> Option<Vec<u8>> {
     request.condition.as_ref().map(Condition::encode)
 }
@@ -118,25 +107,20 @@ async fn read(
 }
 
 pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let read = |body: &[u8]| {
-        let request = request::PutItem::parse(body)?;
-        let encoded = EncodedPut::new(&request);
-        Ok((request, encoded))
-    };
-    let (request, encoded) = call.read(read).await?;
-    let request = call.share(request);
-    let done = run_put(call, &request, &encoded).await?;
+    let request = call.share(call.read(request::PutItem::parse).await?);
+    let done = run_put(call, &request).await?;
     answer(call, &request.write, &request.item, done, None).await
 }
 
-pub async fn run_put(
-    call: &Call<'_>,
-    request: &request::PutItem,
-    EncodedPut { item, condition }: &EncodedPut,
-) -> Result<Written, ApiError> {
+pub async fn run_put(call: &Call<'_>, request: &Shared<request::PutItem>) -> Result<Written, ApiError> {
     let opened = call.open(&request.write.table, || KeyHint::among(&request.item)).await?;
     let key = item_key(&opened.table.schema, &request.item)?;
+    let item = request.item.encoded();
     call.index_checks().item(&opened.table, item)?;
+    let condition = match request.write.condition {
+        Some(_) => request.with(|request| encode_condition(&request.write)).await,
+        None => None,
+    };
     write(call, &opened, &request.write, (&key, Change::Put(item)), condition.as_deref()).await
 }
 

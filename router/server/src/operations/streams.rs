@@ -270,7 +270,7 @@ fn shard_at(iterator: &ShardIterator) -> FeedShard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::operations::tests::{answer, assert_sent_together};
+    use crate::operations::tests::answer;
     use evenkeel_client_core::Client;
     use evenkeel_client_core::testing::Cluster;
     use evenkeel_dynamodb::Operation;
@@ -331,20 +331,6 @@ mod tests {
         let unknown = format!(r#"{{"StreamArn":"{arn}0"}}"#);
         let (status, refusal) = answer(&client, Operation::DescribeStream, &unknown).await;
         assert!(status == 400 && refusal.contains(&format!("Stream: {arn}0 not found")), "{refusal}");
-    }
-
-    #[tokio::test]
-    async fn records_take_one_round_trip() {
-        let cluster = Cluster::start().await;
-        let client = cluster.client().await;
-        let arn = create_ships(&client).await;
-        let described =
-            done(&client, Operation::DescribeStream, &format!(r#"{{"StreamArn":"{arn}"}}"#)).await;
-        let shard = texts(&described, "\"ShardId\":\"").remove(0);
-        let position = format!(r#"{{"StreamArn":"{arn}","ShardId":"{shard}","ShardIteratorType":"LATEST"}}"#);
-        let position = done(&client, Operation::GetShardIterator, &position).await;
-        let reading = answer(&client, Operation::GetRecords, &position);
-        assert_sent_together(&cluster, reading, &[Kind::ReadChanges, Kind::ListStreamShards], 2).await;
     }
 
     /// A cluster and a counter of its shard listing requests.

@@ -1,9 +1,12 @@
 //! Operations on an in-memory cluster.
 
 mod archives;
+mod batches;
 mod control_retries;
 mod costly_items;
+mod costs;
 mod full_disks;
+mod ranges;
 mod write_retries;
 
 use super::{Call, effective_op, exceeded_limit, run, run_forwarded};
@@ -24,7 +27,7 @@ use evenkeel_client_core::{Cause, Client, CreateTable, Error, KeyType};
 use evenkeel_dynamodb::operation::Region;
 use evenkeel_dynamodb::{ErrorKind, ExceededLimit, Operation};
 use evenkeel_model::TableId;
-use evenkeel_model::catalogue::{Permissions, SecurityRow, SecurityRows};
+use evenkeel_model::catalogue::{Permissions, SecurityRow, SecurityRows, TableRow};
 use evenkeel_policy::{Holder, Policies, StoredPolicy};
 use evenkeel_wire::Kind;
 use std::cell::Cell;
@@ -189,7 +192,7 @@ async fn index_is_visible_from_creation_to_deletion() {
 }
 
 #[tokio::test]
-async fn a_batch_looks_up_once_for_each_item_whether_its_table_is_known_or_not() {
+async fn a_batch_looks_up_once_for_each_message_whether_its_table_is_known_or_not() {
     let cluster = Cluster::start().await;
     let table = CreateTable::with_keys("berths", ("port", KeyType::S), Some(("number", KeyType::N)));
     cluster.client().await.create_table_if_missing(table).await.unwrap();
@@ -199,10 +202,11 @@ async fn a_batch_looks_up_once_for_each_item_whether_its_table_is_known_or_not()
     let puts: Vec<String> = keys.iter().map(|key| format!(r#"{{"PutRequest":{{"Item":{key}}}}}"#)).collect();
     let write = format!(r#"{{"RequestItems":{{"berths":[{}]}}}}"#, puts.join(","));
     let get = format!(r#"{{"RequestItems":{{"berths":{{"Keys":[{}]}}}}}}"#, keys.join(","));
-    for (operation, body) in [(Operation::BatchWriteItem, &write), (Operation::BatchGetItem, &get)] {
+    let write = (Operation::BatchWriteItem, &write, 1);
+    for (operation, body, messages) in [write, write, (Operation::BatchGetItem, &get, 25)] {
         let before = client.statistics().lookups;
         let (status, answer) = answer(&client, operation, body).await;
-        assert_eq!((status, client.statistics().lookups - before), (200, 25), "{answer}");
+        assert_eq!((status, client.statistics().lookups - before), (200, messages), "{answer}");
     }
 }
 
@@ -421,27 +425,11 @@ async fn an_item_with_many_values_passes_through_the_pool_unchanged() {
     }
 }
 
-/// Asserts that an operation sends `count` requests of these kinds before any of them is answered.
-pub async fn assert_sent_together(
-    cluster: &Cluster,
-    operation: impl Future,
-    kinds: &'static [Kind],
-    count: usize,
-) {
-    let (sender, mut held) = tokio::sync::mpsc::unbounded_channel();
-    cluster.intercept(move |request| match request.kind().filter(|kind| kinds.contains(kind)) {
-        Some(kind) => sender.send((kind, request)).err().map(|unsent| unsent.0.1),
-        None => Some(request),
-    });
-    let mut requests = Vec::new();
-    let receiving = async {
-        while requests.len() < count {
-            requests.extend(held.recv().await);
-        }
-    };
-    tokio::select! {
-        () = receiving => {}
-        _ = operation => panic!("the operation has ended"),
-    }
-    assert!(kinds.iter().all(|kind| requests.iter().any(|(sent, _)| sent == kind)), "some are retries");
+/// Adds a table with the string key `pk` and this many partitions.
+async fn add_table(cluster: &Cluster, client: &Client, name: &str, partitions: usize) -> TableRow {
+    create_table(client, "template", "pk").await;
+    let template = client.describe_table("template").await.unwrap();
+    let table = TableRow { id: TableId(2000 + partitions as u64), name: name.to_owned(), ..template };
+    cluster.change(|data| data.add_table(&table, partitions));
+    table
 }

@@ -2,7 +2,7 @@
 
 mod indexes;
 
-use super::batch::{all, open_all};
+use super::batch::all;
 use super::index_checks::IndexChecks;
 use super::items::collection_size;
 use super::{Call, OpenTable, RESPONSE_BYTES, injected};
@@ -12,8 +12,8 @@ use crate::response::{ApiResponse, api_error, malformed};
 use bytes::Bytes;
 use evenkeel_admission::AccessKind;
 use evenkeel_client_core::{
-    Attempt, AttemptHint, Client, Error, ReasonCode, StoredItem, Transact, TransactCall, TransactGetOutcome,
-    TransactKind, TransactName, TransactOutcome, TransactReason, phrase,
+    Attempt, AttemptHint, Client, Error, KeyHint, ReasonCode, StoredItem, Transact, TransactCall,
+    TransactGetOutcome, TransactKind, TransactName, TransactOutcome, TransactReason, phrase,
 };
 use evenkeel_dynamodb::key::{exact_key, item_key};
 use evenkeel_dynamodb::reply::{
@@ -29,7 +29,7 @@ use evenkeel_model::compact;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::TRANSACTION_BYTES_MAX;
 use evenkeel_model::system_rows::collection_of;
-use evenkeel_model::{Attributes, TableId, Units};
+use evenkeel_model::{TableId, Units};
 use indexes::{index_capacity, needs_old};
 use std::collections::HashSet;
 use std::iter::repeat;
@@ -112,9 +112,9 @@ fn encode(
     let (key, kind) = match action {
         TransactWrite::Check(ConditionCheck { key, .. }) => (exact_key(schema, key)?, TransactKind::Check),
         TransactWrite::Put(PutItem { item, .. }) => {
-            let (key, item) = (item_key(schema, item)?, compact::encode(item));
-            checks.item(table, &item)?;
-            (key, TransactKind::Put(item))
+            let key = item.key(schema, item_key)?;
+            checks.item(table, item.encoded())?;
+            (key, TransactKind::Put(item.encoded().to_vec()))
         }
         TransactWrite::Update(update) => {
             let key = exact_key(schema, &update.key)?;
@@ -324,7 +324,7 @@ async fn read_snapshot(
     request: &TransactGetItems,
 ) -> Result<(Vec<Option<Bytes>>, UsedCapacity), ApiError> {
     let gets = &request.gets;
-    let tables = Tables::open(call, gets.iter().map(|get| (&get.table, &get.key))).await?;
+    let tables = Tables::open(call, gets.iter().map(|get| (&get.table, || KeyHint::among(&get.key)))).await?;
     let key = |(index, (GetItem { key, .. }, table)): (usize, (&GetItem, Arc<TableRow>))| {
         let key = exact_key(&table.schema, key).map_err(|error| mismatch(error, index, gets.len()))?;
         Ok((table, key))
@@ -364,24 +364,25 @@ async fn read_snapshot(
 
 impl Tables {
     async fn of_writes(call: &Call<'_>, request: &TransactWriteItems) -> Result<Tables, ApiError> {
-        let items = request.actions.iter().map(|action| (action.table(), action.attributes()));
+        let items =
+            request.actions.iter().map(|action| (action.table(), || KeyHint::among(action.attributes())));
         Tables::open(call, items).await
     }
 
-    /// Opens the items' tables. Each item comes with attributes that include its key.
-    async fn open<'a>(
+    /// Opens the items' tables. Each item comes with a hint for its key.
+    async fn open<'a, H: Fn() -> KeyHint>(
         call: &Call<'_>,
-        items: impl Iterator<Item = (&'a TableName, &'a Attributes)>,
+        items: impl Iterator<Item = (&'a TableName, H)>,
     ) -> Result<Tables, ApiError> {
-        let (mut subject, mut item_tables) = (Vec::<(&TableName, &Attributes)>::new(), Vec::new());
-        for (name, attributes) in items {
+        let (mut subject, mut item_tables) = (Vec::<(&TableName, H)>::new(), Vec::new());
+        for (name, hint) in items {
             let known = subject.iter().position(|(known, _)| ***known == **name);
             item_tables.push(known.unwrap_or(subject.len()));
             if known.is_none() {
-                subject.push((name, attributes));
+                subject.push((name, hint));
             }
         }
-        let opened = open_all(call, subject.iter().map(|(name, key)| (&***name, Some(*key)))).await;
+        let opened = all(subject.iter().map(|(name, hint)| call.open(name, hint))).await;
         let named =
             subject.iter().zip(opened).map(|((name, _), opened)| Ok((name.as_given().into(), opened?)));
         Ok(Tables { opened: named.collect::<Result<_, ApiError>>()?, item_tables })

@@ -189,7 +189,7 @@ fn check_against_api(attributes: &str, is_valid: bool) {
     let converted = change(&line, Format::Dynamodb, &schema(KeyType::S, None));
     let item = converted.ok().filter(|change| change.validate().is_ok()).and_then(|change| change.item);
     assert_eq!(item.is_some(), is_valid, "{line}");
-    assert_eq!(item, request.ok().map(|put| put.item), "{line}");
+    assert_eq!(item, request.ok().map(|put| (*put.item).clone()), "{line}");
 }
 
 #[test]

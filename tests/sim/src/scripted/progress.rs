@@ -3,6 +3,7 @@
 pub mod bandwidth;
 pub mod isolation;
 pub mod staleness;
+pub mod writes;
 
 use super::ScriptedCluster;
 use crate::client::ClientEvent;
@@ -297,7 +298,8 @@ impl Scene {
                     .entry(message.replace(char::is_numeric, ""))
                     .or_default() += 1;
             }
-            self.clients[client as usize].receive(reply);
+            // The replies to replayed requests have no client.
+            self.clients.get(client as usize).into_iter().for_each(|client| client.receive(reply.clone()));
         }
         runtime.advance_to(world.now_ns());
         runtime.run_ready();

@@ -16,6 +16,7 @@ mod staleness;
 mod streams;
 mod unattended;
 mod unit;
+mod writes;
 
 /// With the system's allocator a seed takes a tenth longer.
 #[global_allocator]
