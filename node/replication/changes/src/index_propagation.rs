@@ -40,8 +40,6 @@ use std::time::Duration;
 
 /// Maximum changes per read.
 const PAGE_CHANGES: usize = 500;
-/// Without a backlog, batches start this far apart, because each costs a log entry in every index partition.
-const BATCH_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum immediate attempts to send rows to their current owner before backing off.
 const ROUNDS_MAX: usize = 4;
 /// Delay while the index is being deleted. The next version of the table row removes it.
@@ -144,6 +142,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         let mut lookahead = Lookahead::new(Ahead::Deletes);
         // The changes up to this slot were pending while the index was full.
         let mut backlog_end = Slot(0);
+        let mut is_caught_up = true;
         self.advance(upto);
         loop {
             if self.check_space().await {
@@ -161,16 +160,16 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
                 self.advance(upto);
                 continue;
             }
-            let (applied, began_ns) = (self.partition.applied(), self.shared.runtime.now_ns());
+            if is_caught_up {
+                self.shared.cadence.until_next(&self.shared.runtime).await;
+            }
+            let applied = self.partition.applied();
             match self.send_next(&shape, upto, backlog_end).await {
                 Ok(next) => {
                     upto = next;
                     pause.end();
                     self.advance(upto);
-                    if upto >= applied {
-                        let elapsed = Duration::from_nanos(self.shared.runtime.now_ns() - began_ns);
-                        self.shared.runtime.sleep(BATCH_INTERVAL.saturating_sub(elapsed)).await;
-                    }
+                    is_caught_up = upto >= applied;
                 }
                 Err(DeliveryError::Transient(error)) => {
                     pause.wait(&self.shared.runtime, format!("index {}: {error}", self.index.name)).await;

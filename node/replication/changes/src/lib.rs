@@ -10,6 +10,7 @@
 //! Remote calls go through the [`Transport`] trait. This crate knows nothing of sockets, glommio or serialization.
 
 mod backfill;
+mod cadence;
 mod feed_trim;
 mod full_indexes;
 pub mod handlers;

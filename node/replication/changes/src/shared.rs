@@ -1,5 +1,6 @@
 //! What a core's workers share.
 
+use crate::cadence::Cadence;
 use crate::full_indexes::FullIndexes;
 use crate::index_lag::SlowestIndex;
 use crate::rate_limit::PagePermits;
@@ -20,6 +21,8 @@ pub(crate) struct Shared<R, W> {
     pub full_indexes: FullIndexes,
     /// In-flight pages of changes.
     pub pages: PagePermits,
+    /// When index batches are sent, unless there is a backlog.
+    pub cadence: Cadence,
     pub backfills: RateLimiter,
     pub expiries: RateLimiter,
 }
@@ -34,6 +37,7 @@ impl<R, W> Shared<R, W> {
             last: SlowestIndex::default(),
             full_indexes: FullIndexes::default(),
             pages: PagePermits::default(),
+            cadence: Cadence::default(),
             backfills: RateLimiter::default(),
             expiries: RateLimiter::default(),
         }
