@@ -91,6 +91,20 @@ pub fn pid(data: &Path, name: &str) -> Option<u32> {
 
 pub fn signal(name: &str, pid: u32) {
     launcher::signal(name, pid).unwrap_or_else(|error| panic!("SIG{name} to {pid}: {error}"));
+    // Threads run on until the one that takes the signal is scheduled, and may serve a request meanwhile.
+    while name == "STOP" && has_running_thread(pid) {
+        thread::yield_now();
+    }
+}
+
+fn has_running_thread(pid: u32) -> bool {
+    let is_running = |thread: std::fs::DirEntry| {
+        let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+        // The kernel's workers for io_uring may stay in an uninterruptible wait.
+        let is_kernel = stat.contains("(iou-");
+        !is_kernel && stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with(['R', 'S']))
+    };
+    std::fs::read_dir(format!("/proc/{pid}/task")).is_ok_and(|threads| threads.flatten().any(is_running))
 }
 
 /// Processes that are killed again whenever they have been started again. They may come back once this is dropped.
