@@ -53,8 +53,7 @@ fn the_choice_of_flushes_yields_among_many_partitions() {
 #[test]
 fn a_start_reads_little_of_a_retained_wal_despite_overwrites_and_a_quiet_partition() {
     for puts in [20, 200] {
-        // Three of the items must not make a flush due.
-        let shard = Shard::new(EngineConfig { memtable_bytes_max: (4 << 20) / 3, ..retaining(24) });
+        let shard = Shard::new(EngineConfig { memtable_bytes_max: 1 << 20, ..retaining(24) });
         shard.start_flushing();
         shard.put(P2, 0, 10);
         for put in 1..=puts {

@@ -286,7 +286,7 @@ impl SegmentRing {
     /// Whether the next frame will release a segment.
     pub(crate) fn can_release(&self) -> bool {
         let retains = self.is_retaining() && self.oldest() > Some(self.unretained);
-        let retained = if retains { pace::due(self.files_max as u64) as usize } else { 0 };
+        let retained = if retains { pace::wal_due(self.files_max as u64) as usize } else { 0 };
         self.live.len() > retained.max(1) && self.live[0].pins == 0 && !self.is_held()
     }
 
