@@ -1,29 +1,46 @@
-//! Lets all partitions of a core send their index batches at the same moments.
+//! Lets all partitions of a core send their index batches in turns.
 //!
 //! The more partitions a table and its index have, the fewer rows go from one to another at a time. Sent one by one, those
 //! would each cost a packet, a wake-up and a WAL write. Sent in one turn, the batches for a core share all of these.
+//! A turn with many batches is followed by a longer pause, so that more rows share the next one.
 
 use evenkeel_host::Runtime;
 use std::cell::Cell;
 use std::time::Duration;
 
-const INTERVAL_NS: u64 = 5_000_000;
+const PAUSE_NS_PER_BATCH: u64 = 1_000_000;
+const PAUSE_NS_MIN: u64 = 5_000_000;
+/// This bounds the lag that batching adds to an index.
+const PAUSE_NS_MAX: u64 = 50_000_000;
 
-/// The moments of one core.
+/// The turns of one core.
 #[derive(Default)]
 pub(crate) struct Cadence {
-    next_ns: Cell<u64>,
+    /// When the last turn began.
+    turn_ns: Cell<Option<u64>>,
+    /// The batches sent since then.
+    batches: Cell<u64>,
 }
 
 impl Cadence {
-    /// Waits for the next moment. After a quiet interval, that is now.
+    /// Waits for the next turn. After a quiet pause, that is now.
     pub async fn until_next(&self, runtime: &impl Runtime) {
-        let now_ns = runtime.now_ns();
-        let due_ns = self.next_ns.get().max(now_ns);
-        if due_ns > now_ns {
-            runtime.sleep(Duration::from_nanos(due_ns - now_ns)).await;
+        let last_turn_ns = self.turn_ns.get();
+        while self.turn_ns.get() == last_turn_ns {
+            let pause_ns = (self.batches.get() * PAUSE_NS_PER_BATCH).clamp(PAUSE_NS_MIN, PAUSE_NS_MAX);
+            let due_ns = last_turn_ns.map_or(0, |turn_ns| turn_ns + pause_ns);
+            let now_ns = runtime.now_ns();
+            if now_ns < due_ns {
+                runtime.sleep(Duration::from_nanos(due_ns - now_ns)).await;
+            } else {
+                self.turn_ns.set(Some(now_ns));
+                self.batches.set(0);
+            }
         }
-        self.next_ns.update(|next_ns| next_ns.max(due_ns + INTERVAL_NS));
+    }
+
+    pub fn count_batch(&self) {
+        self.batches.update(|count| count + 1);
     }
 }
 
@@ -33,16 +50,26 @@ mod tests {
     use evenkeel_host::join::all;
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 
-    #[test]
-    fn the_first_sender_goes_at_once_and_those_of_an_interval_go_together() {
+    /// When senders that are ready at these times send their `batches`, in milliseconds.
+    fn sent_ms(ready_ms: &[u64], batches: usize) -> Vec<u64> {
         let (runtime, cadence) = (TestRuntime::new(1), Cadence::default());
         let began_ns = runtime.now_ns();
-        let send_at = async |ready_ms| {
-            runtime.sleep(Duration::from_millis(ready_ms)).await;
+        let send = async |ready_ms: &u64| {
+            runtime.sleep(Duration::from_millis(*ready_ms)).await;
             cadence.until_next(&runtime).await;
+            (0..batches).for_each(|_| cadence.count_batch());
             (runtime.now_ns() - began_ns) / 1_000_000
         };
-        let sent_ms = runtime.block_on(&MemoryDisk::automatic(), all([1, 2, 5, 7, 10, 30].map(send_at)));
-        assert_eq!(sent_ms, [1, 6, 6, 11, 11, 30]);
+        runtime.block_on(&MemoryDisk::automatic(), all(ready_ms.iter().map(send)))
+    }
+
+    #[test]
+    fn the_first_sender_goes_at_once_and_those_of_a_pause_go_together() {
+        assert_eq!(sent_ms(&[1, 2, 5, 7, 10, 30], 1), [1, 6, 6, 11, 11, 30]);
+    }
+
+    #[test]
+    fn many_batches_lengthen_the_pause_up_to_a_limit() {
+        assert_eq!(sent_ms(&[1, 2, 15, 20, 22, 200], 20), [1, 21, 21, 21, 71, 200]);
     }
 }

@@ -361,6 +361,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         assert!(after < upto || rows.iter().all(|row| row.item.is_none()), "a put advances the cursor");
         assert!(rows.is_sorted_by(|one, next| one.key < next.key), "a batch has each key once");
         let batch = TakeChanges { partition, generation, feed: self.feed, after, upto, rows };
+        self.shared.cadence.count_batch();
         let reply = self.shared.routes.ask_at(self.table_ref(), &at, WorkerRequest::Take(batch)).await;
         self.record_space(&at, key, &reply);
         match reply {
