@@ -12,7 +12,7 @@ use std::{
 /// The queue of a device, or the most restrictive among those under a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceQueue {
-    /// The physical devices, such as `nvme0n1`. File systems with equal names share their queue.
+    /// The physical devices, such as `sda` or the controller `nvme0`. File systems with equal names share their queue.
     pub names: Vec<String>,
     pub depth: u32,
     /// The block layer may split a larger operation into several.
@@ -56,7 +56,7 @@ impl DeviceQueue {
             let segment_bytes = read("max_segments")? as usize * BLOCK_BYTES;
             let split_bytes = segment_bytes.min(read("max_sectors_kb")? as usize * 1024).max(BLOCK_BYTES);
             return Some(DeviceQueue {
-                names: vec![name.to_owned()],
+                names: vec![queue_owner(name).to_owned()],
                 depth: read("nr_requests")?,
                 split_bytes,
             });
@@ -77,6 +77,11 @@ impl DeviceQueue {
         self.split_bytes = self.split_bytes.min(other.split_bytes);
         self
     }
+}
+
+/// The namespaces of an NVMe controller, such as `nvme0n1` and `nvme0n2`, share its queues.
+fn queue_owner(disk: &str) -> &str {
+    disk.rsplit_once('n').filter(|_| disk.starts_with("nvme")).map_or(disk, |(controller, _)| controller)
 }
 
 fn entries(directory: &Path) -> Vec<PathBuf> {
@@ -103,7 +108,8 @@ mod tests {
             fs::create_dir_all(path(&name).parent().unwrap()).unwrap();
             fs::write(path(&name), format!("{value}\n")).unwrap();
         };
-        for (disk, depth, kib, segments) in [("sda", 64, 1280, 33), ("nvme0c1n2", 1023, 128, 127)] {
+        let namespaces = ["nvme0c1n2", "nvme3n1", "nvme3n2"].map(|disk| (disk, 1023, 128, 127));
+        for (disk, depth, kib, segments) in [("sda", 64, 1280, 33)].into_iter().chain(namespaces) {
             write(format!("{disk}/queue/nr_requests"), depth);
             write(format!("{disk}/queue/max_sectors_kb"), kib);
             write(format!("{disk}/queue/max_segments"), segments);
@@ -122,8 +128,9 @@ mod tests {
             Some(format!("{} {} {}", queue.names.join("+"), queue.depth, queue.split_bytes / 1024))
         };
         assert_eq!(found("sda/sda1").unwrap(), "sda 64 132");
-        assert_eq!(found("nvme0n2").unwrap(), "nvme0c1n2 1023 128");
-        assert_eq!(found("dm-0").unwrap(), "nvme0c1n2+sda 64 128");
+        assert_eq!(found("nvme0n2").unwrap(), "nvme0c1 1023 128");
+        assert_eq!(["nvme3n1", "nvme3n2"].map(|disk| found(disk).unwrap()), ["nvme3 1023 128"; 2]);
+        assert_eq!(found("dm-0").unwrap(), "nvme0c1+sda 64 128");
         assert_eq!(found("zram0"), None);
         assert_eq!(found("missing"), None);
     }

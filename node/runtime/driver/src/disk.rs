@@ -222,10 +222,11 @@ impl Inner {
     /// Allocates and zeroes byte ranges.
     async fn fill(&self, file: FileId, ranges: &[Range<u64>], pace: &impl FillPace) -> io::Result<()> {
         let open = self.file(file)?;
-        for bytes in ranges.iter().filter(|bytes| !bytes.is_empty()) {
-            let (directory, reserved) = (self.directory.clone(), bytes.clone());
-            self.helper.call(move || files::reserve(&directory, file, reserved)).await?;
-            self.fill_with_zeros(&open, bytes.clone(), pace).await?;
+        let ranges: Vec<Range<u64>> = ranges.iter().filter(|bytes| !bytes.is_empty()).cloned().collect();
+        let (directory, reserved) = (self.directory.clone(), ranges.clone());
+        self.helper.call(move || files::reserve_unused(&directory, file, &reserved)).await?;
+        for bytes in ranges {
+            self.fill_with_zeros(&open, bytes, pace).await?;
         }
         Ok(())
     }
@@ -325,8 +326,9 @@ impl Disk for CoreDisk {
     }
 
     async fn read(&self, file: FileId, offset: u64, buffer: IoBuffer) -> Result<IoBuffer, DiskError> {
-        check_aligned(offset, buffer.len());
-        let failed = |error: &io::Error| DiskError::new("read", Some(file), offset, error);
+        let bytes = buffer.len();
+        check_aligned(offset, bytes);
+        let failed = |error: &io::Error| DiskError::of_read(file, offset, bytes, error);
         let open = self.inner.file(file).map_err(|error| failed(&error))?;
         let awake = self.inner.reactor.reads().begin();
         let (read, buffer) = self.inner.reactor.read(&open, offset, buffer).await;
@@ -344,7 +346,7 @@ impl Disk for CoreDisk {
         if !self.inner.reads_sectors.get() {
             return Ok(None);
         }
-        let failed = |error: &io::Error| DiskError::new("read", Some(file), offset, error);
+        let failed = |error: &io::Error| DiskError::of_read(file, offset, bytes, error);
         let open = self.inner.file(file).map_err(|error| failed(&error))?;
         let mut buffer = self.page_buffer(bytes.next_multiple_of(BLOCK_BYTES));
         buffer.truncate(bytes);
@@ -365,7 +367,8 @@ impl Disk for CoreDisk {
         buffers: Vec<IoBuffer>,
     ) -> Result<Vec<IoBuffer>, DiskError> {
         check_aligned(offset, 0);
-        let failed = |error: &io::Error| DiskError::new("read", Some(file), offset, error);
+        let bytes = buffers.iter().map(|buffer| buffer.len()).sum();
+        let failed = |error: &io::Error| DiskError::of_read(file, offset, bytes, error);
         let open = self.inner.file(file).map_err(|error| failed(&error))?;
         let awake = self.inner.reactor.reads().begin();
         let read = self.inner.reactor.read_vectored(&open, offset, buffers).await;

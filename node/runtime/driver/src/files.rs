@@ -176,6 +176,27 @@ pub fn reserve(directory: &Path, file: FileId, bytes: Range<u64>) -> io::Result<
     }
 }
 
+/// Like [`reserve`], for ranges that hold no data. ext4 keeps the blocks of a failed call, which are all that the file
+/// system had left, so a failure gives them back.
+pub fn reserve_unused(directory: &Path, file: FileId, ranges: &[Range<u64>]) -> io::Result<()> {
+    release_on_failure(directory, file, ranges, |bytes| reserve(directory, file, bytes))
+}
+
+fn release_on_failure(
+    directory: &Path,
+    file: FileId,
+    ranges: &[Range<u64>],
+    reserve: impl Fn(Range<u64>) -> io::Result<()>,
+) -> io::Result<()> {
+    let opened = OpenOptions::new().write(true).open(path(directory, file))?;
+    let length = opened.metadata()?.len();
+    ranges.iter().cloned().try_for_each(reserve).inspect_err(|_| {
+        // The caller needs the first error.
+        let _ = opened.set_len(length);
+        ranges.iter().for_each(|bytes| drop(system::punch_hole(&opened, bytes.clone())));
+    })
+}
+
 /// Frees the blocks of byte ranges.
 pub fn punch_holes(directory: &Path, file: FileId, ranges: Vec<Range<u64>>) -> io::Result<()> {
     let opened = OpenOptions::new().write(true).open(path(directory, file))?;
@@ -235,6 +256,25 @@ pub enum OpenError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_reservation_keeps_no_blocks_and_all_data() {
+        use std::os::unix::fs::MetadataExt;
+        const MIB: u64 = 1 << 20;
+        let directory = tempfile::tempdir().unwrap();
+        let (directory, pages) = (directory.path(), directory.path().join(PAGES));
+        fs::write(&pages, [7; 4096]).unwrap();
+        OpenOptions::new().write(true).open(&pages).unwrap().set_len(2 * MIB).unwrap();
+        let run_out = |bytes: Range<u64>| {
+            reserve(directory, FileId::Pages, bytes.clone())?;
+            if bytes.end > 2 * MIB { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        };
+        let failed = release_on_failure(directory, FileId::Pages, &[MIB..2 * MIB, 2 * MIB..4 * MIB], run_out);
+        assert_eq!(failed.unwrap_err().kind(), io::ErrorKind::StorageFull);
+        let left = pages.metadata().unwrap();
+        assert!(left.len() == 2 * MIB && left.blocks() * 512 < MIB / 8, "{left:?}");
+        assert_eq!(fs::read(&pages).unwrap()[..4096], [7; 4096]);
+    }
 
     #[test]
     fn only_canonical_file_names_are_parsed() {

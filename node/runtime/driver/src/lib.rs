@@ -57,8 +57,8 @@ pub use runtime::CoreRuntime;
 pub use self_test::SelfTest;
 pub use stall::Stall;
 pub use system::{
-    Limits, create_private_files, detects_pauses, free_bytes, is_memory_backed, kernel_release, processors,
-    raise_limits,
+    Limits, create_private_files, detects_pauses, disable_huge_pages, free_bytes, is_memory_backed,
+    kernel_release, processors, raise_limits, spare_files,
 };
 pub use tasks::is_core_thread;
 pub use timer::Timer;

@@ -88,6 +88,12 @@ pub fn limits() -> Limits {
     Limits { memlock_bytes: soft(libc::RLIMIT_MEMLOCK), files: soft(libc::RLIMIT_NOFILE) }
 }
 
+/// How many more than `needed` files the process may open. Under a limit that is too low even for those, an eighth of it.
+pub fn spare_files(needed: u64) -> usize {
+    let files = limits().files;
+    usize::try_from(files.saturating_sub(needed).max(files / 8)).unwrap_or(usize::MAX)
+}
+
 /// The value of `kernel.io_uring_disabled`, if the kernel has it.
 pub fn io_uring_disabled() -> Option<u32> {
     std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok()?.trim().parse().ok()
@@ -144,7 +150,12 @@ pub fn is_memory_backed(path: &Path) -> bool {
 
 /// Free bytes available to unprivileged users; `None` if unknown.
 pub fn free_bytes(path: &Path) -> Option<u64> {
-    file_system(path).map(|status| status.f_bavail.saturating_mul(status.f_bsize as u64))
+    file_system(path).as_ref().map(available_bytes)
+}
+
+/// Blocks are counted in fragments. `f_bsize` is only the best size for a transfer, which is 1 MiB on virtiofs.
+fn available_bytes(status: &libc::statfs) -> u64 {
+    status.f_bavail.saturating_mul(status.f_frsize as u64)
 }
 
 fn file_system(path: &Path) -> Option<libc::statfs> {
@@ -341,5 +352,17 @@ mod tests {
         let status = std::fs::read_to_string("/proc/self/status").unwrap();
         let entries = status.lines().find_map(|line| line.strip_prefix("FDSize:")).unwrap();
         assert!(entries.trim().parse::<u64>().unwrap() >= expected, "{entries} of {expected}");
+    }
+}
+
+#[cfg(test)]
+mod free_space_tests {
+    use super::*;
+
+    #[test]
+    fn free_space_is_counted_in_fragments() {
+        let mut status = file_system(Path::new(".")).unwrap();
+        (status.f_bavail, status.f_bsize, status.f_frsize) = (10, 1 << 20, 4096);
+        assert_eq!(available_bytes(&status), 40_960);
     }
 }

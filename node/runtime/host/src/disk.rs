@@ -234,6 +234,8 @@ pub struct DiskError {
     pub file: Option<FileId>,
     /// Where in the file, in bytes.
     pub offset: u64,
+    /// The length of a failed read; 0 for other operations.
+    pub read_bytes: u32,
     pub source: SystemError,
 }
 
@@ -243,8 +245,19 @@ impl DiskError {
             operation,
             file,
             offset,
+            read_bytes: 0,
             source: SystemError { kind: source.kind(), text: source.to_string() },
         }
+    }
+
+    pub fn of_read(file: FileId, offset: u64, bytes: usize, source: &io::Error) -> Self {
+        let read_bytes = u32::try_from(bytes).expect("a read is far smaller than 4 GiB");
+        DiskError { read_bytes, ..DiskError::new("read", Some(file), offset, source) }
+    }
+
+    /// Whether the file system has no space, or the user's quota has none.
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self.source.kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 }
 

@@ -7,6 +7,7 @@
 //!
 //! This crate does not interpret stored data.
 
+pub mod containment;
 pub mod disk;
 pub mod histogram;
 pub mod join;

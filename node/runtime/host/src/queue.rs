@@ -101,6 +101,13 @@ pub struct QueueCounts {
     pub lease_misses: u64,
 }
 
+/// How many operations of one pool a shard has begun and ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PoolProgress {
+    pub begun: u64,
+    pub ended: u64,
+}
+
 /// A shard's access to its drive's slots. Clones share it.
 #[derive(Clone, Debug)]
 pub struct ShardQueue(Rc<Shard>);
@@ -114,6 +121,8 @@ struct Shard {
     flow: Cell<Flow>,
     pending_polls: Cell<u64>,
     counts: Cell<QueueCounts>,
+    /// By pool.
+    progress: [Cell<PoolProgress>; 3],
 }
 
 impl ShardQueue {
@@ -124,6 +133,7 @@ impl ShardQueue {
             flow: Cell::new(Flow::Background),
             pending_polls: Cell::new(0),
             counts: Cell::default(),
+            progress: Default::default(),
         }))
     }
 
@@ -133,6 +143,10 @@ impl ShardQueue {
 
     pub fn counts(&self) -> QueueCounts {
         self.0.counts.get()
+    }
+
+    pub fn progress(&self) -> [PoolProgress; 3] {
+        self.0.progress.each_ref().map(Cell::get)
     }
 
     /// The flow of the reads that start now.
@@ -202,6 +216,8 @@ impl Drop for Permit {
     fn drop(&mut self) {
         let (pool, lease) = self.queue.pool(self.flow);
         pool.release(lease, self.weight);
+        let progress = &self.queue.0.progress[self.flow.pool()];
+        progress.update(|before| PoolProgress { ended: before.ended + 1, ..before });
     }
 }
 
@@ -246,6 +262,8 @@ impl Future for Admission {
             this.queue.0.pending_polls.update(|polls| polls + 1);
             return Poll::Pending;
         }
+        let progress = &this.queue.0.progress[this.flow.pool()];
+        progress.update(|before| PoolProgress { begun: before.begun + 1, ..before });
         Poll::Ready(Permit { queue: this.queue.clone(), flow: this.flow, weight: this.weight })
     }
 }

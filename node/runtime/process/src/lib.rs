@@ -15,6 +15,7 @@ pub mod keys;
 mod liveness;
 mod metric;
 pub mod origin;
+pub mod output;
 pub mod overrides;
 mod readiness;
 mod recorder;

@@ -27,13 +27,14 @@ const MILLISECONDS_PER_TICK: u64 = 10;
 const CPU: &str = "CPU time of all threads since the process started.";
 const MEMORY: &str = "Resident memory of the process.";
 const DROPS: &str = "Datagrams that the kernel dropped at the UDP sockets of this process, usually because a receive buffer was full.";
+const LINES: &str = "Lines of output that were dropped, because their reader was too slow.";
 const FILES: &str = "Open file descriptors, including sockets.";
 
 /// Reads one metric's value; `None` omits the metric.
 type Read = fn(&ProcessUsage) -> Option<f64>;
 
-/// The standard series of Prometheus' client libraries, and dropped datagrams.
-const USAGE: [(Metric, Read); 9] = [
+/// The standard series of Prometheus' client libraries, and dropped datagrams and lines.
+const USAGE: [(Metric, Read); 10] = [
     (Metric::counter("process_cpu_seconds_total", CPU), |usage| Some(usage.cpu_ms as f64 / 1000.0)),
     (Metric::gauge("process_resident_memory_bytes", MEMORY), |usage| Some(usage.resident_bytes as f64)),
     (Metric::gauge("process_virtual_memory_bytes", "Virtual memory of the process."), |usage| {
@@ -51,6 +52,9 @@ const USAGE: [(Metric, Read); 9] = [
         start_time,
     ),
     (Metric::counter("evenkeel_udp_receive_drops_total", DROPS), |_| Some(udp_drops::count()? as f64)),
+    (Metric::counter("evenkeel_log_lines_dropped_total", LINES), |_| {
+        Some(crate::output::dropped_count() as f64)
+    }),
 ];
 
 /// The metrics that every process with an admin endpoint has.

@@ -247,7 +247,7 @@ impl State {
         }
         if self.faults.happens(self.faults.config.read_error_ppm) {
             self.faults.counts.read_errors += 1;
-            return Err(failure("read", file, offset, io::ErrorKind::Other));
+            return Err(DiskError::of_read(file, offset, bytes, &io::ErrorKind::Other.into()));
         }
         if self.faults.happens(self.faults.config.rot_ppm) {
             let at = offset + self.faults.random.below(bytes as u64);
