@@ -12,6 +12,7 @@ use crate::{
 };
 use bytes::Bytes;
 use evenkeel_congestion::ConnectionClass;
+use evenkeel_driver::UdpSocket;
 use evenkeel_model::NodeId;
 use evenkeel_trust::Fingerprint;
 use evenkeel_wire::{FrameDecoder, SendBuffer};
@@ -56,6 +57,8 @@ pub struct ConnectionState {
     pub handle: ConnectionHandle,
     pub remote: SocketAddr,
     pub outgoing: bool,
+    /// Set if it does not use the endpoint's port.
+    pub own_socket: OnceCell<Rc<UdpSocket>>,
     pub quic: RefCell<quinn_proto::Connection>,
     pub phase: Cell<Phase>,
     pub roles: Cell<Roles>,

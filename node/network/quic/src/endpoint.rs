@@ -5,6 +5,7 @@ use crate::{
     connection::{Connection, ConnectionId, ConnectionState, Lane, Phase},
     event_loop::EventLoop,
     limits::EndpointLimits,
+    own_ports::{OWN_PORTS_MAX, OwnPorts},
     shared::{Counters, EndpointStatistics, Work},
     tls::{Role, Roles},
     transport::{self, CloseCode, LossCause},
@@ -106,6 +107,7 @@ pub enum EndpointPhase {
 pub struct EndpointState {
     pub core: Core,
     pub socket: UdpSocket,
+    pub own_ports: RefCell<OwnPorts>,
     pub proto: RefCell<quinn_proto::Endpoint>,
     /// By the index that quinn-proto assigns.
     pub connections: RefCell<Vec<Option<Rc<ConnectionState>>>>,
@@ -175,6 +177,7 @@ impl EndpointState {
             handle,
             remote: quic.remote_address(),
             outgoing,
+            own_socket: OnceCell::new(),
             quic: RefCell::new(quic),
             phase: Cell::new(Phase::Handshake),
             roles: Cell::new(Roles::default()),
@@ -207,6 +210,7 @@ impl EndpointState {
     pub fn remove(&self, handle: ConnectionHandle) {
         let removed = self.connections.borrow_mut()[handle.0].take();
         if let Some(connection) = removed {
+            connection.own_socket.get().inspect(|socket| self.own_ports.borrow_mut().remove(socket));
             self.work.counters.connections_of(connection.class.get()).update(|count| count - 1);
         }
     }
@@ -239,6 +243,7 @@ impl Endpoint {
         let state = EndpointState {
             core: core.clone(),
             socket,
+            own_ports: RefCell::default(),
             proto: RefCell::new(proto),
             connections: RefCell::default(),
             work: Rc::default(),
@@ -324,6 +329,31 @@ impl Endpoint {
         address: SocketAddr,
         server_name: &str,
     ) -> Result<Connection, ConnectError> {
+        self.connect_over(None, class, address, server_name).await
+    }
+
+    /// Like [`connect`](Endpoint::connect), but from a new local port. Networks choose a path by the pair of ports, so this
+    /// may avoid a broken one. Such a connection is less efficient, because its datagrams are not batched with others.
+    pub async fn connect_from_fresh_port(
+        &self,
+        address: SocketAddr,
+        server_name: &str,
+    ) -> Result<Connection, ConnectError> {
+        if self.state.own_ports.borrow().is_full() {
+            return Err(ConnectError::TooMany { max: OWN_PORTS_MAX });
+        }
+        let socket = self.state.core.bind_udp(SocketAddr::new(self.state.local.ip(), 0));
+        let socket = socket.map_err(|error| ConnectError::Invalid { address, reason: error.to_string() })?;
+        self.connect_over(Some(Rc::new(socket)), ConnectionClass::Peer, address, server_name).await
+    }
+
+    async fn connect_over(
+        &self,
+        own_socket: Option<Rc<UdpSocket>>,
+        class: ConnectionClass,
+        address: SocketAddr,
+        server_name: &str,
+    ) -> Result<Connection, ConnectError> {
         let state = &self.state;
         if state.phase.get() != EndpointPhase::Open {
             return Err(ConnectError::Shutdown);
@@ -339,6 +369,9 @@ impl Endpoint {
         let (handle, quic) =
             begun.map_err(|error| ConnectError::Invalid { address, reason: error.to_string() })?;
         let connection = state.add(handle, quic, true, ConnectionClass::Peer);
+        if let Some(socket) = own_socket {
+            state.own_ports.borrow_mut().add(Rc::clone(connection.own_socket.get_or_init(|| socket)));
+        }
         let attempt = Attempt(Connection { state: connection });
         poll_fn(|context| match attempt.0.state.phase.get() {
             Phase::Handshake if state.phase.get() == EndpointPhase::Closed => {

@@ -23,7 +23,7 @@ use crate::{
     unsent::Unsent,
 };
 use evenkeel_congestion::{ConnectionClass, Deadlines};
-use evenkeel_driver::{Readiness, ReceiveBatch, Received, Timer};
+use evenkeel_driver::{Readiness, ReceiveBatch, Received, Timer, UdpSocket};
 use evenkeel_trust::Fingerprint;
 use evenkeel_wire::frame::{self, Frame, FrameError};
 use quinn_proto::{
@@ -87,7 +87,12 @@ impl<H: Handler> EventLoop<H> {
             self.state.core.poll_completions();
             let mut now = self.state.core.now();
             let has_to_send = !self.state.work.is_empty();
-            let has_more = !self.outgoing.is_blocked() && self.readiness.is_ready() && self.receive(now);
+            let mut has_more =
+                !self.outgoing.is_blocked() && self.readiness.is_ready() && self.receive(None, now);
+            let readable = self.state.own_ports.borrow_mut().readable();
+            for socket in readable {
+                has_more |= self.receive(Some(&socket), now);
+            }
             self.expire(now);
             if self.state.phase.get() == EndpointPhase::Closing {
                 self.close_all();
@@ -127,7 +132,9 @@ impl<H: Handler> EventLoop<H> {
                 return Poll::Ready(());
             }
             state.work.register(context.waker().clone());
-            if readiness.poll_ready(&state.socket, context).is_ready() {
+            if readiness.poll_ready(&state.socket, context).is_ready()
+                || state.own_ports.borrow_mut().poll_any(context)
+            {
                 return Poll::Ready(());
             }
             timer.poll_at(context, *deadline)
@@ -135,9 +142,9 @@ impl<H: Handler> EventLoop<H> {
         .await;
     }
 
-    /// Receives one batch from the socket; returns whether there may be more.
-    fn receive(&mut self, now: Instant) -> bool {
-        if let Err(error) = self.state.socket.try_receive(&mut self.batch) {
+    /// Receives one batch from the endpoint's socket or a connection's own; returns whether there may be more.
+    fn receive(&mut self, own_socket: Option<&UdpSocket>, now: Instant) -> bool {
+        if let Err(error) = own_socket.unwrap_or(&self.state.socket).try_receive(&mut self.batch) {
             tracing::warn!(%error, "receiving failed");
         }
         while let Some(run) = self.batch.pop() {
@@ -557,7 +564,11 @@ impl<H: Handler> EventLoop<H> {
                 );
                 Some(transmit)
             };
-            if !self.outgoing.push(&self.state.socket, build) {
+            let has_sent = match connection.own_socket.get() {
+                Some(socket) => self.outgoing.send_now(socket, build),
+                None => self.outgoing.push(&self.state.socket, build),
+            };
+            if !has_sent {
                 break;
             }
         }
@@ -581,6 +592,7 @@ impl<H: Handler> Drop for EventLoop<H> {
             self.lost(connection, LossCause::Other, "the endpoint is closed");
         }
         self.state.work.counters.connections.iter().for_each(|count| count.set(0));
+        self.state.own_ports.take();
         self.state.work.take(&mut Vec::new());
         self.state.phase.set(EndpointPhase::Closed);
         self.state.notify();

@@ -17,6 +17,7 @@ mod echo;
 mod endpoint;
 mod event_loop;
 pub mod limits;
+mod own_ports;
 mod partial_frames;
 mod reset_key;
 mod send_queue;

@@ -37,6 +37,19 @@ impl SendQueue {
         true
     }
 
+    /// Like [`push`](Self::push), for another socket than that of the queue. If its buffer is full, the datagrams are lost.
+    pub fn send_now(
+        &mut self,
+        socket: &UdpSocket,
+        build: impl FnOnce(&mut Vec<u8>) -> Option<quinn_proto::Transmit>,
+    ) -> bool {
+        let mut buffer = self.free.pop().unwrap_or_default();
+        buffer.clear();
+        let sent = build(&mut buffer).map(|transmit| socket.try_send(&udp_transmit(&transmit, &buffer)));
+        self.free.push(buffer);
+        sent.is_some()
+    }
+
     /// Sends as much as the socket takes.
     pub fn flush(&mut self, socket: &UdpSocket) {
         let sent =
