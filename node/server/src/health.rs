@@ -1,14 +1,14 @@
 //! Node health as its shards report it, for `/readyz` and `/livez`.
 //!
 //! A node is ready while at least one of its partitions has a reachable leader. It may be isolated because its peers
-//! are down or reject its certificates; it then neither leads nor knows a leader. It is also not ready if its disk is
-//! full (it only reads and deletes), or if it serves look-ups and its map has been incomplete for long. After a restart
+//! are down or reject its certificates; it then neither leads nor knows a leader. It is also not ready if a drive
+//! hangs, if its disk is full (it only reads and deletes), or if it serves look-ups and its map has been incomplete for long. After a restart
 //! it is ready only once its replicas have caught up, and after an empty start once no partition lacks one.
 
 use crate::core_types::CoreShard;
 use crate::links::Links;
 use evenkeel_node_service::Rebuild;
-use evenkeel_process::Liveness;
+use evenkeel_process::{Liveness, Warning};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -24,6 +24,8 @@ pub struct Health {
     shards: Mutex<Vec<LastObserved>>,
     maps: Vec<MapHealth>,
     catching_up: Vec<AtomicBool>,
+    /// By shard.
+    drive_hangs: Vec<Warning>,
     rebuild: Option<Arc<Rebuild>>,
     pulse: Arc<Liveness>,
 }
@@ -72,6 +74,7 @@ impl Health {
             shards: Mutex::new(vec![LastObserved::Isolated(None); shards.into()]),
             maps: (0..shards).map(|_| MapHealth::default()).collect(),
             catching_up: (0..shards).map(|_| AtomicBool::new(false)).collect(),
+            drive_hangs: (0..shards).map(|_| Warning::default()).collect(),
             pulse: Arc::new(Liveness::new("shard", shards.into(), Instant::now())),
         }
     }
@@ -101,6 +104,11 @@ impl Health {
         self.catching_up[index].store(is_catching_up, Ordering::Relaxed);
     }
 
+    /// Records whether a shard's drive hangs.
+    pub fn set_drive_hang(&self, index: usize, hang: Option<String>) {
+        self.drive_hangs[index].set(hang);
+    }
+
     fn lock(&self) -> MutexGuard<'_, Vec<LastObserved>> {
         self.shards.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -121,6 +129,7 @@ impl Health {
     /// # Errors
     /// Why the node is not ready.
     pub fn get(&self) -> Result<(), String> {
+        self.drive_hangs.iter().find_map(Warning::get).map_or(Ok(()), Err)?;
         self.check_partitions()?;
         self.rebuild.iter().try_for_each(|rebuild| rebuild.check())?;
         if self.catching_up.iter().any(|shard| shard.load(Ordering::Relaxed)) {
@@ -174,6 +183,17 @@ mod tests {
         assert_eq!(update(0, true, true), Ok(()), "the other shard works");
         assert!(update(0, false, false).is_err());
         assert_eq!(update(1, true, true), Ok(()));
+    }
+
+    #[test]
+    fn a_drive_that_hangs_makes_the_node_unready_and_leaves_it_live() {
+        let health = Health::new(2, None);
+        health.update(0, true, true, || None);
+        health.set_drive_hang(1, Some("the drive of /b hangs".to_owned()));
+        assert_eq!(health.get().unwrap_err(), "the drive of /b hangs");
+        assert_eq!(health.pulse().check_live(Instant::now()), Ok(()));
+        health.set_drive_hang(1, None);
+        assert_eq!(health.get(), Ok(()));
     }
 
     #[test]

@@ -8,7 +8,9 @@ use evenkeel_host::Runtime;
 use evenkeel_model::{ClusterId, NodeId, ShardAddr, ShardId};
 use evenkeel_node_service::limits::PEER_CALL_TIMEOUT;
 use evenkeel_node_service::transport::{Encoder, accept_welcome, encoder, hello};
-use evenkeel_quic::{CloseCode, Connection, ConnectionId, Endpoint, Lane, SERVER_NAME, node_name};
+use evenkeel_quic::{
+    CloseCode, ConnectError, Connection, ConnectionId, Endpoint, Lane, SERVER_NAME, node_name,
+};
 use evenkeel_wire::message::{LocateNode, NodeLocation};
 use evenkeel_wire::{Frame, decode};
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -22,6 +24,8 @@ use tokio::sync::oneshot;
 
 /// How long a host's resolved address is tried alone.
 const DNS_HEAD_START: Duration = Duration::from_millis(50);
+/// How long the shard's own port may take to connect after a fresh one has. A peer that was only down answers both.
+const USUAL_PORT_GRACE: Duration = Duration::from_millis(100);
 /// Connection timeout of a seed.
 const SEED_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -43,6 +47,8 @@ pub struct Peers {
     used: RefCell<FxHashSet<ShardAddr>>,
     /// Held by the task that opens a connection; keeps the last failure.
     gates: RefCell<FxHashMap<ShardAddr, Gate>>,
+    /// The addresses that did not respond to the last attempt from this shard's port.
+    silent: RefCell<FxHashSet<SocketAddr>>,
     waiting: RefCell<FxHashMap<u64, (ConnectionId, oneshot::Sender<Frame>)>>,
     next_request: Cell<u64>,
 }
@@ -69,6 +75,7 @@ impl Peers {
             links: RefCell::default(),
             used: RefCell::default(),
             gates: RefCell::default(),
+            silent: RefCell::default(),
             waiting: RefCell::default(),
             next_request: Cell::new(1),
         }
@@ -215,14 +222,37 @@ impl Peers {
         timeout: Duration,
     ) -> Result<Lane, String> {
         let connecting = async {
-            self.endpoint
-                .connect(SocketAddr::new(host.await?, port), name)
-                .await
-                .map_err(|error| error.to_string())
+            self.connect(SocketAddr::new(host.await?, port), name).await.map_err(|error| error.to_string())
         };
         let connection = self.core.runtime().within(timeout, connecting).await;
         let connection = connection.ok_or_else(|| format!("no connection within {timeout:?}"))??;
         connection.open_lane().map_err(|_| lost(&connection))
+    }
+
+    /// Both ends have fixed ports, so all attempts would take the same path through a bundle of links. If the last one got no
+    /// response, a fresh port is therefore tried too.
+    async fn connect(&self, address: SocketAddr, name: &str) -> Result<Connection, ConnectError> {
+        let was_silent = self.silent.borrow().contains(&address);
+        let mut usual = pin!(async {
+            // The caller's timeout cancels the attempt.
+            let mark = scopeguard::guard((), |()| _ = self.silent.borrow_mut().insert(address));
+            let connected = self.endpoint.connect(address, name).await;
+            scopeguard::ScopeGuard::into_inner(mark);
+            self.silent.borrow_mut().remove(&address);
+            connected
+        });
+        let fresh = tokio::select! {
+            biased;
+            connected = &mut usual => return connected,
+            Ok(fresh) = self.endpoint.connect_from_fresh_port(address, name), if was_silent => fresh,
+        };
+        let fresh =
+            scopeguard::guard(fresh, |fresh| fresh.close(CloseCode::Unwanted, "another connection is used"));
+        if let Some(connected) = self.core.runtime().within(USUAL_PORT_GRACE, usual).await {
+            return connected;
+        }
+        tracing::warn!(%address, "the path from this shard's port loses all packets; using another port");
+        Ok(scopeguard::ScopeGuard::into_inner(fresh))
     }
 
     /// Opens a dedicated connection to a shard, performs the handshake and returns the first lane. `timeout` covers the

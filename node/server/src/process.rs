@@ -155,6 +155,8 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
     node.settings.size_region_buffers(config.buffers().regions);
     node.request_memory = config.buffers().requests;
     node.trust = trust;
+    let (panics, quarantined_tables) = crate::quarantine::read_panics(&store);
+    node.panics = Arc::new(panics);
     node.accepts_single_replica = config.cluster.single_replica;
     node.build = evenkeel_process::build::metadata(config.commit);
     let record = Record::read(&config.node.data)?;
@@ -195,6 +197,7 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
             drive_budget: budgets[usize::from(shard.0)].clone(),
             drive_queue: queues[usize::from(shard.0)].clone(),
             record: record.clone(),
+            quarantined_tables: quarantined_tables.clone(),
             keys: keys.clone(),
             health: health.clone(),
             measurements: measurements.clone(),

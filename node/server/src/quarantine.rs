@@ -1,53 +1,95 @@
 //! Quarantines the replicas of a shard that have [panicked](crate::panics) repeatedly, and reports them until they are gone.
 
 use crate::core_types::{CoreService, ShardDisk};
-use crate::panics::{self, Panics};
+use crate::panics::records::{self, NodeRecords, Record};
+use crate::panics::{self, RegisteredShard};
+use crate::store::Store;
 use evenkeel_driver::CoreRuntime;
 use evenkeel_host::Runtime;
-use evenkeel_model::PartitionId;
-use evenkeel_node_service::quarantine_message;
+use evenkeel_model::{PartitionId, TableId};
+use evenkeel_node_service::{NodePanics, PlantedPanic, quarantine_message};
+use evenkeel_partition::table_of;
 use evenkeel_storage::{Engine, Recovery};
+use evenkeel_wire::Kind;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Interval between checks whether quarantined replicas are gone or orphaned.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The tables whose replicas are all quarantined on a node, each with the panic that decided it.
+pub type QuarantinedTables = BTreeMap<TableId, Record>;
+
+/// Reads what the earlier panics of a node quarantine on all its shards.
+pub fn read_panics(store: &Store) -> (NodePanics, QuarantinedTables) {
+    let records = NodeRecords::read(store.shards.iter().map(|shard| shard.directory.as_path()));
+    let records = records
+        .inspect_err(|error| tracing::error!("cannot read the panic records: {error}"))
+        .unwrap_or_default();
+    let planted = store.shards.iter().flat_map(|shard| planted_panics(&shard.directory)).collect();
+    (NodePanics::new(records.last(), records.operations(), planted), records.tables())
+}
+
+/// For tests. Each line of the file has a table, the number of a kind of request, and `fatal` or `contained`.
+fn planted_panics(directory: &Path) -> Vec<PlantedPanic> {
+    let parse = |line: &str| {
+        let [table, kind, effect] = line.split(' ').collect::<Vec<_>>()[..] else { return None };
+        let kind = Kind::from_number(kind.parse().ok()?)?;
+        Some(PlantedPanic { table: table.to_owned(), kind, is_fatal: effect == "fatal" })
+    };
+    injection(directory, "inject-request-panics").lines().filter_map(parse).collect()
+}
+
+/// The text of a file that injects faults; empty unless this is a test.
+fn injection(directory: &Path, name: &str) -> String {
+    let path = evenkeel_process::build::injects_faults().then(|| directory.join(name));
+    path.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default()
+}
+
 /// The quarantined replicas of a shard.
 pub struct Quarantine {
     directory: PathBuf,
-    replicas: BTreeMap<PartitionId, Panics>,
+    /// Each with its record, and the reason for operators.
+    replicas: BTreeMap<PartitionId, (Record, String)>,
 }
 
 impl Quarantine {
-    /// Quarantines replicas in an engine that has just been opened in `directory`.
+    /// Quarantines replicas in an engine that has just been opened, and records this thread's panics from now on.
     pub fn impose(
-        directory: PathBuf,
+        shard: RegisteredShard,
+        tables: &QuarantinedTables,
         engine: &Engine<ShardDisk, CoreRuntime>,
         recovery: &Recovery,
     ) -> Quarantine {
-        if engine.key_rotation().oldest_key_id().is_some() {
-            panics::omit_messages();
-        }
-        let replicas =
-            panics::register(&directory, |id| engine.generation(id).is_some()).unwrap_or_else(|error| {
-                tracing::error!("cannot use the panic records in {}: {error}", directory.display());
-                BTreeMap::new()
+        let directory = shard.directory.clone();
+        let recovered: BTreeMap<PartitionId, TableId> =
+            recovery.partitions.iter().filter_map(|found| Some((found.id, table_of(found)?))).collect();
+        let updated = records::update(&directory, |records| {
+            records.retain(|record| {
+                record.operation.is_some()
+                    || record.partition == PartitionId::CATALOGUE
+                    || engine.generation(record.partition).is_some()
             });
+            add_siblings(records, &recovered, tables);
+            records.clone()
+        });
+        let unusable =
+            |error: &_| tracing::error!("cannot use the panic records in {}: {error}", directory.display());
+        let with_reason =
+            |record: Record| Some((record.partition, (record.clone(), reason(&record, tables)?)));
+        let replicas: BTreeMap<_, _> =
+            updated.inspect_err(unusable).unwrap_or_default().into_iter().filter_map(with_reason).collect();
+        panics::register(shard);
+        panics::look_up_tables(move |id| recovered.get(&id).copied());
         for found in &recovery.partitions {
-            let Some(panics) = replicas.get(&found.id).filter(|panics| panics.is_quarantined()) else {
-                continue;
-            };
+            let Some((record, _)) = replicas.get(&found.id) else { continue };
             engine.quarantine(found);
-            if panics.is_unsavable() {
+            if record.is_unsavable() {
                 engine.suspend_checkpoints(found.id);
             }
         }
-        if evenkeel_process::build::injects_faults()
-            && let Ok(Ok(id)) =
-                std::fs::read_to_string(directory.join("inject-flush-panic")).map(|id| id.parse())
-        {
+        for id in injection(&directory, "inject-flush-panic").lines().flat_map(str::parse) {
             engine.inject_flush_panic(PartitionId(id));
         }
         Quarantine { directory, replicas }
@@ -58,17 +100,16 @@ impl Quarantine {
         let (shard, node) = (&service.context.shard, service.context.identity.place.node.0);
         let mut watched = shard.quarantined();
         for &id in &watched {
-            let panics = self.replicas.remove(&id).unwrap_or_default();
-            let reason = if panics.is_unsavable() {
-                format!("its state cannot be saved and pins the WAL: {}", panics.message)
-            } else if panics.is_quarantined() {
-                panics.message
-            } else {
-                "it is released, but the WAL had no space for it: restart the node".to_owned()
+            let released = || {
+                (
+                    Record::default(),
+                    "it is released, but the WAL had no space for it: restart the node".to_owned(),
+                )
             };
+            let (record, reason) = self.replicas.remove(&id).unwrap_or_else(released);
             tracing::error!(node, %reason, "{}", quarantine_message(id));
             shard.health().set_quarantined(id, Some(&reason));
-            if panics.rebuild {
+            if record.rebuild {
                 shard.allow_rebuild(id);
             }
         }
@@ -80,13 +121,42 @@ impl Quarantine {
                 drop_if_orphaned(service, watched[0]).await;
                 for id in watched.extract_if(.., |id| shard.broken_replica(*id).is_none()) {
                     shard.health().set_quarantined(id, None);
-                    if let Err(error) = panics::forget(&self.directory, id) {
+                    let is_kept = |record: &Record| record.partition != id || record.operation.is_some();
+                    if let Err(error) = records::update(&self.directory, |records| records.retain(is_kept)) {
                         tracing::warn!(node, partition = id.0, "cannot clear the panic record: {error}");
                     }
                 }
             }
             std::future::pending().await
         }
+    }
+}
+
+/// Gives each replica of a quarantined table a record, so that an operator can release the table through any of them.
+fn add_siblings(
+    records: &mut Vec<Record>,
+    replicas: &BTreeMap<PartitionId, TableId>,
+    tables: &QuarantinedTables,
+) {
+    for (&partition, table) in replicas {
+        let Some(cause) = tables.get(table) else { continue };
+        match records.iter_mut().find(|record| record.partition == partition && record.operation.is_none()) {
+            Some(record) => record.table = cause.table,
+            None => records.push(Record { partition, count: 0, rebuild: false, ..cause.clone() }),
+        }
+    }
+}
+
+/// Why the replica of a record is quarantined, if it is.
+fn reason(record: &Record, tables: &QuarantinedTables) -> Option<String> {
+    let location = &record.location;
+    match record.table.and_then(|table| tables.get(&table)) {
+        _ if record.operation.is_some() || record.partition == PartitionId::CATALOGUE => None,
+        _ if record.is_unsavable() => {
+            Some(format!("its state cannot be saved and pins the WAL: panicked at {location}"))
+        }
+        Some(cause) => Some(format!("two partitions of its table panicked at {}", cause.location)),
+        None => record.is_quarantined().then(|| format!("panicked at {location}")),
     }
 }
 

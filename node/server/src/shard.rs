@@ -4,6 +4,7 @@ use crate::background_io::{PhaseTracker, report_foreground};
 use crate::config::NodeConfig;
 use crate::core_types::{CoreService, CoreShard, ShardDisk};
 use crate::dns::DnsCache;
+use crate::drive_watch::DriveWatch;
 use crate::encryption::NodeKeys;
 use crate::enrollment::{QuicSeeds, Record, SavedSeeds};
 use crate::gateway::GatewayPort;
@@ -11,8 +12,9 @@ use crate::global_metrics::pause;
 use crate::health::Health;
 use crate::identity::Identity;
 use crate::links::Links;
+use crate::panics::{self, RegisteredShard};
 use crate::peers::Peers;
-use crate::quarantine::Quarantine;
+use crate::quarantine::{Quarantine, QuarantinedTables};
 use crate::report::Reporter;
 use crate::revocations;
 use crate::sampler::{Measurements, Sampler};
@@ -20,7 +22,7 @@ use crate::store::{ShardStore, Store};
 use crate::transport::{QuicTransport, ShardHandler};
 use evenkeel_control::Nodes;
 use evenkeel_control::registration::RegistrationError;
-use evenkeel_driver::{Core, CoreDisk, CoreRuntime, DiskConfig, diagnostics, free_bytes, kernel_release};
+use evenkeel_driver::{Core, CoreDisk, CoreRuntime, DiskConfig, diagnostics, kernel_release};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
 use evenkeel_host::queue::{DriveQueue, QueuedDisk};
@@ -90,6 +92,7 @@ pub struct ShardPlan {
     pub drive_queue: Arc<DriveQueue>,
     /// How the node got its id.
     pub record: Record,
+    pub quarantined_tables: QuarantinedTables,
     /// The keys of an encrypted node.
     pub keys: Option<Arc<NodeKeys>>,
     /// Where the shard reports its health.
@@ -111,10 +114,13 @@ impl ShardPlan {
 
 /// Runs a shard on this core until it is told to stop; `ready` is called when it listens.
 pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<(), ShardError> {
-    let (engine, recovery) = open_engine(&core, &plan).await?;
-    let quarantine = Quarantine::impose(plan.storage().directory.clone(), &engine, &recovery);
+    let (engine, recovery, disk) = open_engine(&core, &plan).await?;
     let runtime = core.runtime();
     let place = ShardAddr { node: NodeId(plan.config.node.id), shard: plan.shard };
+    let directory = plan.storage().directory.clone();
+    let drive = DriveWatch::new(disk, engine.clone(), directory.clone()).await;
+    let registered = RegisteredShard { node: place.node, directory, panics: plan.node.panics.clone() };
+    let quarantine = Quarantine::impose(registered, &plan.quarantined_tables, &engine, &recovery);
     let endpoint = bind(&core, &plan)?;
     endpoint.reject_revoked(&plan.node.trust);
     let initial = plan.node.initial_members.iter().map(|member| &member.address);
@@ -146,6 +152,8 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     };
     let shard = Rc::new(Shard::open(engine.clone(), runtime, config, &recovery)?);
     drop(recovery);
+    let running = Rc::downgrade(&shard);
+    panics::look_up_tables(move |id| running.upgrade()?.try_table_of(id));
     log_broken(&plan, &shard);
     let (store, replaces) = (plan.store.id, plan.config.node.replaces.map(NodeId));
     let identity =
@@ -186,7 +194,7 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
         }
         std::future::pending().await
     };
-    let working = work(&core, &plan, &service, &links, &endpoint, quarantine, ready);
+    let working = work(&core, &plan, &service, &links, &endpoint, (quarantine, drive), ready);
     let ended = unless(discovery, working).await.expect("discovery never ends the work");
     runtime.set_task_name("shutdown");
     plan.flushed.send(()).ok();
@@ -211,25 +219,31 @@ async fn work(
     service: &Rc<CoreService>,
     links: &Links,
     endpoint: &Endpoint,
-    quarantine: Quarantine,
+    (quarantine, drive): (Quarantine, DriveWatch),
     ready: impl FnOnce(),
 ) -> Result<(), ShardError> {
     let (mut ready, mut was_full) = (Some(ready), false);
     let mut reporter = Reporter::new(core, plan.config.node.id, plan.shard, plan.config.stall_threshold());
     let mut sampler = Sampler::new(plan.measurements.clone());
     let (mut stop, mut phase) = (plan.stop.clone(), PhaseTracker::default());
+    // Usable space in the page file, plus the shard's share of the space that the file can grow into.
+    let room_bytes =
+        || service.context.shard.available_bytes(drive.free_bytes() / plan.storage().sharing_count);
     let on_round = async |has_joined: bool| {
         if plan.shard == ShardId(0) {
+            service.context.report_quarantined_operations();
             revocations::copy_from_catalogue(service);
         }
-        reporter.report(service, links, endpoint.statistics(), room_bytes(plan, service)).await;
+        reporter.report(service, links, endpoint.statistics(), room_bytes()).await;
         pause(&service.context.runtime).await;
         phase.update(service, &plan.config.own().zone);
         report_foreground(service);
-        sampler.tick(service, || room_bytes(plan, service));
+        sampler.tick(service, room_bytes);
         pause(&service.context.runtime).await;
         plan.health.set_catching_up(plan.shard.0.into(), service.heartbeats.health().health.is_catching_up);
         plan.health.observe(plan.shard.0.into(), &service.context.shard, links);
+        let hang = drive.check(service.context.shard.health(), service.context.runtime.now_ns());
+        plan.health.set_drive_hang(plan.shard.0.into(), hang);
         plan.health.record_map(plan.shard.0.into(), service.maps.lacks_tables());
         if let Some(keys) = &plan.keys {
             keys.report(
@@ -252,7 +266,11 @@ async fn work(
             was_full = is_full;
         }
     };
-    let running = unless(quarantine.watch(service), service.run(|| room_bytes(plan, service), on_round));
+    let quarantine = quarantine.watch(service);
+    let watching = async {
+        unless(drive.follow_free_space(&service.context.runtime), quarantine).await;
+    };
+    let running = unless(watching, service.run(room_bytes, on_round));
     // An error means that the node's handle is gone.
     let stopped = async {
         drop(stop.wait_for(|stop| *stop).await);
@@ -272,12 +290,6 @@ async fn work(
     }
 }
 
-/// The shard's free space: usable page file space plus its share of the space the file can grow into.
-fn room_bytes(plan: &ShardPlan, service: &CoreService) -> u64 {
-    let ShardStore { directory, sharing_count, .. } = plan.storage();
-    service.context.shard.available_bytes(free_bytes(directory).unwrap_or(u64::MAX) / sharing_count)
-}
-
 fn log_disk(plan: &ShardPlan, is_full: bool) {
     let (node, data) = (plan.config.node.id, plan.storage().directory.display());
     if is_full {
@@ -290,7 +302,7 @@ fn log_disk(plan: &ShardPlan, is_full: bool) {
 async fn open_engine(
     core: &Core,
     plan: &ShardPlan,
-) -> Result<(Engine<ShardDisk, CoreRuntime>, Recovery), ShardError> {
+) -> Result<(Engine<ShardDisk, CoreRuntime>, Recovery, ShardDisk), ShardError> {
     let directory = plan.storage().directory.clone();
     let disk = core.open_disk(&directory, DiskConfig::default()).await?;
     if plan.config.storage.sparse_files == Some(true) {
@@ -333,7 +345,7 @@ async fn open_engine(
     let opened = match Engine::open(disk.clone(), runtime, config.clone()).await {
         Err(damage @ OpenError::Corrupt { .. }) => {
             tracing::error!(node = plan.config.node.id, shard = plan.shard.0, "disk corruption: {damage}");
-            Engine::salvage(disk, runtime, config).await
+            Engine::salvage(disk.clone(), runtime, config).await
         }
         opened => opened,
     };
@@ -369,7 +381,7 @@ async fn open_engine(
             "unacknowledged WAL tail truncated"
         );
     }
-    Ok((engine, recovery))
+    Ok((engine, recovery, disk))
 }
 
 /// If requests are slow later, the log shows the reason.

@@ -90,7 +90,9 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
         let owner = self.shard.owner(target.id, target.generation, target.key);
         let owner = owner
             .filter(|owner| !self.runtime.mutant_enabled(KEY_NOT_FORWARDED) || owner.row().id == target.id);
-        owner.ok_or_else(|| self.missing(target.id, target.generation))
+        let owner = owner.ok_or_else(|| self.missing(target.id, target.generation))?;
+        self.begin_operation(&owner)?;
+        Ok(owner)
     }
 
     /// Like [`partition`](Self::partition), with a mutant that lets the left child answer for its parent.
@@ -100,10 +102,13 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
         generation: Generation,
         forwarded: Mutant,
     ) -> Result<Rc<Partition<D, R>>, Rejection> {
-        self.partition(id, generation).or_else(|missing| match self.shard.children(id).as_slice() {
-            [left, _] if self.runtime.mutant_enabled(forwarded) => Ok(Rc::clone(left)),
-            _ => Err(missing),
-        })
+        let partition =
+            self.partition(id, generation).or_else(|missing| match self.shard.children(id).as_slice() {
+                [left, _] if self.runtime.mutant_enabled(forwarded) => Ok(Rc::clone(left)),
+                _ => Err(missing),
+            })?;
+        self.begin_operation(&partition)?;
+        Ok(partition)
     }
 
     /// Calls a partition. If it has no leader, waits up to `max_wait` and retries if this member becomes leader.

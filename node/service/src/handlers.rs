@@ -47,6 +47,7 @@ use crate::service::Service;
 use crate::session::{Channel, Session, detach};
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_storage::{Attribution, attributed_request};
 use evenkeel_wire::kinds::{AuxiliaryKind, Class, ClusterKind, ItemKind, RoutingKind, StreamKind};
 use evenkeel_wire::message::{Done, LOOKUPS_BACKGROUND_US, Welcome};
 use evenkeel_wire::node_times::NodeTimes;
@@ -231,6 +232,16 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         permit.until_granted(&self.context, &frame.header).await?;
         authorize(&self.context, session, kind, frame).await?;
         let Some(class) = kind.and_then(Kind::class) else { return Err(control::unknown_kind(frame)) };
+        attributed_request(frame.header.kind, pin!(self.run_handler(session, class, frame, permit))).await
+    }
+
+    async fn run_handler(
+        self: &Rc<Self>,
+        session: &Session,
+        class: Class,
+        frame: &Frame,
+        permit: &Permit,
+    ) -> Response {
         match class {
             Class::Item(ItemKind::Get) => self.items.get(session, frame, permit).await,
             Class::Item(ItemKind::Put | ItemKind::Delete | ItemKind::Update) => {
@@ -328,6 +339,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             ClusterKind::AskClock => changes::clock(context, frame),
             ClusterKind::AskPartitionReport => self.region_feed.partition_report(frame).await,
             ClusterKind::TakeShares => self.quotas.take_shares(frame),
+            ClusterKind::AskPanic => context.node.panics.last_panic(frame),
             ClusterKind::AskVersions => versions::versions(context, frame),
             ClusterKind::AskKeyProof => encryption::key_proof(context, frame).await,
             ClusterKind::AskEncryption => encryption::encryption_state(&self.control, frame).await,
@@ -385,6 +397,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         if let Err(rejection) = channel.session().check(kind) {
             return Some(Served::Rejected(rejection));
         }
+        let _attribution = Attribution::enter_request(frame.header.kind);
         match kind? {
             // The task rejects and audits it.
             kind if kind != Kind::Hello && removed_peer(&self.context, channel.session()).is_some() => None,

@@ -36,6 +36,7 @@ pub struct NodeState {
     pub keys: Option<Arc<dyn KeyManager>>,
     /// The node's revocation list.
     pub trust: Arc<Trust>,
+    pub panics: Arc<crate::NodePanics>,
     pub(crate) reports: Arc<Registry>,
     pub(crate) headroom: Arc<NodeHeadroom>,
     pub(crate) traces: Arc<Traces>,
@@ -57,6 +58,7 @@ impl NodeState {
             request_memory: RequestMemory::MAX,
             settings: Arc::new(LiveSettings::new(settings)),
             trust: Trust::new(None),
+            panics: Arc::default(),
             reports: Arc::default(),
             keys: None,
             headroom: Arc::new(NodeHeadroom::new(shards)),

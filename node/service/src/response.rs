@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use evenkeel_control::ControlError;
 use evenkeel_expression::ProgramError;
+use evenkeel_host::containment::Panicked;
 use evenkeel_link::membership::encode_members;
 use evenkeel_model::{PartitionId, Shortage};
 use evenkeel_partition::{BrokenReplica, CreateError, NotReady, ReadError, RecoverError, WriteError};
@@ -128,6 +129,12 @@ fn not_ready_cause(not_ready: NotReady) -> Cause {
     }
 }
 
+impl From<Panicked> for Rejection {
+    fn from(panicked: Panicked) -> Rejection {
+        Rejection::new(Cause::Panicked, panicked.to_string())
+    }
+}
+
 impl From<ReadError> for Rejection {
     fn from(error: ReadError) -> Rejection {
         let cause = match error {
@@ -136,6 +143,7 @@ impl From<ReadError> for Rejection {
                 Cause::WrongPartition
             }
             ReadError::Item(_) => Cause::Failed,
+            ReadError::Panicked(_) => Cause::Panicked,
             ReadError::Engine(evenkeel_storage::ReadError::Tree(_)) => Cause::Damaged,
             ReadError::Conflict => Cause::TransactionConflict,
             ReadError::NotCaughtUp => Cause::Starting,
@@ -173,6 +181,7 @@ impl From<WriteError> for Rejection {
             WriteError::Unknown => Cause::OutcomeUnknown,
             WriteError::Forgotten => Cause::OutcomeForgotten,
             WriteError::Log(_) => Cause::WalFailed,
+            WriteError::Panicked(_) => Cause::Panicked,
             WriteError::Read(evenkeel_storage::ReadError::Tree(_)) => Cause::Damaged,
         };
         let message = match error.retry_after() {

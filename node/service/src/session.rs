@@ -178,7 +178,7 @@ impl Session {
             return Err(Rejection::new(Cause::TooManyRequests, message));
         }
         if !self.is_established.get()
-            && !matches!(kind, Some(Kind::Hello | Kind::AskMembership | Kind::Enroll))
+            && !matches!(kind, Some(Kind::Hello | Kind::AskMembership | Kind::AskPanic | Kind::Enroll))
         {
             return Err(Rejection::new(Cause::Mismatch, "the first message on a connection must be Hello"));
         }

@@ -87,13 +87,13 @@ use crate::{
     partition::Partition,
     space::Pages,
     wal::{
-        Durable,
+        Durable, WriteLatency,
         log::Class,
         record::{RecordKind, record_bytes},
         recovery::RecordLocation,
     },
 };
-use evenkeel_host::{BLOCK_BYTES, Disk, HistogramSnapshot, Runtime};
+use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, HistogramSnapshot, Runtime};
 use evenkeel_model::{Generation, MemberKind, PartitionId, Slot};
 use records::control_record;
 use state::EngineState;
@@ -353,6 +353,15 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Latencies of WAL writes, from submission until they are durable.
     pub fn wal_sync_latency(&self) -> HistogramSnapshot {
         self.inner.state.log.borrow().sync_latency.snapshot()
+    }
+
+    pub fn wal_latency(&self) -> WriteLatency {
+        self.inner.state.log.borrow().write_latency(self.inner.state.runtime.now_ns())
+    }
+
+    /// Why the WAL cannot create its next segment, if that is so.
+    pub fn wal_file_error(&self) -> Option<DiskError> {
+        self.inner.state.log.borrow().file_error().cloned()
     }
 
     pub fn statistics(&self) -> EngineStatistics {

@@ -34,7 +34,7 @@ pub mod wal;
 
 use evenkeel_model::log::bytes;
 
-pub use attribution::{Attribution, attributed};
+pub use attribution::{Attribution, Work, attributed, attributed_request};
 pub use background::{BackgroundQueue, DEFAULT_RATE, DriveBudget, DriveLimits, IoClass, IoCounts, PacedWork};
 pub use engine::congestion::RoomNeeded;
 pub use engine::{
@@ -55,4 +55,4 @@ pub use partition::Missing;
 pub use purpose::Purpose;
 pub use tree::{Limits, RunLimits, TreeError, item_hash};
 pub use wal::frame::{BLIND_RUNS_FROM, FRAME_VERSION as LOG_VERSION, FRAME_VERSION_MIN as LOG_VERSION_MIN};
-pub use wal::{Durable, Gap, WalConfig, reject_newer, split::read_split};
+pub use wal::{Durable, Gap, WalConfig, WriteLatency, reject_newer, split::read_split};

@@ -5,7 +5,7 @@
 use crate::common::*;
 use evenkeel_host::{
     BLOCK_BYTES, FileId, Runtime,
-    memory::{MemoryDisk, TestRuntime},
+    memory::{CERTAIN_PPM, Faults, MemoryDisk, TestRuntime},
 };
 use evenkeel_model::{Slot, Timestamp};
 use evenkeel_storage::{Damage, tree::page::PAGE_MAGIC};
@@ -22,13 +22,19 @@ fn append(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine, slot: u
     runtime.block_on(disk, engine.append_next(P1, entry).unwrap()).unwrap();
 }
 
-/// A partition with a tree in which every page is damaged.
-fn corrupt() -> (TestRuntime, MemoryDisk, TestEngine) {
+/// The disk of a closed engine, with a tree.
+fn flushed() -> MemoryDisk {
     let (runtime, disk, engine) = started_with(config());
     (1..=ITEMS).for_each(|slot| append(&runtime, &disk, &engine, slot, 1));
     engine.apply_to(P1, Slot(ITEMS));
     flush_and_commit(&runtime, &disk, &engine, P1, &[]);
     runtime.block_on(&disk, engine.close()).unwrap();
+    disk
+}
+
+/// A partition with a tree in which every page is damaged.
+fn corrupt() -> (TestRuntime, MemoryDisk, TestEngine) {
+    let disk = flushed();
     let content = disk.content(FileId::Pages);
     for (at, _) in
         content.chunks(BLOCK_BYTES).enumerate().filter(|(_, block)| block[..4] == PAGE_MAGIC.to_le_bytes())
@@ -126,4 +132,25 @@ fn installing_a_snapshot_repairs_a_partition_and_its_log_continues() {
 fn encrypted_pages_are_found_damaged_and_repaired() {
     encrypted(reads_flushes_and_scrubs_each_find_damage_and_report_it_once);
     encrypted(installing_a_snapshot_repairs_a_partition_and_its_log_continues);
+}
+
+#[test]
+fn reads_that_succeed_again_clear_only_a_mark_that_they_have_caused() {
+    // When the replica is found to differ: never, before the read fails, or after it.
+    for differs_at in [None, Some(0), Some(1)] {
+        let (runtime, disk) = (TestRuntime::new(2), flushed());
+        let (engine, _) = open(&runtime, &disk, config()).unwrap();
+        disk.set_faults(Faults { read_error_ppm: CERTAIN_PPM, ..Faults::default() });
+        for step in 0..2 {
+            if differs_at == Some(step) {
+                engine.damage().mark_diverged(P1);
+            }
+            assert!(runtime.block_on(&disk, engine.reader().get(P1, key(3).as_bytes())).is_err());
+        }
+        assert!(!runtime.block_on(&disk, engine.scrubber().reread(P1)));
+        assert_eq!(engine.damage().failed_read_count(P1), 1);
+        disk.set_faults(Faults::default());
+        assert_eq!(runtime.block_on(&disk, engine.scrubber().reread(P1)), differs_at.is_none());
+        assert_eq!(engine.damage().damage(P1), differs_at.map(|_| Damage::Differs));
+    }
 }

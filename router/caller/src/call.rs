@@ -108,6 +108,8 @@ pub struct Call {
     policy: RetryPolicy,
     effect: Effect,
     deadline_us: u64,
+    /// When it stops waiting for a leader.
+    leader_deadline_us: u64,
     attempts: u32,
     /// Whether the free retry of this kind has been used.
     redirected: bool,
@@ -128,6 +130,8 @@ const FREE_REDIRECTS_MAX: u32 = 3;
 /// The first and the longest wait while there is no leader; half of it is jitter.
 const NO_LEADER_FIRST_US: u64 = 20_000;
 const NO_LEADER_MAX_US: u64 = 200_000;
+/// A failover usually takes less than this.
+const ELECTION_US: u64 = 2_000_000;
 
 impl Call {
     /// A call whose first attempt begins now and that must end by `deadline_us`.
@@ -136,6 +140,7 @@ impl Call {
             policy,
             effect,
             deadline_us,
+            leader_deadline_us: deadline_us,
             attempts: 1,
             redirected: false,
             moved: false,
@@ -145,6 +150,12 @@ impl Call {
             leaderless: 0,
             uncertain: false,
         }
+    }
+
+    /// Leaves time for a fallback. A node holds a request for up to half of its time while it has no leader, so the call
+    /// ends after one such wait.
+    pub fn limit_wait_for_leader(&mut self, now_us: u64) {
+        self.leader_deadline_us = now_us + (self.time_left_us(now_us) / 3).min(ELECTION_US);
     }
 
     /// Attempts so far, including the one in flight.
@@ -252,7 +263,8 @@ impl Call {
             self.leaderless += 1;
             half_us + random % (half_us + 1)
         };
-        if after_us >= self.time_left_us(now_us) {
+        let deadline_us = if after_us == 0 { self.deadline_us } else { self.leader_deadline_us };
+        if now_us + after_us >= deadline_us {
             return Decision::GiveUp(GiveUpReason::Unavailable);
         }
         Decision::Retry { after_us, refresh_route: false }

@@ -172,8 +172,9 @@ pub enum Error {
     /// The client was closed, or the tokio runtime on which it connected has shut down.
     #[error("the client is closed, or the runtime on which it connected has shut down")]
     Closed,
-    /// The node does not serve the request: its release is too old, or a feature is not configured.
-    #[error("not supported: {message}")]
+    /// The node does not serve the request: its release is too old, a feature is not configured, or the request meets a
+    /// bug.
+    #[error("{}{message}", unsupported_prefix(*cause))]
     Unsupported {
         /// The cause.
         cause: Cause,
@@ -186,6 +187,10 @@ pub enum Error {
         /// What was found.
         message: String,
     },
+}
+
+fn unsupported_prefix(cause: Cause) -> &'static str {
+    if matches!(cause, Cause::Panicked | Cause::OperationQuarantined) { "" } else { "not supported: " }
 }
 
 /// A full disk is no overload: sending less does not help, and its message says what does.

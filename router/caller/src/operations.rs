@@ -20,7 +20,7 @@ pub enum Consistency {
     /// Sees all previously acknowledged writes.
     Strong,
     /// May be slightly stale; served by the replica in the client's zone. Without a configured zone or
-    /// [`HedgePolicy`](crate::HedgePolicy), the read is strongly consistent.
+    /// [`HedgePolicy`](crate::HedgePolicy), the read is strongly consistent while its partition has a leader.
     Eventual,
 }
 
@@ -55,22 +55,24 @@ pub struct Written {
 }
 
 impl<T: Transport> Caller<'_, T> {
-    /// The consistency that a read gets. Without a zone or hedging no replica is better than the leader.
-    pub fn effective_consistency(self, requested: Consistency) -> Consistency {
-        let has_choice = self.0.state().zone.is_some() || self.0.state().hedging.is_some();
-        if has_choice { requested } else { Consistency::Strong }
-    }
-
     pub async fn get(
         self,
         mut get: GetItem<'_>,
         options: Options<'_, T>,
     ) -> Result<Option<StoredItem>, Error> {
-        get.consistency = self.effective_consistency(get.consistency);
-        match &self.0.state().hedging {
-            // Boxed to keep the futures of other gets small.
-            Some(hedging) if get.is_eventual() => Box::pin(self.call_hedged(hedging, &get, options)).await,
-            _ => self.call(&get, options).await,
+        let mut plan = self.plan_read(get.consistency, options);
+        loop {
+            get.consistency = plan.consistency;
+            let result = match &self.0.state().hedging {
+                // Boxed to keep the futures of other gets small.
+                Some(hedging) if get.is_eventual() => {
+                    Box::pin(self.call_hedged(hedging, &get, plan.options)).await
+                }
+                _ => self.call(&get, plan.options).await,
+            };
+            if !result.as_ref().is_err_and(|error| self.fall_back(&mut plan, error)) {
+                return result;
+            }
         }
     }
 

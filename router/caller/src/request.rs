@@ -123,12 +123,14 @@ pub struct Options<'a, T: Transport> {
     pub trace: Option<&'a T::Trace>,
     /// The route that came with the look-up of its table.
     pub prefetched: Option<&'a PrefetchedRoute>,
+    /// Whether the caller can do without a leader, so that the request waits for one only briefly.
+    pub has_fallback: bool,
 }
 
 impl<T: Transport> Options<'_, T> {
     /// Only a deadline.
     pub fn until(deadline: T::Instant) -> Self {
-        Options { deadline, now: None, trace: None, prefetched: None }
+        Options { deadline, now: None, trace: None, prefetched: None, has_fallback: false }
     }
 }
 

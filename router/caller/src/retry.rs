@@ -14,7 +14,7 @@ use evenkeel_wire::node_times::is_stale;
 use evenkeel_wire::{Cause, Frame};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
@@ -31,6 +31,8 @@ pub struct CallerState {
     pub is_stretched: AtomicBool,
     /// Whether the client is confined to one of them.
     pub isolation: crate::Isolation,
+    /// Until when a client without a zone takes partitions to lack a leader.
+    pub leaderless_until_us: AtomicU64,
     /// Ledger rows for later transactions.
     pub spare_rows: crate::SpareRows,
     /// Present if slow eventually consistent gets are hedged.
@@ -144,7 +146,11 @@ impl<'t, T: Transport> Caller<'t, T> {
     ) -> Result<Progress<'o, T>, Error> {
         self.check_quorum(request)?;
         let mut call = self.new_call(request.effect(), options.deadline);
-        let mut timer = self.start_timer(*options.now.get_or_insert_with(|| self.0.now()));
+        let now = *options.now.get_or_insert_with(|| self.0.now());
+        if options.has_fallback {
+            call.limit_wait_for_leader(self.0.microseconds(now));
+        }
+        let mut timer = self.start_timer(now);
         let resolved = self.resolve(&request.destination(), &mut options, &mut call).await;
         if options.now.is_none() {
             options.now = Some(self.end_stage(&mut timer, Stage::Network));
@@ -274,7 +280,10 @@ impl<'t, T: Transport> Caller<'t, T> {
         attempt: Result<Frame, Failure>,
     ) -> Result<Option<Frame>, Error> {
         let failure = match attempt {
-            Ok(stale) => return Ok(Some(self.prefer_fresh(request, link, progress, stale).await)),
+            Ok(stale) => {
+                self.record_leaderless();
+                return Ok(Some(self.prefer_fresh(request, link, progress, stale).await));
+            }
             Err(failure) => failure,
         };
         let to = request.destination();

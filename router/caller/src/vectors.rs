@@ -101,9 +101,25 @@ impl<T: Transport> Caller<'_, T> {
         search: &VectorSearch,
         options: Options<'_, T>,
     ) -> Result<VectorMatches, Error> {
-        let options = Options { now: None, ..options };
+        let mut plan = self.plan_read(search.consistency, Options { now: None, ..options });
+        loop {
+            let result = self.search_as_planned(table, index, search, &plan).await;
+            if !result.as_ref().is_err_and(|error| self.fall_back(&mut plan, error)) {
+                return result;
+            }
+        }
+    }
+
+    async fn search_as_planned(
+        self,
+        table: &TableRow,
+        index: &VectorIndex,
+        search: &VectorSearch,
+        plan: &crate::ReadPlan<'_, T>,
+    ) -> Result<VectorMatches, Error> {
+        let options = plan.options;
         let vector: Vec<u8> = search.vector.iter().flat_map(|component| component.to_le_bytes()).collect();
-        let consistent = self.effective_consistency(search.consistency) == Consistency::Strong;
+        let consistent = plan.consistency == Consistency::Strong;
         let lower = search.hash.as_ref().map(scope_prefix).unwrap_or_default();
         let upper = successor(&lower);
         let full_range = RangeSearch { table, search, vector: &vector, consistent, lower, upper };

@@ -262,7 +262,13 @@ impl Client {
     /// The same with a fresh clock reading. Such options serve only one request.
     pub(crate) fn options_at(&self, now: Option<Instant>) -> Options<'_, Inner> {
         let (trace, prefetched) = (self.trace.as_deref(), self.prefetched.as_deref());
-        Options { deadline: self.deadline_from(|| now.unwrap_or_else(Instant::now)), now, trace, prefetched }
+        Options {
+            deadline: self.deadline_from(|| now.unwrap_or_else(Instant::now)),
+            now,
+            trace,
+            prefetched,
+            has_fallback: false,
+        }
     }
 
     /// The client's counters.
@@ -341,6 +347,7 @@ impl Inner {
                 zone: config.zone.clone(),
                 is_stretched: AtomicBool::new(false),
                 isolation: Default::default(),
+                leaderless_until_us: Default::default(),
                 spare_rows: Default::default(),
                 hedging,
                 tokens: Tokens::new(u128::from(random()) << 64 | u128::from(random())),

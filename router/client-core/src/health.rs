@@ -5,8 +5,8 @@ mod samples;
 
 pub use evenkeel_wire::drain::{archive_gap_setting, awaited, is_unreplicated};
 pub use evenkeel_wire::message::{
-    ClusterHealth, FailingJob, PreparedTransaction, Problems, ReadSamples, ReplicaCondition, ReplicaProblem,
-    Restorable, RestorableTable, StoredSample, WaitCause,
+    ClusterHealth, FailingJob, PanicReport, PreparedTransaction, Problems, ReadSamples, ReplicaCondition,
+    ReplicaProblem, Restorable, RestorableTable, StoredSample, WaitCause,
 };
 pub use probe::{ProbedNode, probe};
 pub use samples::{SampleReader, SampleWriter, recent_details};
@@ -15,11 +15,14 @@ use crate::admin::control::{Control, control_requests};
 use crate::api::range::RangeRequest;
 use crate::client::Client;
 use crate::routing::catalogue::catalogue_table;
-use evenkeel_caller::Error;
+use evenkeel_caller::{Error, Target, join_all};
 use evenkeel_model::catalogue::recoveries_prefix;
 use evenkeel_model::key::successor;
-use evenkeel_wire::decode;
-use evenkeel_wire::message::{DescribeHealth, DescribeRestorable, DescribeWaits, Waits};
+use evenkeel_model::{NodeId, NodeStatus, ShardId};
+use evenkeel_wire::message::{
+    AskPanic, ClusterState, DescribeHealth, DescribeRestorable, DescribeWaits, LastPanic, NodeState, Waits,
+};
+use evenkeel_wire::{Frame, Kind, decode};
 
 /// The state of the cluster and its problems.
 pub async fn describe(client: &Client) -> Result<ClusterHealth, Error> {
@@ -37,6 +40,21 @@ pub async fn restorable(client: &Client, is_thorough: bool) -> Result<Restorable
         Err(error) if error.is_node_too_old() => Ok(Restorable::default()),
         result => result,
     }
+}
+
+/// The last panic of each node that has had one, and responds.
+pub async fn last_panics(client: &Client, state: &ClusterState) -> Vec<(NodeId, PanicReport)> {
+    let ask = async |node: &NodeState| {
+        let target = Target::of(&node.address, ShardId(0))?;
+        let response = client.inner().call_replica(&target, &AskPanic {}, Kind::LastPanic).await.ok()?;
+        Some((node.address.id, read_panic(&response)?))
+    };
+    let present = state.nodes.iter().filter(|node| node.life != NodeStatus::Gone);
+    join_all(present.map(ask).collect()).await.into_iter().flatten().collect()
+}
+
+fn read_panic(response: &Frame) -> Option<PanicReport> {
+    LastPanic::from(decode::<LastPanic>(response).ok()?).panic
 }
 
 /// Whether any table has point-in-time recovery.

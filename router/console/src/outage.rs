@@ -60,6 +60,7 @@ impl Outage {
                 "reachable": node.error.is_none(),
                 "error": node.error,
                 "empty_node": node.empty_node,
+                "last_panic": node.last_panic.as_ref().map(crate::problems::panic_as_json),
             })
         };
         let nodes: Value = self.nodes.iter().map(node).collect();

@@ -1,7 +1,7 @@
 //! The problems of a cluster as text and as JSON, for `evenkeel status` and the console.
 
 use evenkeel_client_core::health::{
-    FailingJob, PreparedTransaction, Problems, ReplicaCondition, ReplicaProblem,
+    FailingJob, PanicReport, PreparedTransaction, Problems, ReplicaCondition, ReplicaProblem,
 };
 use evenkeel_model::PartitionId;
 use serde_json::{Value, json};
@@ -14,6 +14,10 @@ pub(crate) const SLOW: &str = "slow";
 pub(crate) const PATH: &str = "path";
 /// The same for a replica that cannot catch up.
 const DISK_SPACE: &str = "disk_space";
+/// The same for a slow drive, for one that fails reads, and for an operation that has crashed the node.
+const SLOW_DRIVE: &str = "slow_drive";
+const REREAD: &str = "reread";
+const QUARANTINED_OPERATION: &str = "quarantined_operation";
 const FULL_DISK_REMEDY: &str = "to free disk space, delete items, indexes or tables, discard stream records with \
     `evenkeel table discard-stream`, enlarge the disk, or add a node to its zone; see docs/health.md#a-full-disk";
 /// A transaction that is prepared for this long is stuck: an abandoned one is finished after about five seconds.
@@ -74,7 +78,10 @@ pub fn other_lines(problems: &Problems) -> Vec<String> {
             (SLOW, _) => {
                 format!("node {node}, shard {} is slow and hands over its leaders: {error}", place.shard)
             }
-            (PATH, _) => format!("node {node}, shard {}: {error}", place.shard),
+            (PATH | SLOW_DRIVE | REREAD, _) => {
+                format!("{subject}node {node}, shard {}: {error}", place.shard)
+            }
+            (QUARANTINED_OPERATION, _) => format!("node {node}: {error}"),
             (DISK_SPACE, Some(_)) => format!(
                 "{subject}the replica on node {node}, shard {} has waited {seconds} s for disk space: {error}",
                 place.shard
@@ -105,6 +112,16 @@ pub fn other_lines(problems: &Problems) -> Vec<String> {
     lines.extend(others.filter(is_new).map(job));
     lines.extend(more(problems.job_count, problems.jobs.len(), "failing jobs"));
     lines
+}
+
+pub fn panic_as_json(panic: &PanicReport) -> Value {
+    json!({
+        "location": panic.location,
+        "at_ms": panic.at_seconds.saturating_mul(1000),
+        "fatal": panic.is_fatal,
+        "partition": panic.partition.map(|id| id.0),
+        "operation": panic.operation,
+    })
 }
 
 pub fn as_json(problems: &Problems) -> Value {

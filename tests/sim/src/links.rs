@@ -10,7 +10,8 @@ use bytes::Bytes;
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::TestRuntime;
 use evenkeel_link::{
-    Batcher, Offer, Part, decode_frame, encode_disk_space, encode_group, encode_support, encode_wal_report,
+    Batcher, Offer, Part, decode_frame, encode_disk_space, encode_group, encode_slow_drive, encode_support,
+    encode_wal_report,
 };
 use evenkeel_model::{PartitionId, ShardAddr, Slot, TableId};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage};
@@ -66,6 +67,7 @@ impl FramedLinks {
             CoreMessage::Group(message) => self.offer(table, to, &message),
             CoreMessage::Log(report) => self.transmit(to, Some(encode_wal_report(report))),
             CoreMessage::DiskSpace(report) => self.transmit(to, Some(encode_disk_space(report))),
+            CoreMessage::SlowDrive { latency_ns } => self.transmit(to, Some(encode_slow_drive(latency_ns))),
             CoreMessage::Support { support, chosen } => {
                 let (frame, rest) = encode_support(&support, chosen, DATAGRAM_BYTES);
                 self.transmit(to, Some(frame));

@@ -188,6 +188,10 @@ causes! {
     FinalBackupPending = 150, TableInUse;
     /// The table is not deleted, because its system backup cannot be taken.
     FinalBackupFailed = 151, TableInUse;
+    /// A bug made the request panic, before it had any effect. Other replicas would do the same.
+    Panicked = 152, Unsupported;
+    /// The operation has crashed the node repeatedly on this table, and is rejected until an operator releases it.
+    OperationQuarantined = 153, Unsupported;
 }
 
 impl Cause {

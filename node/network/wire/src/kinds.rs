@@ -305,6 +305,7 @@ kinds! {
         AskMembership = 0x0290, Monitor, open_to_removed;
         Enroll = 0x0292, Node;
         AskRuns = 0x02A0, Monitor;
+        AskPanic = 0x03A0, Monitor;
     }
     responses {
         Welcome = 0x8001;
@@ -383,6 +384,7 @@ kinds! {
         ArchiveProgress = 0x8380;
         Restorable = 0x8381;
         WriteBatchResponse = 0x8390;
+        LastPanic = 0x83A0;
         Redirect = 0xFFFE;
         Refusal = 0xFFFF;
     }
@@ -398,6 +400,7 @@ kinds! {
         NoRoom = 0x0047, Node, one_way;
         Records = 0x0048, Node, one_way;
         DiskSpace = 0x0049, Node, one_way;
+        SlowDrive = 0x004A, Node, one_way;
         Joined = 0x8040, Never;
     }
 }

@@ -169,6 +169,10 @@ pub fn encode_disk_space(report: DiskReport) -> Bytes {
     encode(&wire::DiskSpace { fullness, room_bytes: report.available_bytes }, 0, 0)
 }
 
+pub fn encode_slow_drive(latency_ns: u64) -> Bytes {
+    encode(&wire::SlowDrive { latency_ns }, 0, 0)
+}
+
 fn read_disk_space(report: &wire::ArchivedDiskSpace) -> DiskReport {
     let fullness = match report.fullness {
         0 => Fullness::HasSpace,
@@ -213,6 +217,9 @@ pub fn decode_message(frame: &Frame) -> Result<CoreMessage, CodecError> {
         Some(Kind::WalReport) => Ok(CoreMessage::Log(read_wal_report(decode::<wire::WalReport>(frame)?))),
         Some(Kind::DiskSpace) => {
             Ok(CoreMessage::DiskSpace(read_disk_space(decode::<wire::DiskSpace>(frame)?)))
+        }
+        Some(Kind::SlowDrive) => {
+            Ok(CoreMessage::SlowDrive { latency_ns: decode::<wire::SlowDrive>(frame)?.latency_ns.into() })
         }
         Some(Kind::Inspection) => {
             let inspection = decode::<wire::Inspection>(frame)?;

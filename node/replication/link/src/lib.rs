@@ -19,6 +19,7 @@ mod scheduler;
 
 pub use batcher::Batcher;
 pub use codec::{
-    CodecError, decode_frame, encode_disk_space, encode_group, encode_support, encode_wal_report,
+    CodecError, decode_frame, encode_disk_space, encode_group, encode_slow_drive, encode_support,
+    encode_wal_report,
 };
 pub use scheduler::{Offer, Part, Scheduler};

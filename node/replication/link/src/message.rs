@@ -242,8 +242,15 @@ pub struct DiskSpace {
     pub room_bytes: Option<u64>,
 }
 
+/// How long the sender's WAL writes take, while they are slow.
+#[derive(Archive, Serialize, Clone, Copy, Debug)]
+pub struct SlowDrive {
+    pub latency_ns: u64,
+}
+
 evenkeel_wire::messages! {
     Join, Joined, CoreSupport, Group<'_>, Inspection, WalReport, Chunk<'_>, ChunksTaken, NoRoom, DiskSpace,
+    SlowDrive,
 }
 
 // A larger variant would change the layout of all group messages.

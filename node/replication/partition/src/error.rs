@@ -2,6 +2,7 @@
 
 use crate::format::membership::Membership;
 use evenkeel_expression::UpdateError;
+use evenkeel_host::containment::Panicked;
 use evenkeel_model::catalogue::RowError;
 use evenkeel_model::limits::{COLLECTION_BYTES_MAX, TRANSACTION_BYTES_MAX};
 use evenkeel_model::vector::WriteFault;
@@ -61,6 +62,8 @@ pub enum Stopped {
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WriteError {
+    #[error(transparent)]
+    Panicked(#[from] Panicked),
     /// This partition does not own the key: the client's map is outdated.
     #[error("the key is not in the range of partition {0}; look the partition up again")]
     NotOwned(PartitionId),
@@ -247,6 +250,7 @@ impl WriteError {
             ReadError::NotOwned(id) => WriteError::NotOwned(id),
             ReadError::NotLeader(redirect) => WriteError::NotLeader(redirect),
             ReadError::Item(error) => WriteError::Item(error),
+            ReadError::Panicked(panicked) => WriteError::Panicked(panicked),
             ReadError::Engine(error) => WriteError::Read(error),
             ReadError::Conflict => WriteError::Conflict,
             ReadError::NotCaughtUp => NotReady::LoadingSystemRows.into(),
@@ -276,6 +280,8 @@ impl From<Redirect> for ReadError {
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
+    #[error(transparent)]
+    Panicked(#[from] Panicked),
     /// This partition does not own the key or range: the client's map is outdated.
     #[error("the key is not in the range of partition {0}; look the partition up again")]
     NotOwned(PartitionId),

@@ -19,9 +19,9 @@ use std::time::Duration;
 const REPORTED_AFTER: Duration = Duration::from_secs(10);
 /// A failure from [`Health::record`] expires if the job is not attempted again within this time.
 const EXPIRES_AFTER: Duration = Duration::from_secs(60);
-/// The same two times for a broken path. A client reconnects to a restarted node sooner.
-const PATH_REPORTED_AFTER: Duration = Duration::from_secs(3);
-const PATH_EXPIRES_AFTER: Duration = Duration::from_secs(5);
+/// The same two times for what is checked every second, such as a broken path. A client reconnects to a restarted node sooner.
+const BRIEF_REPORTED_AFTER: Duration = Duration::from_secs(3);
+const BRIEF_EXPIRES_AFTER: Duration = Duration::from_secs(5);
 /// A flush can make room for a few more puts. The disk is still reported meanwhile, because clients are still rejected.
 const DISK_FULL_EXPIRES_AFTER: Duration = Duration::from_secs(5);
 /// Longer error messages are truncated, which bounds the size of reports.
@@ -63,11 +63,19 @@ pub enum Job {
     DiskSpace,
     /// Checking that the shard has disk space for puts. The text of a failure is only its data directory.
     DiskFull,
+    /// Checking that the drive writes at a usable speed, and completes its operations.
+    SlowDrive,
+    /// Repeating the reads that the drive has failed.
+    Reread,
+    /// Creating the next segment of the WAL, if something other than a full disk prevents that.
+    WalSegment,
+    /// Serving an operation that is rejected on a table, because it has crashed the node.
+    QuarantinedOperation,
 }
 
 impl Job {
     /// All kinds, in the order of their discriminants.
-    pub const ALL: [Job; 20] = [
+    pub const ALL: [Job; 24] = [
         Job::Transaction,
         Job::IndexPropagation,
         Job::Backfill,
@@ -88,6 +96,10 @@ impl Job {
         Job::VectorMemory,
         Job::DiskSpace,
         Job::DiskFull,
+        Job::SlowDrive,
+        Job::Reread,
+        Job::WalSegment,
+        Job::QuarantinedOperation,
     ];
 
     /// Whether it reports a condition of the shard, with a metric of its own, instead of failed work.
@@ -97,15 +109,17 @@ impl Job {
 
     fn reported_after(self) -> Duration {
         match self {
-            Job::Slow | Job::DiskFull => Duration::ZERO,
-            Job::Path => PATH_REPORTED_AFTER,
+            Job::Slow | Job::DiskFull | Job::Reread | Job::WalSegment | Job::QuarantinedOperation => {
+                Duration::ZERO
+            }
+            Job::Path | Job::SlowDrive => BRIEF_REPORTED_AFTER,
             _ => REPORTED_AFTER,
         }
     }
 
     fn expires_after(self) -> Duration {
         match self {
-            Job::Path => PATH_EXPIRES_AFTER,
+            Job::Path | Job::SlowDrive | Job::Reread | Job::QuarantinedOperation => BRIEF_EXPIRES_AFTER,
             Job::DiskFull => DISK_FULL_EXPIRES_AFTER,
             _ => EXPIRES_AFTER,
         }
@@ -134,6 +148,10 @@ impl Job {
             Job::VectorMemory => "vector_memory",
             Job::DiskSpace => "disk_space",
             Job::DiskFull => "disk_full",
+            Job::SlowDrive => "slow_drive",
+            Job::Reread => "reread",
+            Job::WalSegment => "wal_segment",
+            Job::QuarantinedOperation => "quarantined_operation",
         }
     }
 }

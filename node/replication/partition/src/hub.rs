@@ -11,6 +11,7 @@ pub(crate) mod full_disks;
 pub(crate) mod leader_changes;
 mod peers;
 pub(crate) mod registry;
+mod slow_drives;
 pub(crate) mod steps;
 pub(crate) mod suspects;
 pub(crate) mod timer_queue;

@@ -83,7 +83,7 @@ pub use shard::Shard;
 pub use shard::broken::BrokenReplica;
 pub use shard::failures::FailingMember;
 pub use shard::load::DiskUse;
-pub use shard::recovery::shrink_recent;
+pub use shard::recovery::{shrink_recent, table_of};
 pub use snapshot::limits::TransferCounts;
 pub use split::parent::Splitter;
 pub use split::row_of;

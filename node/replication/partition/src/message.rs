@@ -66,6 +66,10 @@ pub enum CoreMessage {
     Log(WalReport),
     /// How full the sender's disk is.
     DiskSpace(DiskReport),
+    /// How long the sender's WAL writes take, while they are slow.
+    SlowDrive {
+        latency_ns: u64,
+    },
 }
 
 /// A message from one member of a group to another.

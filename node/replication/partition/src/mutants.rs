@@ -16,6 +16,10 @@ pub const LEASE_NOT_CONFIRMED: Mutant = Mutant("partition: a lease is trusted wi
 pub const EARLIER_ROUND_CONFIRMS: Mutant = Mutant("partition: an earlier round confirms a lease");
 /// Reads keep renewing the support of a leader whose WAL is stuck.
 pub const STUCK_LEADER_CONFIRMS: Mutant = Mutant("partition: confirmations renew a stuck leader's support");
+/// A core with a slow WAL gives up its leases although its peers are as slow.
+pub const SLOW_PEERS_IGNORED: Mutant = Mutant("partition: a slow leader yields to peers that are as slow");
+/// A replica stays damaged after a failed read, although its drive has recovered.
+pub const FAILED_READS_NOT_REPEATED: Mutant = Mutant("partition: a failed read is not repeated");
 /// An eventually consistent read sees entries that are not chosen.
 pub const EVENTUAL_READ_OF_ACCEPTED: Mutant =
     Mutant("partition: an eventual read sees accepted but unchosen state");

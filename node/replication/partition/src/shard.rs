@@ -406,6 +406,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 self.hub.peers.handle_disk_report(from, report);
                 self.engine.wake_waiters();
             }
+            CoreMessage::SlowDrive { latency_ns } => self.hub.peers.handle_slow_drive(from, latency_ns),
             CoreMessage::Support { support, chosen } => {
                 let began = self.hub.peers.supported(from, &support);
                 if !self.hub.peers.full_disks.borrow().is_empty() {
@@ -495,6 +496,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Updates the disk state that the next heartbeats report, and moves leaders off a full disk.
     fn check_disk(&self) {
+        self.hub.peers.slow_drives.borrow_mut().set_own(self.engine.wal_latency().expected_ns);
         let report = self.engine.disk_report();
         self.hub.peers.set_disk_report(report);
         self.hub.peers.full_disks.borrow_mut().expire(self.hub.now());
@@ -527,7 +529,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
     }
 
-    /// Whether this core's WAL is making progress. With a stuck disk it must not renew leases.
+    /// Whether this core's WAL is making progress. With a stuck disk it must not renew leases, unless its peers
+    /// are no better off.
     fn wal_is_live(&self) -> bool {
         let statistics = self.engine.statistics();
         let now = self.hub.now();
@@ -537,7 +540,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             self.progress.set((statistics.frame_durable, now));
             return self.engine.log_failure().is_none();
         }
-        now < since.after(self.hub.config.support.lease_ns / 2)
+        now < since.after(self.hub.peers.wal_timeout_ns())
     }
 }
 

@@ -95,6 +95,11 @@ pub trait Environment {
         0
     }
 
+    /// How long this core's durable writes take at present. It extends campaigns, and has no effect on safety.
+    fn write_latency_ns(&self) -> u64 {
+        0
+    }
+
     /// Whether a new entry would wait longer than `above_ns` for the link to `member`.
     fn has_backlog(&self, _member: MemberId, _above_ns: u64) -> bool {
         false

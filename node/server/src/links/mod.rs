@@ -26,7 +26,7 @@ use evenkeel_control::{CallError, ControlError, Nodes};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
 use evenkeel_link::message::{Join, Joined};
-use evenkeel_link::{encode_disk_space, encode_wal_report};
+use evenkeel_link::{encode_disk_space, encode_slow_drive, encode_wal_report};
 use evenkeel_model::{PartitionId, ShardAddr, Slot, TableId};
 use evenkeel_node_service::transport::{encoder, refusal_text};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
@@ -438,6 +438,7 @@ impl Outbox for Links {
             }
             CoreMessage::Log(report) => up.send_frame(encode_wal_report(report)),
             CoreMessage::DiskSpace(report) => up.send_frame(encode_disk_space(report)),
+            CoreMessage::SlowDrive { latency_ns } => up.send_frame(encode_slow_drive(latency_ns)),
             CoreMessage::Support { support, chosen } => {
                 link.used_ns.set(Some(self.core.runtime().now_ns()));
                 up.send_support(&support, chosen);

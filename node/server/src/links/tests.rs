@@ -560,3 +560,51 @@ fn backoff_doubles_up_to_its_limit_and_half_is_jitter() {
         assert_eq!(pause(failures, random), Duration::from_millis(expected_ms), "{failures} {random}");
     }
 }
+
+/// Forwards datagrams between `server` and its clients, except those of one address. Ends when it has been idle for a while.
+fn lossy_path(server: SocketAddr, broken: SocketAddr) -> SocketAddr {
+    let socket = std::net::UdpSocket::bind(any_port()).unwrap();
+    let address = socket.local_addr().unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    std::thread::spawn(move || {
+        let (mut buffer, mut client) = (vec![0; 65_536], broken);
+        while let Ok((bytes, from)) = socket.recv_from(&mut buffer) {
+            if from != broken {
+                client = if from == server { client } else { from };
+                socket.send_to(&buffer[..bytes], if from == server { client } else { server }).unwrap();
+            }
+        }
+    });
+    address
+}
+
+#[test]
+fn a_link_whose_pair_of_ports_loses_everything_moves_to_a_fresh_port() {
+    on_a_core(|core| async move {
+        let authority = Authority::new();
+        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        one.nodes.learn(address(2, lossy_path(two.endpoint.local_addr(), one.endpoint.local_addr())));
+        repeat(&core, || one.send(&two, support()), || one.links.up_count() > 0).await;
+        let [(_, connection)] = &two.links.connections()[..] else { panic!("there is one link") };
+        assert_ne!(connection.remote_address(), one.endpoint.local_addr());
+        for (from, to) in [(&one, &two), (&two, &one)] {
+            from.send(to, accept(1, 1, 900_000));
+            repeat(&core, || {}, || seen(&to.arrived.borrow()) == [(1, 1, 900_000)]).await;
+        }
+    });
+}
+
+#[test]
+fn a_peer_that_was_only_down_is_reached_from_the_usual_port() {
+    on_a_core(|core| async move {
+        let authority = Authority::new();
+        let silent = std::net::UdpSocket::bind(any_port()).unwrap();
+        let (one, at) = (start(&core, &authority, 1), silent.local_addr().unwrap());
+        one.nodes.learn(address(2, at));
+        assert!(one.peers.open(place(2), Duration::from_millis(10)).await.is_err());
+        drop(silent);
+        let two = Side::start(&core, 2, authority.config(at, &[SERVER_NAME, &node_name(NodeId(2))]));
+        repeat(&core, || one.send(&two, support()), || two.links.up_count() > 0).await;
+        assert_eq!(two.links.connections()[0].1.remote_address(), one.endpoint.local_addr());
+    });
+}

@@ -25,6 +25,7 @@ pub(super) fn monitors(kind: Kind) -> bool {
             | Kind::AskEncryption
             | Kind::AskHeat
             | Kind::AskMembership
+            | Kind::AskPanic
             | Kind::AskPeerTrust
             | Kind::AskSlowest
             | Kind::AskVersions

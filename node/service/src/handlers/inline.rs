@@ -13,6 +13,7 @@ use crate::response::Rejection;
 use crate::session::Channel;
 use evenkeel_admission::AccessKind;
 use evenkeel_expression::SelectionView;
+use evenkeel_host::containment::contain;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::limits::ITEM_BYTES_MAX;
@@ -40,7 +41,10 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let owner = self.context.owner(&request).ok()?;
         let selection = SelectionView::check(get.hint(frame)).ok()?;
         owner.try_get(&get.key, get.consistent, |item| {
-            let selected = item.map(|item| selection.apply(item));
+            let selected = match contain(|| item.map(|item| selection.apply(item))) {
+                Ok(selected) => selected,
+                Err(panicked) => return Some(Served::Rejected(panicked.into())),
+            };
             if !channel.has_room(selected.as_deref().map_or(0, <[u8]>::len)) {
                 return None;
             }

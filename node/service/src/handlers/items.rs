@@ -15,6 +15,7 @@ use crate::session::{Channel, Session};
 use crate::write_queue::Ticket;
 use evenkeel_admission::AccessKind;
 use evenkeel_expression::SelectionView;
+use evenkeel_host::containment::contain;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::read_units;
@@ -68,7 +69,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             let bytes = image.as_deref().filter(|item| !selection.omits(item)).map_or(0, stored_item_bytes);
             charge.settle(target.key, read_units(bytes, target.leader_only));
         }
-        let item = image.as_deref().map(|item| selection.apply(item));
+        let item = contain(|| image.as_deref().map(|item| selection.apply(item)))?;
         Ok(reply_to_read(&frame.header, &GetResponse { item: item.as_deref() }, is_stale))
     }
 

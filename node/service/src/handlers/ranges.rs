@@ -13,6 +13,7 @@ use crate::response::{Rejection, Response, bad_program, reply_to_read};
 use crate::session::Session;
 use evenkeel_admission::AccessKind;
 use evenkeel_expression::{ConditionView, SelectionView};
+use evenkeel_host::containment::{Panicked, contain};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::units::read_units;
@@ -56,6 +57,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let request = range_request(range)?;
         let mut next = owners(&self.context, id, generation, &request)?;
         let first = next.last().expect("there is one, or an error");
+        self.context.begin_operation(first)?;
         // Otherwise the permission to query a table's indexes would reveal what needs `SearchVectors`.
         if first.vectors().index().is_some() && session.user().is_some() {
             return Err(Rejection::new(Cause::Invalid, "a vector index cannot be queried or scanned"));
@@ -87,7 +89,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             let count = std::mem::take(&mut page.items).len() as u32;
             return Ok(reply_to_read(header, &message::CountedPage { page: answer(&page), count }, is_stale));
         }
-        self.select(selection, &mut page).await;
+        self.select(selection, &mut page).await?;
         Ok(reply_to_read(header, &answer(&page), is_stale))
     }
 
@@ -138,14 +140,15 @@ impl<D: Disk, R: Runtime> Items<D, R> {
     }
 
     /// Reduces items to the needed parts.
-    async fn select(&self, selection: SelectionView<'_>, page: &mut Page) {
+    async fn select(&self, selection: SelectionView<'_>, page: &mut Page) -> Result<(), Panicked> {
         for (_, item) in &mut page.items {
-            let selected = selection.apply(item);
+            let selected = contain(|| selection.apply(item))?;
             if selected.len() < item.len() {
                 *item = Rc::from(selected);
                 self.context.runtime.yield_if_due().await;
             }
         }
+        Ok(())
     }
 }
 

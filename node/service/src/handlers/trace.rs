@@ -64,7 +64,10 @@ impl<D: Disk, R: Runtime> Items<D, R> {
 
     async fn execute_traced(&self, session: &Session, request: &Frame, permit: &Permit) -> Response {
         match Kind::from_number(request.header.kind).and_then(Kind::class) {
-            Some(Class::Item(kind)) => self.execute(session, kind, request, permit).await,
+            Some(Class::Item(kind)) => {
+                let handler = std::pin::pin!(self.execute(session, kind, request, permit));
+                evenkeel_storage::attributed_request(request.header.kind, handler).await
+            }
             _ => Err(Rejection::new(Cause::Unsupported, "only item requests can be traced")),
         }
     }

@@ -3,6 +3,9 @@
 //! Reads, flushes and scrubs record corruption here. The partition layer is notified once and repairs the replica by
 //! installing [other content](super::install). Until then, only access to the corrupt data fails.
 //!
+//! A read that fails may succeed later, and a fault of the storage network fails the reads of all replicas at once. A mark
+//! that only I/O errors have caused is therefore cleared when those reads succeed. Any other mark stays.
+//!
 //! Finding an intact replica is the caller's job.
 
 use super::checkpoint::schedule::Schedule;
@@ -12,14 +15,18 @@ use crate::{
     space::PageError,
     tree::{TreeError, verify::Fault},
 };
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime};
 use evenkeel_model::PartitionId;
 use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::{
     future::poll_fn,
     task::{Poll, Waker},
 };
+
+/// Further failed reads of a replica are not repeated. If one fails again later, it marks the replica again.
+const FAILED_READS_MAX: usize = 16 * 1024;
 
 /// How a replica is corrupt.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,6 +41,35 @@ pub enum Damage {
     /// All pages are intact, but the data differs from that of the majority of replicas.
     #[error("the data differs from the majority of replicas")]
     Differs,
+}
+
+impl Damage {
+    /// The failed read, if the data itself may be intact.
+    pub fn read_error(&self) -> Option<&DiskError> {
+        match self {
+            Damage::Page(Fault::Unreadable(TreeError::Page(PageError::Disk(error))))
+                if error.read_bytes > 0 =>
+            {
+                Some(error)
+            }
+            Damage::Page(_) | Damage::Log(_) | Damage::Differs => None,
+        }
+    }
+}
+
+/// Whole blocks of the page file that could not be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct FailedRead {
+    offset: u64,
+    bytes: usize,
+}
+
+impl FailedRead {
+    fn of(error: &DiskError) -> FailedRead {
+        let before = (error.offset % BLOCK_BYTES as u64) as usize;
+        let bytes = (before + error.read_bytes as usize).next_multiple_of(BLOCK_BYTES);
+        FailedRead { offset: error.offset - before as u64, bytes }
+    }
 }
 
 /// Corrupt partitions not yet reported to the partition layer.
@@ -68,11 +104,12 @@ pub struct DamageTracker<D: Disk, R: Runtime> {
     state: Rc<EngineState<D, R>>,
     schedule: Rc<Schedule<D, R>>,
     unreported: RefCell<UnreportedDamage>,
+    failed_reads: RefCell<BTreeMap<PartitionId, BTreeSet<FailedRead>>>,
 }
 
 impl<D: Disk, R: Runtime> DamageTracker<D, R> {
     pub(crate) fn new(state: Rc<EngineState<D, R>>, schedule: Rc<Schedule<D, R>>) -> Rc<Self> {
-        Rc::new(Self { state, schedule, unreported: RefCell::default() })
+        Rc::new(Self { state, schedule, unreported: RefCell::default(), failed_reads: RefCell::default() })
     }
 
     /// The corruption detected in a replica, if any.
@@ -126,10 +163,40 @@ impl<D: Disk, R: Runtime> DamageTracker<D, R> {
         let mut partitions = self.state.partitions.borrow_mut();
         let present = partitions.get_mut(epoch.id).filter(|partition| epoch.is_in(partition));
         let Some(partition) = present else { return };
+        let damage = damage();
+        let mut failed_reads = self.failed_reads.borrow_mut();
+        if partition.content.damage().is_none() {
+            failed_reads.remove(&epoch.id);
+        }
+        if let Some(error) = damage.read_error() {
+            let failed = failed_reads.entry(epoch.id).or_default();
+            failed.extend((failed.len() < FAILED_READS_MAX).then(|| FailedRead::of(error)));
+        }
         if partition.content.record_damage(damage) {
             self.unreported.borrow_mut().partitions.push(epoch.id);
             self.wake_repairer();
         }
+    }
+
+    /// How many failed reads of a replica have not succeeded since.
+    pub fn failed_read_count(&self, id: PartitionId) -> usize {
+        self.failed_reads.borrow().get(&id).map_or(0, BTreeSet::len)
+    }
+
+    /// Repeats a replica's failed reads until one fails again. Returns whether that has cleared its mark. Dropping the
+    /// future loses no progress.
+    pub(super) async fn reread(&self, id: PartitionId) -> bool {
+        let disk = self.state.pages.disk();
+        let next = || self.failed_reads.borrow().get(&id)?.first().copied();
+        while let Some(failed) = next() {
+            if disk.read(FileId::Pages, failed.offset, disk.page_buffer(failed.bytes)).await.is_err() {
+                return false;
+            }
+            self.failed_reads.borrow_mut().entry(id).or_default().remove(&failed);
+        }
+        self.failed_reads.borrow_mut().remove(&id);
+        let mut partitions = self.state.partitions.borrow_mut();
+        partitions.get_mut(id).is_some_and(|partition| partition.content.clear_read_error())
     }
 
     /// Wakes the repair task.

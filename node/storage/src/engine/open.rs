@@ -272,7 +272,7 @@ async fn find_space<D: Disk>(
         found.free.push(file);
         return Ok(None);
     };
-    if !matches!(error.source.kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
+    if !error.is_disk_full() {
         return Err(error);
     }
     let Some(torn_file) = found.torn_file else { return end.map(Some).ok_or(error) };

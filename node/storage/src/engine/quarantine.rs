@@ -29,7 +29,7 @@ use std::{collections::HashMap, rc::Rc};
 pub(crate) struct Quarantine {
     /// The chunks of each spill, by its index.
     pub(super) chunks: HashMap<PageReference, Vec<StateReference>>,
-    failing: Option<PartitionId>,
+    failing: Vec<PartitionId>,
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
@@ -94,7 +94,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Makes every flush of a partition panic, to test how a node contains that.
     pub fn inject_flush_panic(&self, id: PartitionId) {
-        self.inner.state.partitions.borrow_mut().quarantine.failing = Some(id);
+        self.inner.state.partitions.borrow_mut().quarantine.failing.push(id);
     }
 }
 
@@ -109,7 +109,10 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         pace: &Pacer<D, R>,
     ) -> Result<bool, SpaceError> {
         let Isolation::Unsaved(found) = &frozen.isolation else {
-            assert!(self.state.partitions.borrow().quarantine.failing != Some(of.id), "injected flush panic");
+            assert!(
+                !self.state.partitions.borrow().quarantine.failing.contains(&of.id),
+                "injected flush panic"
+            );
             return Ok(false);
         };
         assert_eq!(

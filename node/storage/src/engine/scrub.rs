@@ -213,7 +213,16 @@ impl<D: Disk, R: Runtime> Scrubber<D, R> {
         self.progress.borrow().bad.values().cloned().collect()
     }
 
-    /// Forgets the bad pages of a partition whose content was replaced: they are part of no tree any more.
+    /// Repeats the failed reads of a replica. Returns whether it is intact again. Dropping the future loses no progress.
+    pub async fn reread(&self, id: PartitionId) -> bool {
+        let is_intact = self.damage.reread(id).await;
+        if is_intact {
+            self.forget_bad_pages(id);
+        }
+        is_intact
+    }
+
+    /// Forgets the bad pages of a partition whose content was replaced, or can be read again.
     pub(super) fn forget_bad_pages(&self, id: PartitionId) {
         let is_gone =
             |fault: &ScrubFault| matches!(fault, ScrubFault::Page { partition, .. } if *partition == id);

@@ -268,11 +268,17 @@ impl Content {
         self.damage.as_ref()
     }
 
-    /// Records corruption; returns whether it is new.
-    pub(crate) fn record_damage(&mut self, damage: impl FnOnce() -> Damage) -> bool {
+    /// Records corruption; returns whether it is new. It replaces a read error, which could be cleared.
+    pub(crate) fn record_damage(&mut self, damage: Damage) -> bool {
         let is_new = self.damage.is_none();
-        self.damage.get_or_insert_with(damage);
+        self.clear_read_error();
+        self.damage.get_or_insert(damage);
         is_new
+    }
+
+    /// Clears the damage if it is only a read error, and returns whether it was.
+    pub(crate) fn clear_read_error(&mut self) -> bool {
+        self.damage.take_if(|damage| damage.read_error().is_some()).is_some()
     }
 
     pub(super) fn shrink(&mut self) {

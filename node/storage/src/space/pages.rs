@@ -30,7 +30,6 @@ use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, HistogramSnapshot, Run
 use evenkeel_model::{ClusterId, NodeId, PartitionId, ShardId};
 use std::{
     cell::{Cell, RefCell},
-    io,
     ops::Range,
     rc::Rc,
 };
@@ -605,10 +604,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let steps = (blocks * block_bytes).div_ceil(self.config.step_bytes);
         let to = (from + steps * self.config.step_bytes).min(self.config.bytes_max);
         let can_extend = to >= from + blocks * block_bytes;
-        let failed = |error: DiskError| match error.source.kind {
-            // A failed sync has stopped the file, whatever its reason.
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded if self.check().is_ok() => self.full(),
-            _ => self.fail(error),
+        // A failed sync has stopped the file, whatever its reason.
+        let failed = |error: DiskError| {
+            if error.is_disk_full() && self.check().is_ok() { self.full() } else { self.fail(error) }
         };
         // As a last resort, short holes may join free blocks to an extent that is long enough.
         if self.fill_holes(if can_extend { blocks } else { 1 }).await.map_err(failed)? {

@@ -12,7 +12,7 @@ mod versions;
 use super::fill::WaitingFill;
 use super::recovery::Identity;
 use super::{
-    WalConfig,
+    WalConfig, WriteLatency,
     commit::Commits,
     frame::{self, FRAME_HEADER_BYTES, FrameHeader},
     index::FrameLocation,
@@ -27,7 +27,7 @@ use crate::{
     error::{Refused, WalFailed},
     limits::WRITES_IN_FLIGHT_MAX,
 };
-use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Histogram};
+use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Histogram};
 use std::{
     collections::VecDeque,
     rc::Rc,
@@ -129,6 +129,9 @@ pub(crate) struct Log<D: Disk> {
     statistics: EngineStatistics,
     /// When the write in each lane was submitted.
     submitted_ns: [u64; 2],
+    /// When the last completed write was submitted, and when it completed.
+    last_write_ns: (u64, u64),
+    last_file_error: Option<DiskError>,
     pub(crate) sync_latency: Histogram,
 }
 
@@ -177,6 +180,8 @@ impl<D: Disk> Log<D> {
                 ..EngineStatistics::default()
             },
             submitted_ns: [0; 2],
+            last_write_ns: (0, 0),
+            last_file_error: None,
             sync_latency: Histogram::default(),
         }
     }
@@ -274,13 +279,19 @@ impl<D: Disk> Log<D> {
         (reserve + for_higher, usize::from(starved))
     }
 
-    /// Whether ordinary entries are rejected because no further file can be created. Recycled files may be enough.
+    /// Why no further segment can be created, if that is so.
+    pub(crate) fn file_error(&self) -> Option<&DiskError> {
+        self.last_file_error.as_ref().filter(|_| self.ring.is_starved())
+    }
+
+    /// Whether ordinary entries are rejected because no further file fits. Recycled files may be enough.
     pub(crate) fn is_disk_full(&self) -> bool {
-        self.ring.is_starved() && !self.has_space(Class::Entry, self.config.frame_bytes)
+        self.file_error().is_some_and(DiskError::is_disk_full)
+            && !self.has_space(Class::Entry, self.config.frame_bytes)
     }
 
     fn full(&self) -> Refused {
-        if self.ring.is_starved() {
+        if self.file_error().is_some_and(DiskError::is_disk_full) {
             Refused::DiskFull
         } else {
             Refused::LogFull { used: self.ring.bytes_used(), max: self.config.wal_bytes_max }
@@ -348,8 +359,19 @@ impl<D: Disk> Log<D> {
     }
 
     /// Records the latency of the write that has just completed in `lane`.
-    pub(crate) fn record_sync(&self, lane: usize, now_ns: u64) {
+    pub(crate) fn record_sync(&mut self, lane: usize, now_ns: u64) {
         self.sync_latency.record(now_ns.saturating_sub(self.submitted_ns[lane]));
+        self.last_write_ns = (self.submitted_ns[lane], now_ns);
+    }
+
+    pub(crate) fn write_latency(&self, now_ns: u64) -> WriteLatency {
+        let in_flight = self.flights.iter().zip(self.submitted_ns).filter(|(flight, _)| flight.is_some());
+        let pending_ns =
+            in_flight.map(|(_, submitted_ns)| now_ns.saturating_sub(submitted_ns)).max().unwrap_or(0);
+        let (submitted_ns, completed_ns) = self.last_write_ns;
+        let last_ns = completed_ns.saturating_sub(submitted_ns);
+        let is_recent = now_ns < completed_ns + 2 * last_ns;
+        WriteLatency { pending_ns, expected_ns: pending_ns.max(if is_recent { last_ns } else { 0 }) }
     }
 
     /// Whether the next frame waits for the one in flight. If that has several records the WAL is busy, so new records
@@ -538,8 +560,9 @@ impl<D: Disk> Log<D> {
         self.announce_soon();
     }
 
-    /// Records that the disk is too full for another segment.
-    pub(crate) fn lacks_file(&mut self) {
+    /// Records that another segment could not be created.
+    pub(crate) fn lacks_file(&mut self, error: &DiskError) {
+        self.last_file_error = Some(error.clone());
         self.ring.preparation_failed();
         self.announce_soon();
     }

@@ -43,6 +43,15 @@ use std::time::Duration;
 
 const _: () = assert!(FRAME_HEADER_BYTES.is_multiple_of(record::RECORD_ALIGN_BYTES));
 
+/// How long the WAL's writes take at present.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WriteLatency {
+    /// The age of the oldest write in flight.
+    pub pending_ns: u64,
+    /// The same, or the latency of the last write if that is longer and has only just ended.
+    pub expected_ns: u64,
+}
+
 /// WAL configuration. [`WalConfig::new`] gives the production values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WalConfig {

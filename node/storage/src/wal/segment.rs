@@ -87,7 +87,7 @@ enum NextFile {
     #[default]
     Idle,
     Creating(FileId),
-    /// An attempt has failed, so the disk counts as full.
+    /// An attempt has failed, so only the existing files count.
     Retrying(FileId),
 }
 

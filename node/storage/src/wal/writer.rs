@@ -84,7 +84,7 @@ fn drive<D: Disk, F: Future<Output = Result<D::Buffer, DiskError>>>(
             let Poll::Ready(result) = write.poll(context) else { continue };
             slot.set(None);
             progress = true;
-            log.borrow().record_sync(lane, now_ns);
+            log.borrow_mut().record_sync(lane, now_ns);
             match result.or_else(|error| ignore_error().ok_or(error)) {
                 Ok(buffer) => log.borrow_mut().written(lane, buffer, woken),
                 Err(error) => log.borrow_mut().fail(WalFailed::Disk(error), woken),
@@ -152,7 +152,7 @@ async fn create_segment<D: Disk, R: Runtime>(
         let mut woken = Vec::new();
         {
             let mut log = log.borrow_mut();
-            log.lacks_file();
+            log.lacks_file(&error);
             if log.closing() {
                 // Records that wait to be written would wait for ever; a last frame that only needs
                 // covering stays uncovered.

@@ -179,7 +179,7 @@ macro_rules! reads {
     ($($request:ident($($options:ident)?))*) => {$(
         impl $request {
             /// Uses eventually consistent reads from the replica in the client's zone, which is faster and offloads the
-            /// leader. A client without a zone still reads consistently.
+            /// leader. A client without a zone still reads consistently, unless it finds no leader.
             pub fn eventually(mut self) -> $request {
                 self$(.$options)?.consistency = Consistency::Eventual;
                 self

@@ -63,9 +63,24 @@ impl Client {
         }
         let _begun = self.inner().in_flight.begin()?;
         let timed = self.inner().timing.begin(Operation::Range, table);
-        let consistency = self.caller().effective_consistency(request.consistency);
-        let read = RangeRead { client: self, table, index, selection, consistency, request };
-        let page = timed.scope(pin!(read.run())).await;
+        let reading = async {
+            let mut plan = self.caller().plan_read(request.consistency, self.options());
+            loop {
+                let read = RangeRead {
+                    client: self,
+                    table,
+                    index,
+                    selection,
+                    consistency: plan.consistency,
+                    request,
+                };
+                let page = read.run(plan.options).await;
+                if !page.as_ref().is_err_and(|error| self.caller().fall_back(&mut plan, error)) {
+                    return page;
+                }
+            }
+        };
+        let page = timed.scope(pin!(reading)).await;
         timed.end(&page);
         self.inner().count(table, READS, &page);
         page
@@ -93,14 +108,13 @@ struct Rest {
 }
 
 impl RangeRead<'_> {
-    async fn run(&self) -> Result<ItemPage, Error> {
+    async fn run(&self, options: Options<'_, Inner>) -> Result<ItemPage, Error> {
         let RangeRequest { ref lower, ref upper, items_max, bytes_max, .. } = *self.request;
         let mut rest = Rest { lower: lower.clone(), upper: upper.clone(), items_max, bytes_max };
         let mut page = ItemPage::default();
         if rest.is_empty() {
             return Ok(page);
         }
-        let options = self.client.options();
         let step = self.read(&rest, options).await?;
         let width = if step.more { 1 } else { GROWTH };
         if self.append(step, &mut rest, &mut page)? {

@@ -7,7 +7,7 @@ use crate::routing::router_seed;
 use crate::transport::connection::Dialer;
 use evenkeel_caller::{Target, join_all};
 use evenkeel_model::{ClusterId, NodeId, ShardId};
-use evenkeel_wire::message::AskMembership;
+use evenkeel_wire::message::{AskMembership, AskPanic, PanicReport};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
@@ -28,6 +28,7 @@ pub struct ProbedNode {
     pub error: Option<String>,
     /// The name of the empty node that waits for an id at this address, if there is one.
     pub empty_node: Option<String>,
+    pub last_panic: Option<PanicReport>,
 }
 
 /// Contacts the seeds, and all nodes that they know directly or indirectly.
@@ -71,6 +72,11 @@ pub async fn probe(config: &ClientConfig) -> Result<Vec<ProbedNode>, Error> {
     }
     let cluster = config.cluster.or(greetings.values().next().map(|handshake| handshake.cluster));
     let (mut names, empty) = read_names(&dialer, cluster, &running).await;
+    let asked = greetings.iter().map(async |(address, handshake)| {
+        let response = dialer.ask_once(*running.get(address)?, AskPanic {}).await?;
+        Some((handshake.place.node, super::read_panic(&response)?))
+    });
+    let mut panics: BTreeMap<_, _> = join_all(asked.collect()).await.into_iter().flatten().collect();
     dialer.endpoint().close();
 
     let mut nodes = BTreeMap::new();
@@ -82,7 +88,16 @@ pub async fn probe(config: &ClientConfig) -> Result<Vec<ProbedNode>, Error> {
         let (name, empty_node) = (names.remove(&id), empty.get(&address).cloned().filter(|_| !responds));
         nodes.insert(
             id,
-            ProbedNode { node: Some(id), name, zone, address, holds_catalogue: false, error, empty_node },
+            ProbedNode {
+                node: Some(id),
+                name,
+                zone,
+                address,
+                holds_catalogue: false,
+                error,
+                empty_node,
+                last_panic: panics.remove(&id),
+            },
         );
     }
     // A replica knows the current members. Another node that has restarted knows only those in its configuration.

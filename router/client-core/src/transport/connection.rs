@@ -318,10 +318,14 @@ impl Dialer {
 
     /// The node at this address. Unlike a handshake, this also works with an empty node.
     pub(crate) async fn identify(&self, address: SocketAddr, cluster: ClusterId) -> Option<NamedNode> {
-        let line = self.connect(address, SERVER_NAME).ok()?;
-        let response =
-            timeout(CONNECT_TIMEOUT, first_request(&line, AskMembership { cluster })).await.ok()?.ok()?;
+        let response = self.ask_once(address, AskMembership { cluster }).await?;
         Some(NamedNode::from(&decode::<Membership>(&response).ok()?.own))
+    }
+
+    /// Sends a request that needs no handshake, on a connection of its own.
+    pub(crate) async fn ask_once(&self, address: SocketAddr, request: impl Message) -> Option<Frame> {
+        let line = self.connect(address, SERVER_NAME).ok()?;
+        timeout(CONNECT_TIMEOUT, first_request(&line, request)).await.ok()?.ok()
     }
 
     fn connect(&self, address: SocketAddr, name: &str) -> Result<OpenConnection, ConnectFailure> {

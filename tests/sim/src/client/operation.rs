@@ -80,7 +80,7 @@ impl Operation {
         let result = if is_restless {
             self.invoke_eagerly(client).await
         } else {
-            self.invoke(client, Attempt::Unnamed, client.now() + TIMEOUT).await
+            self.invoke(client, Attempt::Unnamed, client.now() + TIMEOUT.max(client.faults.patience)).await
         };
         match result.inspect_err(|error| client.check_error(error)) {
             Ok(returned) => Outcome::Ok { returned },

@@ -51,6 +51,8 @@ pub struct Environment {
 pub struct Faults {
     /// A connection counts as lost when a reply takes this long.
     pub silence: Duration,
+    /// An operation may take this long, if that exceeds its usual timeout.
+    pub patience: Duration,
     /// One attempt in this many loses its connection while the request is in flight.
     pub reset_once_in: u64,
     /// One attempt in this many goes to a random core.
@@ -85,7 +87,7 @@ pub struct SimTransport {
     pub slowest: Cell<StageTimes>,
     this: Weak<SimTransport>,
     state: CallerState,
-    faults: Faults,
+    pub(super) faults: Faults,
     cache: Mutex<RouteCache>,
     /// The newest route version that was ever cached for each key.
     versions: RefCell<BTreeMap<Vec<u8>, RouteVersion>>,
@@ -132,6 +134,7 @@ impl SimTransport {
             closed: false.into(),
             is_stretched: env.shape.round_trips_ms.is_some().into(),
             isolation: Default::default(),
+            leaderless_until_us: Default::default(),
             spare_rows: Default::default(),
             waiting_writes: Arc::default(),
         };

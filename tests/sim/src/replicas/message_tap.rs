@@ -132,6 +132,7 @@ impl fmt::Display for Envelope {
                 }
                 CoreMessage::Group(message) => write!(f, "[{}]", Description(message)),
                 CoreMessage::Log(report) => write!(f, "WAL position: {report:?}"),
+                CoreMessage::SlowDrive { latency_ns } => write!(f, "slow drive: {latency_ns} ns"),
                 CoreMessage::DiskSpace(report) => write!(f, "disk: {report:?}"),
             }),
             Payload::Request(frame) | Payload::Response(frame) => {

@@ -16,7 +16,7 @@ use crate::network::End;
 use crate::world::Occurrence;
 use evenkeel_caller::{Caller, StageTimes};
 use evenkeel_history::{Consistency, Outcome, Request};
-use evenkeel_host::memory::TestRuntime;
+use evenkeel_host::memory::{CERTAIN_PPM, Faults as DiskFaults, TestRuntime};
 use evenkeel_host::{Mutant, Runtime};
 use evenkeel_partition::Job;
 use evenkeel_wire::message::Attempt;
@@ -28,6 +28,7 @@ use std::time::Duration;
 /// Clients that send a request about every [`THINK_TIME`].
 const QUIET_CLIENTS: u64 = 8;
 const THINK_TIME: Duration = Duration::from_millis(100);
+const ROUTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Keys per partition, and their size: several times a core's memory.
 const KEYS: usize = 60;
 /// A write's outcome must be able to keep the old item, or a retry after any leader change would fail.
@@ -44,6 +45,12 @@ pub enum Impairment {
     SlowDrive,
     /// They take 300 ms, which is longer than an election round.
     FailingDrive,
+    /// They take 1.3 s, as on a throttled cloud volume, which is longer than a lease.
+    ThrottledDrive,
+    /// Its drive completes nothing.
+    HungDrive,
+    /// Its drive fails every read.
+    ReadErrors,
     /// It loses a fifth of its packets.
     PacketLoss,
     /// Nothing reaches or leaves it.
@@ -72,6 +79,8 @@ pub struct Scene {
     env: Rc<Environment>,
     clients: Vec<Rc<SimTransport>>,
     period: Rc<RefCell<Period>>,
+    /// Those of new clients.
+    faults: Faults,
 }
 
 fn large_shape() -> Shape {
@@ -93,6 +102,13 @@ impl Scene {
         )
     }
 
+    /// The same with a small table, and clients that wait as long as a router does.
+    pub fn patient(seed: u64, mutants: &'static [Mutant]) -> Scene {
+        let mut scene = Scene::idle(seed, mutants);
+        scene.faults = Faults { silence: ROUTER_TIMEOUT, patience: ROUTER_TIMEOUT, ..scene.faults };
+        scene.with_quiet_clients()
+    }
+
     /// A small table without any clients.
     pub fn idle(seed: u64, mutants: &'static [Mutant]) -> Scene {
         Scene::without_clients(super::shape(REPLICAS), seed, mutants)
@@ -109,22 +125,27 @@ impl Scene {
         let (world, runtime) = (&cluster.world, TestRuntime::new(seed));
         let (shape, seen, watch) = (world.shape.clone(), world.seen.clone(), world.watch.clone());
         let env = Rc::new(Environment { runtime, shape, seen, watch, outgoing: RefCell::default() });
-        Scene { cluster, env, clients: Vec::new(), period: Rc::default() }
+        let faults =
+            Faults { silence: Duration::from_millis(1_200), remembers_losses: true, ..Faults::default() };
+        Scene { cluster, env, clients: Vec::new(), period: Rc::default(), faults }
     }
 
     fn with_shape(shape: Shape, seed: u64, mutants: &'static [Mutant]) -> Scene {
-        let mut scene = Scene::without_clients(shape, seed, mutants);
+        Scene::without_clients(shape, seed, mutants).with_quiet_clients()
+    }
+
+    fn with_quiet_clients(mut self) -> Scene {
         let [strong, eventual] =
             [Consistency::Strong, Consistency::Eventual].map(|consistency| Request::Get { consistency });
         for client in 0..QUIET_CLIENTS as usize {
-            scene.add_client(
+            self.add_client(
                 [strong, eventual, strong, Request::Put { value: 1 }][client % 4],
                 THINK_TIME,
                 u64::MAX,
             );
         }
-        scene.run(2);
-        scene
+        self.run(2);
+        self
     }
 
     /// Adds writers that do not pause for this many seconds.
@@ -134,9 +155,7 @@ impl Scene {
     }
 
     fn new_client(&mut self) -> Rc<SimTransport> {
-        let faults =
-            Faults { silence: Duration::from_millis(1_200), remembers_losses: true, ..Faults::default() };
-        let client = SimTransport::new(self.clients.len() as u64, &self.env, faults);
+        let client = SimTransport::new(self.clients.len() as u64, &self.env, self.faults);
         self.clients.push(client.clone());
         client
     }
@@ -241,6 +260,14 @@ impl Scene {
             Impairment::SlowReads => world.slot_mut(core).read_interval_ns = 100_000_000,
             Impairment::SlowDrive => world.slot_mut(core).slow_until = u64::MAX,
             Impairment::FailingDrive => world.slot_mut(core).added_latency_ns = 300_000_000,
+            Impairment::ThrottledDrive => world.slot_mut(core).added_latency_ns = 1_300_000_000,
+            Impairment::HungDrive => world.degrade_disk(core, true, 3_600_000_000_000),
+            Impairment::ReadErrors => {
+                world
+                    .slot_mut(core)
+                    .disk
+                    .set_faults(DiskFaults { read_error_ppm: CERTAIN_PPM, ..DiskFaults::default() });
+            }
             Impairment::PacketLoss => world.network.lose_packets(node),
             Impairment::Isolation => {
                 for other in (0..REPLICAS).filter(|other| *other != node).map(End::Node).chain([End::Clients])
@@ -255,6 +282,9 @@ impl Scene {
     /// Ends all faults.
     pub fn heal(&mut self) {
         self.cluster.world.heal();
+        for node in 0..REPLICAS {
+            self.cluster.world.slot_mut(CoreAddr { node, core: 0 }).disk.set_faults(DiskFaults::default());
+        }
         self.clients.iter().for_each(|client| drop(client.suspected.take()));
     }
 
@@ -265,6 +295,14 @@ impl Scene {
             .cores()
             .map(|(_, core)| core.shard().map_or(0, |shard| shard.leader_count()))
             .collect()
+    }
+
+    /// The number of replicas that count as damaged, and of snapshots that were installed.
+    pub fn repairs(&self) -> (usize, u64) {
+        let shards = || self.cluster.world.cores().filter_map(|(_, core)| core.shard());
+        let damaged =
+            shards().flat_map(|shard| shard.partitions()).filter(|replica| replica.is_damaged()).count();
+        (damaged, shards().map(|shard| shard.transfer_counts().installed).sum())
     }
 
     /// Lets this many seconds pass.

@@ -4,6 +4,7 @@
 
 mod archive;
 mod bandwidth;
+mod common_causes;
 mod full_disks;
 mod isolation;
 mod models;

@@ -189,6 +189,9 @@ impl Monitor {
                     Job::Slow => "this shard is slow, and hands its work to others",
                     Job::Path => "a path to this shard is broken",
                     Job::DiskFull => "this shard's disk is full",
+                    Job::SlowDrive => "this shard's drive is slow",
+                    Job::Reread => "this shard's drive fails reads",
+                    Job::QuarantinedOperation => "an operation is quarantined",
                     _ => "a background job keeps failing",
                 };
                 tracing::warn!(

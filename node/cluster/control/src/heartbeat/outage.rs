@@ -37,6 +37,13 @@ impl OutageLog {
         let mut nodes: Vec<u32> = others.map(|place| place.node.0).collect();
         nodes.sort_unstable();
         nodes.dedup();
+        if nodes.is_empty() {
+            return tracing::error!(
+                node = self.own.node.0,
+                "no catalogue leader for {seconds} s, although its nodes respond; check their drives, and the network \
+                 between them"
+            );
+        }
         tracing::error!(
             node = self.own.node.0,
             "no quorum: no catalogue leader for {seconds} s; unreachable nodes: {nodes:?}. Start them or repair the \

@@ -113,6 +113,33 @@ pub struct HealthReportAck {
     pub is_behind: bool,
 }
 
+/// Requests a node's last panic. It needs no quorum.
+#[derive(Archive, Serialize, Clone, Copy, Debug)]
+pub struct AskPanic {}
+
+/// The response to [`AskPanic`].
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct LastPanic {
+    pub panic: Option<PanicReport>,
+}
+
+/// A panic, without its message, which may quote an item.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct PanicReport {
+    /// The source file, line and column.
+    pub location: String,
+    /// Its Unix time.
+    pub at_seconds: u64,
+    /// Whether the node exited. Otherwise only a request failed.
+    pub is_fatal: bool,
+    /// The partition that the core was working for.
+    pub partition: Option<PartitionId>,
+    /// The kind of request that it was serving.
+    pub operation: Option<String>,
+}
+
+evenkeel_model::from_archived!(ArchivedLastPanic as LastPanic);
+
 /// Requests the state of the cluster and its problems.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct DescribeHealth {}

@@ -13,6 +13,7 @@ use crate::hub::confirmations::{Confirmations, retry_ns};
 use crate::hub::failure_detector::FailureDetector;
 use crate::hub::full_disks::FullDisks;
 use crate::hub::registry::GroupRegistry;
+use crate::hub::slow_drives::{self, SlowDrives};
 use crate::hub::witness::{WalReport, Witness};
 use crate::message::{CoreMessage, GroupMessage, Outbox};
 use crate::mutants;
@@ -68,6 +69,7 @@ pub(crate) struct Peers<R> {
     pub witness: RefCell<Witness>,
     pub detector: RefCell<FailureDetector>,
     pub full_disks: RefCell<FullDisks>,
+    pub slow_drives: RefCell<SlowDrives>,
 }
 
 /// Another core.
@@ -117,6 +119,7 @@ impl<R: Runtime> Peers<R> {
             witness: RefCell::new(witness),
             detector: RefCell::new(FailureDetector::new(now, config.support.period_ns)),
             full_disks: RefCell::default(),
+            slow_drives: RefCell::default(),
             votes_from,
             runtime,
             config,
@@ -491,6 +494,7 @@ impl<R: Runtime> Peers<R> {
                 *credit -= CREDIT_SPENT;
             }
             self.repeat_disk_report(address);
+            self.report_slow_drive(address);
             let support = self.supports.borrow_mut().message(now, core, wal_is_live);
             self.config.outbox.send(address, CoreMessage::Support { support, chosen: chosen(core) });
         }
@@ -522,6 +526,30 @@ impl<R: Runtime> Peers<R> {
         if let Some(core) = self.sender(from) {
             self.full_disks.borrow_mut().record(Some(core), report, self.now());
         }
+    }
+
+    fn report_slow_drive(&self, to: ShardAddr) {
+        let latency_ns = self.slow_drives.borrow().own_ns();
+        let is_old =
+            || self.config.outbox.wal_version(to).is_some_and(|version| version < slow_drives::REPORTS_FROM);
+        if latency_ns > 0 && !is_old() {
+            self.config.outbox.send(to, CoreMessage::SlowDrive { latency_ns });
+        }
+    }
+
+    pub fn handle_slow_drive(&self, from: ShardAddr, latency_ns: u64) {
+        if let Some(core) =
+            self.sender(from).filter(|_| !self.runtime.mutant_enabled(mutants::SLOW_PEERS_IGNORED))
+        {
+            self.slow_drives.borrow_mut().record(core, latency_ns, self.now());
+        }
+    }
+
+    /// How long this core's WAL may stand still before it leaves its groups to its peers.
+    pub fn wal_timeout_ns(&self) -> u64 {
+        let peer_count = self.cores.borrow().iter().filter(|core| core.since.is_some()).count();
+        let tolerated_ns = self.slow_drives.borrow_mut().tolerated_ns(peer_count, self.now());
+        tolerated_ns.max(self.config.support.lease_ns / 2)
     }
 
     /// The peers that are due a heartbeat.

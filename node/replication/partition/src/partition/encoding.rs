@@ -4,6 +4,7 @@ use super::Image;
 use crate::error::WriteError;
 use crate::hub::steps::Cost;
 use evenkeel_expression::UpdateView;
+use evenkeel_host::containment::contain;
 use evenkeel_model::compact::{Format, Item};
 use evenkeel_model::item::{is_system_row, packed::is_packed, stored_item_bytes};
 use evenkeel_model::{ItemError, ItemView, StoredHeader, stamp_item};
@@ -39,7 +40,8 @@ pub(crate) fn apply_change<'a>(
         Change::Put(item) => Ok(Some(checked(item, format)?)),
         Change::Update { program, key_item } => {
             let old = old.map(|image| Item::read(image)).transpose()?;
-            let Some(new) = program.updated(old.as_ref(), &Item::check(key_item)?)? else { return Ok(None) };
+            let key_item = Item::check(key_item)?;
+            let Some(new) = contain(|| program.updated(old.as_ref(), &key_item))?? else { return Ok(None) };
             let header = StoredHeader::read(&new)?;
             Ok(Some((Cow::Owned(format.convert_owned(new)), header)))
         }

@@ -56,7 +56,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         page.scanned = 0;
         page.scanned_bytes = 0;
         let mut memory_bytes = 0;
-        let mut filter = self.hub.filter(request.filter).await;
+        let mut filter = self.hub.filter(request.filter).await?;
         let mut spent = Cost::default();
         let mut fetched = VecDeque::new();
         for (position, (key, row)) in rows.iter().enumerate() {
@@ -83,7 +83,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             }
             page.scanned_bytes += stored_item_bytes(&image);
             if let Some(filter) = &mut filter
-                && !filter.matches(Some(&item)).await
+                && !filter.matches(Some(&item)).await?
             {
                 continue;
             }

@@ -62,6 +62,7 @@ impl FinalError {
             | WriteError::NotServing
             | WriteError::Fenced
             | WriteError::Log(_)
+            | WriteError::Panicked(_)
             | WriteError::Read(_) => None,
         }
     }

@@ -8,7 +8,6 @@ use crate::error::ReadError;
 use crate::hub::conditions::Filter;
 use crate::hub::steps::Cost;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::ItemError;
 use evenkeel_model::compact::{Format, Item};
 use evenkeel_model::item::{is_system_row, stored_item_bytes};
 use evenkeel_model::key::{INDEX_TABLE, successor};
@@ -55,7 +54,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             last: None,
         };
         let mut left_out = Skipped::default();
-        let mut filter = self.hub.filter(request.filter).await;
+        let mut filter = self.hub.filter(request.filter).await?;
         for mut stretch in self.subranges(&request).into_iter().flatten() {
             while !stretch.is_empty() {
                 if page.scanned > 0 && page.is_full(&request) {
@@ -101,12 +100,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         filter: &mut Filter<'_, R>,
         rows: Vec<Row>,
         page: &mut Page,
-    ) -> Result<(), ItemError> {
+    ) -> Result<(), ReadError> {
         let mut spent = Cost::default();
         for (key, image) in rows {
             self.hub.yield_in_loop(&mut spent, Cost::of_read(Some(&image))).await;
             let compact = self.hub.convert_in_turn(Format::Compact, &image).await;
-            if filter.matches(Some(&Item::read(&compact)?)).await {
+            if filter.matches(Some(&Item::read(&compact)?)).await? {
                 page.items.push((key, image));
             }
         }

@@ -153,6 +153,10 @@ impl<R: Runtime> Environment for ReplicaEnvironment<'_, R> {
         self.hub.peers.round_trip_ns()
     }
 
+    fn write_latency_ns(&self) -> u64 {
+        self.hub.peers.slow_drives.borrow().own_ns()
+    }
+
     fn has_backlog(&self, member: MemberId, above_ns: u64) -> bool {
         let above = Duration::from_nanos(above_ns);
         self.addresses

@@ -4,21 +4,29 @@
 //! which then neither transfer leadership to it nor fetch snapshots from it. During the rebuild it applies nothing
 //! (`snapshot/receiver.rs`) and leaves reads to the others.
 //!
+//! If only I/O errors have marked it, it first repeats those reads. When they succeed, it is intact without a rebuild.
+//!
 //! If no other replica is intact, as in a single-member group, it keeps running: it serves what it can read and returns
 //! a specific error for the rest.
 
 use crate::error::ReadError;
+use crate::health::Job;
 use crate::message::Body;
+use crate::mutants::FAILED_READS_NOT_REPEATED;
 use crate::partition::{Partition, component};
 use crate::replication::Group;
 use crate::scrub::verifier::VERIFIER_TIMEOUT;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
+use evenkeel_model::backoff::Backoff;
 use evenkeel_paxos::{Environment, Member, MemberId, MemberKind, Time};
 use evenkeel_storage::{self as storage, Damage, Engine};
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
+
+/// The longest pause between attempts to repeat failed reads, in rounds of the repair loop.
+const REREAD_ROUNDS_MAX: u32 = 16;
 
 component! {
     /// Rebuilds this replica when its content is corrupt.
@@ -40,6 +48,22 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
             let pause = Duration::from_nanos(self.hub().config.support.period_ns);
             self.partition.spawn(repair(self.partition.weak(), self.hub().runtime.clone(), pause));
         }
+    }
+
+    /// Ends the repair of data that has turned out to be intact.
+    fn cancel_repair(self) {
+        let mut group = self.group.borrow_mut();
+        let own = group.replica.member().id;
+        group.addresses.mark_damaged(own, Time::default());
+        self.partition.replication().publish_status(&mut group);
+    }
+
+    /// Whether only I/O errors have marked the replica. Reports the last one.
+    fn report_read_error(self) -> bool {
+        let damage = self.engine().damage().damage(self.id());
+        let Some(error) = damage.as_ref().and_then(Damage::read_error) else { return false };
+        self.hub().health.record(Job::Reread, self.id(), &Err::<(), _>(error));
+        !self.partition.mutant_enabled(FAILED_READS_NOT_REPEATED)
     }
 
     /// One round of the periodic repair loop.
@@ -191,12 +215,29 @@ pub(crate) async fn run_repairs<D: Disk, R: Runtime>(
 /// Repairs a partition until it is intact or gone.
 async fn repair<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R, pause: Duration) {
     let Some(is_put_away) = partition.upgrade().map(|this| this.repair().preserve()) else { return };
+    let (mut backoff, mut rounds_left) = (Backoff::new(1, REREAD_ROUNDS_MAX), 0u32);
     loop {
         let Some(this) = partition.upgrade() else { return };
         if !this.is_damaged() || this.lifecycle.is_stopped() {
             return;
         }
-        this.repair().run_repair_round(is_put_away.get());
+        let may_be_intact = this.repair().report_read_error();
+        let mut may_copy = !may_be_intact;
+        rounds_left = rounds_left.saturating_sub(1);
+        if may_be_intact && rounds_left == 0 {
+            let failed_before = this.engine.damage().failed_read_count(this.row.id);
+            // The limit keeps a slow read from holding up the reports to the other members.
+            if runtime.within(pause, this.engine.scrubber().reread(this.row.id)).await == Some(true) {
+                return this.repair().cancel_repair();
+            }
+            let has_failed_again = this.engine.damage().failed_read_count(this.row.id) >= failed_before;
+            rounds_left = if has_failed_again { backoff.next_delay() } else { 0 };
+            // A rebuild copies the whole replica, so it starts only once the errors have outlasted the backoff.
+            may_copy = rounds_left == REREAD_ROUNDS_MAX;
+        }
+        if this.is_damaged() && !this.lifecycle.is_stopped() {
+            this.repair().run_repair_round(may_copy && is_put_away.get());
+        }
         drop(this);
         runtime.sleep(pause).await;
     }

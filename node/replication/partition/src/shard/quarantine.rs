@@ -7,7 +7,7 @@ use crate::format::entry_metadata::EntryMetadata;
 use crate::shard::broken::BrokenState;
 use crate::shard::{Inner, Shard};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::PartitionId;
+use evenkeel_model::{PartitionId, TableId};
 use evenkeel_storage::RecoveredPartition;
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
@@ -22,6 +22,11 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
             self.core.broken.borrow().keys().copied().filter(|&id| self.is_quarantined(id)).collect();
         ids.sort_unstable();
         ids
+    }
+
+    /// The table of a running replica. For a panic hook, which may have interrupted a change of the replicas.
+    pub fn try_table_of(&self, id: PartitionId) -> Option<TableId> {
+        Some(self.core.partitions.try_borrow().ok()?.get(&id)?.row().table)
     }
 
     /// Lets healing replace a quarantined replica, which takes a majority of its group.

@@ -14,7 +14,7 @@ use crate::split::Split;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::item::ReturnContent;
-use evenkeel_model::{ItemView, Slot};
+use evenkeel_model::{ItemView, Slot, TableId};
 use evenkeel_paxos::{DurableState, Record, Replica, Time, Vote};
 use evenkeel_storage::{Entry, Operation, RecoveredPartition};
 use std::rc::Rc;
@@ -138,6 +138,11 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 pub(crate) fn parse_row(stored: &[u8]) -> Result<PartitionRow, InvalidRow> {
     let attributes = ItemView::check(stored)?.to_attributes();
     Ok(PartitionRow::from_attributes(&attributes)?)
+}
+
+/// The table of a recovered replica, unless its bootstrap record is unreadable.
+pub fn table_of(found: &RecoveredPartition) -> Option<TableId> {
+    Some(parse_row(&BootstrapRecord::decode(&found.meta)?.row).ok()?.table)
 }
 
 /// Reduces a replayed entry's operations to what the response to a retry of its write needs.

@@ -8,6 +8,7 @@ use crate::hub::conditions::Filter;
 use crate::hub::waits::Wait;
 use crate::partition::{Image, Partition, RangeRequest};
 use evenkeel_expression::ConditionView;
+use evenkeel_host::containment::contain;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::compact::Item;
 use evenkeel_model::item::stored_item_bytes;
@@ -83,7 +84,7 @@ impl<D: Disk, R: Runtime> Vectors<'_, D, R> {
             codes,
             upper,
             search: Search::new(codes.metric, query.vector, query.top_k),
-            filter: hub.filter(query.filter).await,
+            filter: hub.filter(query.filter).await?,
             filters: codes.index.filters.iter().map(|filter| filter.name.as_str()).collect(),
             items: query.items,
             trusts_codes: true,
@@ -202,20 +203,20 @@ impl<D: Disk, R: Runtime> Scan<'_, D, R> {
             (READ_BYTES_MAX * segment.put_count / segment.put_bytes.max(1)).clamp(1, READ_ROWS_MAX);
         let mut ranks = segment.ranks(from, self.upper);
         ranks.end = ranks.end.min(ranks.start + rows_max);
-        let mut found = self.search.scan(block, ranks.clone());
+        let mut found = contain(|| self.search.scan(block, ranks.clone()))?;
         if let Some(filter) = &mut self.filter {
             self.work.scan_ns += hub.runtime.now_ns() - began_ns;
             for one in std::mem::take(&mut found) {
                 match block.row(one.0).1 {
                     [] => self.search.propose(block, one, false),
-                    attributes if filter.matches(Some(&Item::read(attributes)?)).await => found.push(one),
+                    attributes if filter.matches(Some(&Item::read(attributes)?)).await? => found.push(one),
                     _ => {}
                 }
                 hub.runtime.yield_if_due().await;
             }
             began_ns = hub.runtime.now_ns();
         }
-        found.into_iter().for_each(|one| self.search.propose(block, one, self.trusts_codes));
+        contain(|| found.into_iter().for_each(|one| self.search.propose(block, one, self.trusts_codes)))?;
         self.work.scan_ns += hub.runtime.now_ns() - began_ns;
         let code_bytes = ranks.len() * block.code_bytes();
         self.work.code_bytes += code_bytes;
@@ -253,11 +254,17 @@ impl<D: Disk, R: Runtime> Scan<'_, D, R> {
         let item = Item::read(row)?;
         let passes = match &mut self.filter {
             // The result must not depend on whether the row has a code, which comes with only these attributes.
-            Some(filter) => filter.matches(Some(&Item::read(&item.project(Some(&self.filters)))?)).await,
+            Some(filter) => filter.matches(Some(&Item::read(&item.project(Some(&self.filters)))?)).await?,
             None => true,
         };
-        if passes
-            && self.codes.index.read_vector(&item, &mut self.vector)
+        if passes {
+            contain(|| self.add_hit(key, row, &item))??;
+        }
+        Ok(())
+    }
+
+    fn add_hit(&mut self, key: &Rc<[u8]>, row: &Image, item: &Item<'_>) -> Result<(), ReadError> {
+        if self.codes.index.read_vector(item, &mut self.vector)
             && let Some(hit) = self.search.rank(key, &self.vector)
         {
             hit.item = Some(self.items.select(&self.codes.index, row)?);
