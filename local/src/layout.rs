@@ -447,6 +447,7 @@ fn router_config(config: &LocalConfig, saved: &StoredSettings, entries: &[NodeEn
     RouterConfig {
         commit: None,
         available_memory_bytes: None,
+        available_connections: None,
         injector: None,
         log: LogFormat::Text,
         http: HttpSection {

@@ -398,5 +398,5 @@ fn warn_missing(fault: &impl std::fmt::Display) {
 
 /// Prints a message to standard error, ignoring write errors.
 fn warn(text: impl std::fmt::Display) {
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
+    let _ = evenkeel_process::output::Stderr.write_all(format!("{text}\n").as_bytes());
 }

@@ -5,7 +5,7 @@ use crate::error::LocalError;
 use crate::layout::PORTS;
 use evenkeel_process::system::random;
 use evenkeel_router::RouterHandle;
-use evenkeel_router::config::RouterConfig;
+use evenkeel_router::config::{ROUTER_FILES, RouterConfig};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -82,6 +82,8 @@ fn start_one(config: &LocalConfig, file: &Path) -> Result<RouterHandle, LocalErr
     router_config.injector.clone_from(&config.injector);
     // The budget is half of this. The rest of the process is counted with the nodes.
     router_config.available_memory_bytes = Some(2 * config.memory().router_bytes);
+    let spare = evenkeel_driver::spare_files(config.needs().files + ROUTER_FILES);
+    router_config.available_connections = Some(spare.div_ceil(config.routers.into()));
     evenkeel_router::start(router_config, config.metrics.clone()).map_err(|error| fault(error.to_string()))
 }
 

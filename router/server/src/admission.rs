@@ -6,6 +6,7 @@
 //!
 //! A queue may be long, so that a fixed number of clients is slowed and not rejected. But a request that outlasts its
 //! client's timeout is wasted. Clients do not send their timeouts, so a queue learns them from those that disconnect.
+//! A proxy may hide those. So a queue that overflows stays short for a while, and serves only its newest requests.
 
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,8 @@ const OVERLOAD_US_MIN: u64 = 1_000_000;
 /// More waiting requests than this are not taken for a fixed number of clients, and get a shorter limit.
 const PACED_REQUESTS_MAX: usize = 512;
 const UNPACED_WAIT_US_MAX: u64 = 200_000;
+/// A queue that has overflowed keeps that limit for this long. Then it tests again whether its clients can be slowed.
+const UNPACED_US: u64 = 5_000_000;
 /// A request returns its credit after this long if it waits for some partition. It must not hold up the table's other
 /// partitions.
 const HOLD_MIN: Duration = Duration::from_millis(250);
@@ -63,6 +66,7 @@ struct Queue {
     credit: Credit,
     wait_limit: WaitLimit,
     overloaded_until_us: Cell<u64>,
+    unpaced_until_us: Cell<u64>,
 }
 
 /// A costly request that has not joined its queue yet.
@@ -91,6 +95,7 @@ impl Admission {
             credit: Credit::new(CREDIT_BYTES_MIN),
             wait_limit: WaitLimit::new(WAIT_US_MIN..=WAIT_US_MAX),
             overloaded_until_us: Cell::new(0),
+            unpaced_until_us: Cell::new(0),
         };
         Admission {
             queues: (0..QUEUES).map(queue).collect(),
@@ -251,9 +256,17 @@ impl Queue {
 
     fn check_room(&self, waited_us: u64, now_us: u64) -> Result<(), ApiError> {
         let wait_us = self.overload_wait_us(now_us);
-        let is_slow = wait_us > 0 && waited_us + wait_us > self.wait_limit.at(now_us);
         let is_long = wait_us > UNPACED_WAIT_US_MAX && self.credit.waiting_count() >= PACED_REQUESTS_MAX;
-        if is_slow || is_long { Err(self.reject(now_us)) } else { Ok(()) }
+        if is_long || wait_us > WAIT_US_MAX {
+            self.unpaced_until_us.set(now_us + UNPACED_US);
+        }
+        let is_slow = wait_us > 0 && waited_us + wait_us > self.wait_limit_us(now_us);
+        if is_slow { Err(self.reject(now_us)) } else { Ok(()) }
+    }
+
+    fn wait_limit_us(&self, now_us: u64) -> u64 {
+        let is_unpaced = now_us < self.unpaced_until_us.get();
+        self.wait_limit.at(now_us).min(if is_unpaced { UNPACED_WAIT_US_MAX } else { WAIT_US_MAX })
     }
 
     fn reject(&self, now_us: u64) -> ApiError {
@@ -265,7 +278,7 @@ impl Queue {
 
     /// Whether a request has waited so long that another one should have its turn.
     fn is_too_late(&self, arrived_us: u64, now_us: u64) -> bool {
-        self.overload_wait_us(now_us) > 0 && now_us - arrived_us > self.wait_limit.at(now_us) * 3 / 2
+        self.overload_wait_us(now_us) > 0 && now_us - arrived_us > self.wait_limit_us(now_us) * 3 / 2
     }
 
     fn record_timeout(&self, waited_us: u64, now_us: u64) {

@@ -13,6 +13,7 @@ use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::limits::REQUEST_BODY_BYTES_MAX;
 use http_body_util::BodyExt;
 use hyper::body::Body;
+use std::cell::Cell;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
@@ -93,7 +94,7 @@ impl Drop for MemoryWait<'_> {
     }
 }
 
-/// Reads a body to its end. It holds its memory until it is dropped.
+/// Reads a body to its end. It holds its memory until it is dropped. `connection_bytes` counts what its connection receives.
 ///
 /// # Errors
 /// The body is too large, broken or too slow, or there is no memory for it.
@@ -102,6 +103,7 @@ pub async fn read_body(
     body: impl Body<Data = Bytes, Error: Display> + Unpin,
     pool: &MemoryPool,
     admission: &Admission,
+    connection_bytes: &Cell<u64>,
 ) -> Result<ReceivedBody, ApiError> {
     let announced = head.text("content-length").and_then(|length| length.parse::<u64>().ok());
     let least = announced.unwrap_or(0).max(body.size_hint().lower());
@@ -111,7 +113,7 @@ pub async fn read_body(
     let max_wait = TIMEOUT + Duration::from_secs(least / BYTES_PER_SECOND_MIN);
     let expected_bytes = if announced.is_some() { least as usize } else { REQUEST_BODY_BYTES_MAX };
     let mut wait = MemoryWait { admission, waited: Duration::ZERO, is_abandoned: true };
-    let collected = timeout(max_wait, collect(body, expected_bytes, pool, &mut wait)).await;
+    let collected = timeout(max_wait, collect(body, expected_bytes, pool, &mut wait, connection_bytes)).await;
     let collected = collected.unwrap_or_else(|_| {
         let text = format!("The body did not arrive within {} seconds", max_wait.as_secs());
         Err(ApiError::new(ErrorKind::Serialization, text))
@@ -125,13 +127,14 @@ async fn collect(
     expected_bytes: usize,
     pool: &MemoryPool,
     wait: &mut MemoryWait<'_>,
+    connection_bytes: &Cell<u64>,
 ) -> Result<Bytes, ApiError> {
     let mut blocks: Vec<Vec<u8>> = Vec::new();
     let mut total_bytes = 0;
     let mut permit = None;
     let mut lag = Lag::default();
     loop {
-        let began = Instant::now();
+        let (began, bytes_before) = (Instant::now(), connection_bytes.get());
         let data = match timeout(CHECK_INTERVAL, body.frame()).await {
             Ok(None) => break,
             Ok(Some(frame)) => frame.map_err(unreadable)?.into_data().unwrap_or_default(),
@@ -140,7 +143,9 @@ async fn collect(
         if blocks.is_empty() && data.len() <= UNCHARGED_BYTES_MAX && body.is_end_stream() {
             return Ok(data);
         }
-        lag.record(began.elapsed(), data.len());
+        // The streams of an HTTP/2 connection share its bandwidth. A body that advances is as fast as its connection.
+        let shared_bytes = if data.is_empty() { 0 } else { (connection_bytes.get() - bytes_before) as usize };
+        lag.record(began.elapsed(), data.len().max(shared_bytes));
         total_bytes += data.len();
         if total_bytes > REQUEST_BODY_BYTES_MAX {
             return Err(ApiError::too_large(REQUEST_BODY_BYTES_MAX));
@@ -183,6 +188,15 @@ mod tests {
     use std::convert::Infallible;
     use std::pin::Pin;
     use std::task::{Context, Poll};
+
+    async fn read_body(
+        head: &Head<'_>,
+        body: Chunks,
+        pool: &MemoryPool,
+        admission: &Admission,
+    ) -> Result<ReceivedBody, ApiError> {
+        super::read_body(head, body, pool, admission, &Cell::new(0)).await
+    }
 
     /// This many chunks of 10,000 bytes, without a length.
     struct Chunks(usize);

@@ -35,6 +35,9 @@ const PLAIN_API: PlainUse = PlainUse {
     choice: Some("http.allow_plain_http = true"),
 };
 
+/// Open files of a router besides the connections of its clients.
+pub const ROUTER_FILES: u64 = 256;
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RouterConfig {
@@ -44,6 +47,9 @@ pub struct RouterConfig {
     /// The memory of the machine or cgroup, if known. Also set by the host process.
     #[serde(skip)]
     pub available_memory_bytes: Option<u64>,
+    /// The descriptors that the process can spare for connections, if known. Also set by the host process.
+    #[serde(skip)]
+    pub available_connections: Option<usize>,
     /// Errors on request. This must never become a key: only `evenkeel dev` sets it, for the routers in its process.
     #[serde(skip)]
     pub injector: Option<Arc<Injector>>,
@@ -303,6 +309,11 @@ impl RouterConfig {
         checked.map_err(|error| fault("cluster.seeds", error.to_string()))?;
         let checked = self.encryption.iter().try_for_each(EncryptionSection::check_plain_http);
         checked.map_err(|error| fault("encryption.vault_address", error.to_string()))
+    }
+
+    /// The limit on client connections. More than the process can spare would make it fail to open its files.
+    pub fn connections_max(&self) -> usize {
+        self.http.connections_max.min(self.available_connections.unwrap_or(usize::MAX))
     }
 
     /// The memory for requests and responses in flight. The other half is for connections, caches and the allocator.

@@ -45,6 +45,10 @@ const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an idle connection stays open after the listener closes, for a request that is already in transit.
 const CLOSE_GRACE: Duration = Duration::from_millis(250);
 const PING_INTERVAL: Duration = Duration::from_secs(30);
+/// A body that waits for memory holds its stream's window. An HTTP/2 connection's window is the sum of those, so that such
+/// bodies cannot stop the others.
+const STREAMS_MAX: u32 = 200;
+const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
 /// The response to a connection over the limit.
 const OVER_LIMIT: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\nretry-after: 1\r\nconnection: close\r\n\r\n";
@@ -300,6 +304,9 @@ async fn serve_hyper<A: Handler>(
         .http2()
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL)
+        .max_concurrent_streams(STREAMS_MAX)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX as u32);
     let service = service_fn(|request: Request<Incoming>| {
         let active = ActiveRequest::begin(&activity, request.version(), idle_timeout);

@@ -146,7 +146,7 @@ impl Frontend {
         };
         let (body, received, body_wait) = match content {
             Content::Complete(body) => (body, began, Duration::ZERO),
-            Content::Streaming(body) => match self.read_body(head, body).await {
+            Content::Streaming(body) => match self.read_body(head, body, peer).await {
                 Ok(body) => (body.bytes, Instant::now(), body.waited),
                 Err(error) => {
                     let answer =
@@ -296,8 +296,13 @@ impl Frontend {
             .await
     }
 
-    async fn read_body(&self, head: &Head<'_>, body: Incoming) -> Result<ReceivedBody, ApiError> {
-        read_body(head, body, &self.resources.memory.bodies, &self.admission).await
+    async fn read_body(
+        &self,
+        head: &Head<'_>,
+        body: Incoming,
+        peer: &Peer,
+    ) -> Result<ReceivedBody, ApiError> {
+        read_body(head, body, &self.resources.memory.bodies, &self.admission, &peer.received_bytes).await
     }
 
     fn origin(&self, peer: &Peer) -> Origin {
@@ -308,7 +313,7 @@ impl Frontend {
         let &Request { head, ref id, began, .. } = request;
         let body = match content {
             Content::Complete(body) => Some(body),
-            Content::Streaming(body) => self.read_body(head, body).await.ok().map(|body| body.bytes),
+            Content::Streaming(body) => self.read_body(head, body, peer).await.ok().map(|body| body.bytes),
         };
         let Some(body) = body.filter(|body| body.len() <= sts::BODY_BYTES_MAX) else {
             return Response { closes: true, ..self.unsupported(began, id) };

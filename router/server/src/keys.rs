@@ -79,7 +79,7 @@ const HTTP: &[Key] = &[
         "connections_max",
         ValueKind::Number,
         "8192",
-        "Maximum open client connections. Further connections are refused.",
+        "Maximum open client connections, or fewer if the limit on open files requires. Further connections are refused.",
     )
     .live(),
     Key::optional(

@@ -134,7 +134,7 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
     let admin = AdminEndpoint::open(config.admin.listen, admin)
         .map_err(listen_error("admin.listen", config.admin.listen))?;
     let (reporter, archive) = (reporter(&config, http_address), archive(&config, stopped.clone())?);
-    let slots = ConnectionSlots::new(config.http.connections_max, config.http.idle_timeout());
+    let slots = ConnectionSlots::new(config.connections_max(), config.http.idle_timeout());
     let memory = MemoryBudget::new(config.budget_bytes(), config.http.response_bytes_max);
     let (live, windows) = (Arc::new(LiveSettings::new(&config)), Arc::<Mutex<Windows>>::default());
     let (labelled, activity) = (LabelledTables::default(), Arc::default());
@@ -280,7 +280,7 @@ impl RouterHandle {
     pub fn reload(&mut self, new: &RouterConfig) -> Result<Changes, ConfigError> {
         let changes = self.config.apply_reload(new);
         self.live.set(&self.config);
-        self.slots.set_max(self.config.http.connections_max);
+        self.slots.set_max(self.config.connections_max());
         let routes_max = self.config.cluster.cached_routes;
         self.clients.iter().for_each(|client| client.cache_routes(routes_max));
         changes

@@ -19,6 +19,9 @@ use std::time::Instant;
 pub const AMZ_JSON: &str = "application/x-amz-json-1.0";
 pub const JSON: &str = "application/json";
 
+/// By themselves, SDKs spend all their retries in less time than a failover or a standing queue takes to end.
+const RETRY_AFTER_MS_MIN: u64 = 500;
+
 /// A response without headers.
 pub struct ApiResponse {
     pub status: u16,
@@ -76,6 +79,11 @@ impl Response {
         if let Some((id, checksum)) = &self.id_and_checksum {
             visit("x-amzn-requestid", id);
             visit("x-amz-crc32", decimal((*checksum).into(), &mut [0; _]));
+            if self.status == StatusCode::SERVICE_UNAVAILABLE {
+                // SDKs add no jitter to this delay, so the request's id supplies it.
+                let delay_ms = RETRY_AFTER_MS_MIN + u64::from(crc32fast::hash(id)) % RETRY_AFTER_MS_MIN;
+                visit("x-amz-retry-after", decimal(delay_ms, &mut [0; _]));
+            }
             // Benchmarks print this header, so that their report explains the latencies.
             if evenkeel_process::build::IS_UNOPTIMISED {
                 visit("server", b"Evenkeel (unoptimised build)");
@@ -215,6 +223,10 @@ pub fn error_text(error: &Error) -> String {
         | Error::IndexKey { .. }
         | Error::Throttled { .. }
         | Error::Overloaded { .. } => return error.to_string(),
+        // These name a location in the source, and nothing of the cluster or its data.
+        Error::Unsupported { cause: Cause::Panicked | Cause::OperationQuarantined, .. } => {
+            return error.to_string();
+        }
         _ => "Internal error",
     };
     text.to_owned()

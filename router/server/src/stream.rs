@@ -23,6 +23,7 @@ pub struct Peer {
     socket: RefCell<TcpStream>,
     /// Set whenever bytes are read from the socket.
     pub has_sent: Cell<bool>,
+    pub received_bytes: Cell<u64>,
     pub address: Option<SocketAddr>,
 }
 
@@ -56,7 +57,12 @@ impl TimeoutStream {
         let timer = Box::pin(sleep(unread_timeout));
         let address = stream.peer_addr().ok();
         TimeoutStream {
-            peer: Rc::new(Peer { socket: stream.into(), has_sent: false.into(), address }),
+            peer: Rc::new(Peer {
+                socket: stream.into(),
+                has_sent: false.into(),
+                received_bytes: 0.into(),
+                address,
+            }),
             unread_timeout,
             timer,
             waits: false,
@@ -102,6 +108,7 @@ impl AsyncRead for TimeoutStream {
         let read = self.peer.with_socket(|socket| socket.poll_read(context, buffer));
         if buffer.filled().len() > filled {
             self.peer.has_sent.set(true);
+            self.peer.received_bytes.update(|bytes| bytes + (buffer.filled().len() - filled) as u64);
         }
         read
     }

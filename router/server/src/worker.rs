@@ -53,6 +53,7 @@ const DRAIN: Duration = Duration::from_secs(10);
 const _: () = assert!(DRAIN.as_secs() > evenkeel_client_core::limits::TIMEOUT_DEFAULT.as_secs());
 /// Pause after a connection could not be accepted, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+const ACCEPTS_PER_TURN: u64 = 16;
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -259,7 +260,11 @@ impl Worker {
 
 /// Accepts connections until the router stops, then closes the listener.
 async fn accept(listener: TcpListener, mut stop: watch::Receiver<bool>, serve: impl Fn(TcpStream)) {
-    loop {
+    for count in 1u64.. {
+        // A connection over the limit keeps its descriptor until its task has run.
+        if count.is_multiple_of(ACCEPTS_PER_TURN) {
+            tokio::task::yield_now().await;
+        }
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => serve(stream),

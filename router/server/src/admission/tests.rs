@@ -134,6 +134,8 @@ struct Simulation<'a> {
     timeout_us: u64,
     /// The cluster completes one request in this many ticks.
     service_ticks: u64,
+    /// Whether a proxy hides that clients give up.
+    is_proxied: bool,
     /// Each with its time of arrival.
     waiting: VecDeque<(CreditPermit<'a>, u64)>,
     /// Each with its times of arrival and admission.
@@ -150,6 +152,7 @@ impl<'a> Simulation<'a> {
             body: body.as_bytes(),
             timeout_us,
             service_ticks: SERVICE_TICKS,
+            is_proxied: false,
             waiting: VecDeque::new(),
             running: VecDeque::new(),
             succeeded: 0,
@@ -177,7 +180,9 @@ impl<'a> Simulation<'a> {
         {
             permit.complete(now_us);
             if now_us - arrived_us > self.timeout_us {
-                queue.record_timeout(granted_us - arrived_us, now_us);
+                if !self.is_proxied {
+                    queue.record_timeout(granted_us - arrived_us, now_us);
+                }
                 self.failed += 1;
             } else {
                 self.succeeded += 1;
@@ -187,7 +192,7 @@ impl<'a> Simulation<'a> {
             self.waiting.front_mut().and_then(|(permit, _)| poll_now(permit.granted()))
         {
             let (permit, arrived_us) = self.waiting.pop_front().unwrap();
-            let has_closed = now_us - arrived_us > self.timeout_us;
+            let has_closed = !self.is_proxied && now_us - arrived_us > self.timeout_us;
             if has_closed {
                 queue.record_timeout(now_us - arrived_us, now_us);
             }
@@ -248,6 +253,27 @@ fn goodput_holds_whatever_the_timeout_of_the_clients() {
     let cost = Cost { bytes: 1 << 20, response_bytes: 0 };
     for timeout_ms in [500, 1_000, 3_000, 60_000] {
         check_overload(Scan, r#"{"TableName":"ships"}"#, cost, timeout_ms * 1000);
+    }
+}
+
+#[test]
+fn goodput_holds_if_a_proxy_hides_that_clients_give_up() {
+    let body = r#"{"TableName":"ships"}"#;
+    for (service_ticks, arrival_ticks) in [(3, 1), (6, 2), (5, 1), (30, 10)] {
+        let admission = Admission::new();
+        (0..4).for_each(|_| {
+            admission.record(Scan, body.as_bytes(), Cost { bytes: 1 << 20, response_bytes: 0 })
+        });
+        let mut simulation = Simulation::new(&admission, Scan, body, SECOND_US);
+        (simulation.is_proxied, simulation.service_ticks) = (true, service_ticks);
+        for now_us in ticks(0, 3 * LOAD_US) {
+            if now_us.is_multiple_of(arrival_ticks * TICK_US) {
+                simulation.arrive(now_us);
+            }
+            simulation.advance(now_us);
+        }
+        let (succeeded, capacity) = (simulation.succeeded, 3 * LOAD_US / TICK_US / service_ticks);
+        assert!(succeeded >= capacity * 8 / 10, "{service_ticks} ticks each: {succeeded} of {capacity}");
     }
 }
 
