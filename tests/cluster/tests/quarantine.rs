@@ -48,8 +48,7 @@ async fn crash(dev: &Dev, id: &str, panics: usize) {
 }
 
 async fn until_quarantined(dev: &Dev, replicas: usize) {
-    let is_named =
-        |line: &&str| [TABLE, "quarantined", "injected flush panic"].iter().all(|word| line.contains(word));
+    let is_named = |line: &&str| [TABLE, "quarantined", "panicked at"].iter().all(|word| line.contains(word));
     until!(
         status = String::from_utf8(dev.run(&["status"]).stdout).unwrap(),
         !status.is_empty() && status.lines().filter(is_named).count() == replicas
@@ -79,23 +78,32 @@ async fn quarantine_all(data: &Path) -> (Dev, String) {
 }
 
 #[tokio::test]
-async fn an_encrypted_shard_records_a_panic_without_its_message() {
+async fn panics_in_two_partitions_quarantine_their_table_and_one_release_ends_that() {
     let directory = data_directory();
-    let data = directory.path();
-    assert!(
-        Dev::start_with(data, &["--encrypt", "--nodes", "1", "--cores-per-node", "1"])
-            .stop()
-            .status
-            .success()
-    );
-    let id = prepare(data).await;
-    fs::write(injection(data, 1), &id).unwrap();
-    if let Ok(mut dev) = Dev::try_start_with_faults(data, &[]) {
-        crash(&dev, &id, 1).await;
-        dev.wait();
+    let (data, path) = (directory.path(), directory.path().to_str().unwrap());
+    let dev = Dev::start_with(data, &["--nodes", "1", "--cores-per-node", "3"]);
+    fill(&dev, TABLE).await;
+    let listed = partitions(&dev).await;
+    let of_table = listed.iter().filter(|partition| partition["table"] == TABLE);
+    let ids: Vec<String> = of_table.map(|partition| partition["partition"].to_string()).collect();
+    assert!(dev.stop().status.success() && ids.len() >= 3, "{ids:?}");
+    for id in &ids[..2] {
+        for shard in 0..3 {
+            fs::write(data.join(format!("node-1/data/shard-{shard:04}/inject-flush-panic")), id).unwrap();
+        }
+        if let Ok(mut dev) = Dev::try_start_with_faults(data, &[]) {
+            crash(&dev, id, 1).await;
+            dev.wait();
+        }
     }
-    let record = fs::read_to_string(injection(data, 1).with_file_name("panics")).unwrap();
-    assert!(record.contains("panicked at") && !record.contains("injected"), "{record}");
+    let dev = Dev::start(data);
+    until_quarantined(&dev, ids.len()).await;
+    let status = dev.text_of(&["status"]);
+    assert!(status.contains("node 1 last panicked") && !status.contains("injected"), "{status}");
+    fill(&dev, "other").await;
+    binary::printed(&["partition", "release", &ids[2], "--data", path]).await;
+    assert!(dev.stop().status.success());
+    assert_eq!(Dev::start(data).http().await.count(TABLE).await, ITEMS);
 }
 
 #[tokio::test]

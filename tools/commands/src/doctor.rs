@@ -17,11 +17,9 @@ use evenkeel_node::NodeConfig;
 use evenkeel_node::metadata::MetadataConfig;
 use evenkeel_process::Overrides;
 use evenkeel_router::RouterConfig;
+use evenkeel_router::config::ROUTER_FILES;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-
-/// Open files of a router besides the connections of its clients.
-const ROUTER_FILES: u64 = 256;
 
 #[derive(Args, Clone, Debug)]
 pub struct DoctorArguments {

@@ -203,6 +203,21 @@ enum Command {
     Manual(manual::ManualArguments),
 }
 
+impl Command {
+    /// Whether it serves requests, and so must not wait for the reader of its output.
+    fn is_server(&self) -> bool {
+        match self {
+            Command::Node(arguments) => arguments.is_server(),
+            Command::Dev(_)
+            | Command::Router(_)
+            | Command::Metadata(_)
+            | Command::Canary(_)
+            | Command::Console(_) => true,
+            _ => false,
+        }
+    }
+}
+
 pub fn run() -> ExitCode {
     // A usage error or a request for help is parsed again, so that other runs do not render the groups.
     let Arguments { command } = Arguments::try_parse().unwrap_or_else(|error| {
@@ -218,6 +233,14 @@ pub fn run() -> ExitCode {
         _ => telemetry::DEFAULT_FILTER,
     });
     evenkeel_node::exit_on_core_panic();
+    evenkeel_driver::disable_huge_pages();
+    let _queues = match command.is_server().then(evenkeel_process::output::start_queues).transpose() {
+        Ok(queues) => queues,
+        Err(error) => {
+            output::eprint(format_args!("evenkeel: cannot start a thread: {error}"));
+            return ExitCode::FAILURE;
+        }
+    };
     // Manual pages are the only files that are meant for all users.
     if !matches!(command, Command::Manual(_)) {
         evenkeel_driver::create_private_files();

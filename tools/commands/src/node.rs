@@ -22,6 +22,12 @@ pub struct NodeArguments {
     attached: bool,
 }
 
+impl NodeArguments {
+    pub fn is_server(&self) -> bool {
+        self.command.is_none()
+    }
+}
+
 pub fn run(arguments: &NodeArguments) -> Result<(), CommandError> {
     if let Some(command) = &arguments.command {
         return nodes::run(command);

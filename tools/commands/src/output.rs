@@ -4,6 +4,7 @@
 
 use clap::ValueEnum;
 pub use evenkeel_model::text::{duration::span, size::size};
+use evenkeel_process::output::{Stderr, write_stdout};
 use serde_json::Value;
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -50,13 +51,12 @@ pub fn print_json(value: &Value) -> Result<(), PrintError> {
 
 /// Prints a server's status line. Ignores a closed pipe or full disk, so that serving continues.
 pub fn announce(line: impl Display) {
-    let mut output = io::stdout().lock();
-    let _ = writeln!(output, "{}", without_controls(&line.to_string())).and_then(|()| output.flush());
+    write_stdout(without_controls(&format!("{line}\n")).as_bytes());
 }
 
 /// Prints a message to stderr, ignoring errors.
 pub fn eprint(text: impl Display) {
-    let _ = writeln!(io::stderr().lock(), "{}", without_controls(&text.to_string()));
+    let _ = Stderr.write_all(without_controls(&format!("{text}\n")).as_bytes());
 }
 
 /// Asks a question on stderr, and returns whether the next line of input is "yes".

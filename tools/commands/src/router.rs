@@ -29,13 +29,13 @@ pub struct RouterArguments {
 }
 
 pub fn run(arguments: &RouterArguments) -> Result<(), CommandError> {
+    // Every connection needs an open file.
+    raise_limits();
     let config = load(arguments)?;
     telemetry::log_as(config.log);
     if !arguments.attached {
         crate::build_info::warn_if_unoptimised();
     }
-    // Every connection needs an open file.
-    raise_limits();
     doctor::warn(&doctor::router_needs(&config), |finding| finding.is_fatal() || !arguments.attached);
     let metrics = telemetry::collect_metrics();
     let runtime = waiting_runtime().context(SETUP)?;
@@ -82,6 +82,7 @@ pub fn run(arguments: &RouterArguments) -> Result<(), CommandError> {
 fn load(arguments: &RouterArguments) -> Result<RouterConfig, ConfigError> {
     let mut config = RouterConfig::load_with(&arguments.config, &Overrides::among(std::env::vars_os()))?;
     config.commit = crate::build_info::commit();
+    config.available_connections = Some(evenkeel_driver::spare_files(evenkeel_router::config::ROUTER_FILES));
     config.available_memory_bytes = evenkeel_driver::memory_bytes();
     if let Some(port) = arguments.admin_port {
         config.admin.listen.set_port(port);

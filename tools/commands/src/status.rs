@@ -3,6 +3,7 @@
 mod archive;
 mod check;
 mod outage;
+mod panics;
 
 use crate::cluster::ClusterArguments;
 use crate::encryption::EncryptionReport;
@@ -13,7 +14,7 @@ use crate::secrets::{CA_REPLACEMENT, CA_WARNING};
 use crate::{policy, region, replication, security, versions};
 use clap::Args;
 use evenkeel_client_core::global_tables::GlobalTableRow;
-use evenkeel_client_core::health::{self, ClusterHealth, Problems, Restorable, WaitCause};
+use evenkeel_client_core::health::{self, ClusterHealth, PanicReport, Problems, Restorable, WaitCause};
 use evenkeel_client_core::{
     Blame, Client, ClusterState, CoreArchive, EndangeredPartition, HealingState, MetadataReport, NodeState,
     NodeVersions,
@@ -61,6 +62,7 @@ pub struct Report {
     archive_faults: Vec<String>,
     /// Out-of-sync replicas, failing jobs and stuck transactions.
     pub problems: Problems,
+    panics: Vec<(NodeId, PanicReport)>,
     servers: Vec<MetadataReport>,
     versions: Vec<NodeVersions>,
     archive: Vec<CoreArchive>,
@@ -80,9 +82,10 @@ impl Report {
         let servers = client.metadata_servers().await.unwrap_or_default();
         let rows = client.security_rows().await?;
         let (is_enforced, trusts_old_ca) = (rows.is_enforced(), rows.get(CA_REPLACEMENT).is_some());
-        let (waits, details, archive, restorable, encryption, versions) = tokio::try_join!(
+        let (waits, details, panics, archive, restorable, encryption, versions) = tokio::try_join!(
             health::waits(client),
             async { Ok(health::recent_details(client, &state).await) },
+            async { Ok(health::last_panics(client, &state).await) },
             client.archive_states(),
             health::restorable(client, true),
             EncryptionReport::read(client),
@@ -100,6 +103,7 @@ impl Report {
             trusts_old_ca,
             state,
             problems,
+            panics,
             servers,
             versions,
             archive,
@@ -117,6 +121,7 @@ impl Report {
         shown["archive"] = archive::as_json(&self.archive);
         shown["restorable"] = restorable::as_json(&self.restorable);
         shown["problems"] = problems::as_json(&self.problems);
+        shown["panics"] = panics::as_json(&self.panics);
         shown["security"] = security::as_json(self.is_enforced);
         shown["security"]["trusts_old_ca"] = self.trusts_old_ca.into();
         shown["security"]["warnings"] = self.security_warnings.clone().into();
@@ -135,6 +140,7 @@ impl Report {
     fn as_text(&self) -> String {
         let Report { state, problems, servers, archive, now_ms, .. } = self;
         text(state, problems)
+            + &panics::text(&self.panics, *now_ms)
             + &warning_lines(self.unaccepted_risk().as_slice())
             + &faulty(state, servers)
             + &archive::text(archive, &self.restorable, state, *now_ms)

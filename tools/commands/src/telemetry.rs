@@ -51,7 +51,7 @@ where
 pub fn log_to_standard_error(default_filter: &str) {
     tracing_subscriber::fmt()
         .with_env_filter(filter(default_filter))
-        .with_writer(std::io::stderr)
+        .with_writer(|| evenkeel_process::output::Stderr)
         .with_ansi(std::io::stderr().is_terminal())
         // This would panic if stderr is a closed pipe.
         .log_internal_errors(false)

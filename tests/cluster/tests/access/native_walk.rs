@@ -33,7 +33,7 @@ const BY_ROLE: [(&str, &str); 11] = [
     (
         "admin router node metadata console",
         "AskPeerTrust PartitionState DescribeCluster DescribeHealth AskArchive AskHeat AskVersions FindTrace AskSlowest \
-         ReadSamples AskEncryption AskMembership DescribeWaits DescribeRestorable",
+         ReadSamples AskEncryption AskMembership DescribeWaits DescribeRestorable AskPanic",
     ),
     ("admin router node metadata", "PingRegion CompareMaps AskLed AskSettings AskClock AppendAudit AskRuns"),
     ("admin router", "RestoreTable CreateTableWithPolicy WithIndexSettings"),
@@ -56,7 +56,7 @@ const BY_ROLE: [(&str, &str); 11] = [
 ];
 /// These get no response. Replication messages are dropped unless their connection has passed `Join`.
 const ONE_WAY: &str =
-    "Ping CoreSupport Group Chunk ChunksTaken Inspection WalReport NoRoom Records DiskSpace";
+    "Ping CoreSupport Group Chunk ChunksTaken Inspection WalReport NoRoom Records DiskSpace SlowDrive";
 
 /// Who may send a request, and the request. An allowed one may still be invalid.
 type Case = (&'static str, Bytes);

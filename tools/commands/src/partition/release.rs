@@ -9,12 +9,9 @@ use serde_json::json;
 use std::path::PathBuf;
 
 pub fn run(id: PartitionId, data: &[PathBuf], rebuild: bool, output: Output) -> Result<(), CommandError> {
-    let mut released = Vec::new();
-    for path in all_shards(data)? {
-        if evenkeel_node::release_quarantine(&path, id, rebuild).context(path.display())? {
-            released.push(path.display().to_string());
-        }
-    }
+    let released =
+        evenkeel_node::release_quarantine(&all_shards(data)?, id, rebuild).context("the panic records")?;
+    let released: Vec<String> = released.iter().map(|shard| shard.display().to_string()).collect();
     if released.is_empty() {
         return Err(failure!(
             "partition {id} is not quarantined in {}, or is released already; see `evenkeel status`",

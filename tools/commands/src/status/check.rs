@@ -94,6 +94,7 @@ mod tests {
             names: Default::default(),
             restorable: Default::default(),
             waits: Vec::new(),
+            panics: Vec::new(),
             accepts_single_replica: true,
             issuer_faults: Vec::new(),
             archive_faults: Vec::new(),

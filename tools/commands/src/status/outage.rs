@@ -40,5 +40,8 @@ fn text(outage: &Outage) -> String {
     };
     let rows: Vec<_> = outage.nodes.iter().map(row).collect();
     let table = columns(["NODE", "ZONE", "ADDRESS", "CATALOGUE", "STATE"], &rows);
-    format!("{table}\n{}\n  {}\n", outage.summary, outage.steps.join("\n  "))
+    let panics: Vec<_> =
+        outage.nodes.iter().filter_map(|node| node.node.zip(node.last_panic.clone())).collect();
+    let panics = super::panics::text(&panics, evenkeel_process::system::now_ms());
+    format!("{table}{panics}\n{}\n  {}\n", outage.summary, outage.steps.join("\n  "))
 }
