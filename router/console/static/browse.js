@@ -3,7 +3,7 @@
 import { call, hasKey, useKey } from './api.js';
 import { byId, count, faultIn, several, size } from './ask.js';
 import { fill, make, prose, table } from './draw.js';
-import { showItems } from './items.js';
+import { openNewItem, showItems } from './items.js';
 
 const LISTED_MAX = 200;
 const TYPES = { S: 'string', N: 'number', B: 'binary, base64' };
@@ -19,11 +19,18 @@ const selectedOperation = () => byId('mode').querySelector(':checked').value;
 const operand = (id, type) => CONSTANTS[type] ?? { [type]: type === 'S' ? value(id) : value(id).trim() };
 const describeKey = (key) => (key ? `${key.name} (${TYPES[key.type]})` : '');
 
-let tableNames = [];
+/** Undefined if ListTables failed. */
+let tableNames;
 /** The selected table, then the indexes that support Scan and Query. */
 let sources = [];
 /** The latest request of each panel. Responses to earlier ones are dropped. */
 const latest = {};
+/** Each table has its own PartiQL statement, so that one never runs under another table's heading. */
+const statements = new Map();
+let statementTable;
+/** The last statement, if it may have written. */
+let lastWrite;
+let isWriting = false;
 
 function showSignIn(message) {
   useKey(undefined);
@@ -55,15 +62,15 @@ async function load() {
   try {
     tableNames = await listTables();
   } catch (error) {
-    if (!error.code) {
+    if (!error.code && !error.isOutcomeUnknown) {
       byId('unavailable').hidden = false;
       fill(byId('unavailable'), prose(error.message));
       return;
     }
-    showError('list', error);
-    if (error.needsSignIn) return;
+    if (error.needsSignIn) return showError('list', error);
+    faultIn(byId('list'), `The tables are unknown. ListTables failed: ${error.message}`);
     // A user who may not list tables may still read some.
-    tableNames = [];
+    tableNames = undefined;
   }
   byId('sign-in').hidden = true;
   byId('workspace').hidden = byId('account').hidden = false;
@@ -72,6 +79,7 @@ async function load() {
 }
 
 function showTableList() {
+  if (!tableNames) return fill(byId('names'));
   const found = tableNames.filter((name) => name.toLowerCase().includes(value('filter').trim().toLowerCase()));
   const link = (name) => make('a', { href: `#${name}`, 'data-key': name, 'aria-current': name === selectedTable() && 'true' }, name);
   const note = (text) => make('li', { class: 'quiet' }, prose(text));
@@ -79,6 +87,12 @@ function showTableList() {
   fill(byId('names'), found.slice(0, LISTED_MAX).map((name) => make('li', {}, link(name))),
     found.length === 0 && note(tableNames.length > 0 ? 'No table matches.' : empty),
     found.length > LISTED_MAX && note(`${count(found.length - LISTED_MAX)} more; type to find them.`));
+}
+
+function switchStatement(name) {
+  statements.set(statementTable, value('statement'));
+  statementTable = name;
+  byId('statement').value = statements.get(name) ?? (/^[\w.-]+$/.test(name) ? `SELECT * FROM "${name}"` : '');
 }
 
 async function openTable() {
@@ -89,8 +103,7 @@ async function openTable() {
   faultIn(byId('schema'));
   for (const id of ['summary', 'indexes', 'source']) fill(byId(id));
   byId('table-name').textContent = name || 'Select a table';
-  // Changing the default preserves a statement that the user has edited.
-  byId('statement').defaultValue = /^[\w.-]+$/.test(name) ? `SELECT * FROM "${name}"` : '';
+  switchStatement(name);
   byId('filter-name').value = '';
   resetKeys();
   const pending = latest.schema = name && call('DescribeTable', { TableName: name });
@@ -172,6 +185,7 @@ function updateForm() {
   show('filter-value', hasOperand && TYPES[value('filter-type')]);
   show('statement', isStatement);
   byId('run').disabled = latest.items !== undefined || !(isStatement || sources.length > 0);
+  byId('new').disabled = sources.length === 0;
 }
 
 /** The key condition and the filter, from the fields that `updateForm` shows. */
@@ -201,6 +215,7 @@ function expressions({ partitionKeys, sortKeys }) {
 const syntaxOf = (statement) => statement.replace(QUOTES_AND_COMMENTS, (text) => (/^['"]/.test(text) ? '?' : ' ').repeat(text.length));
 
 function run() {
+  if (latest.items) return;
   const [operation, source] = [selectedOperation(), sources[value('source')]];
   const isStatement = operation === 'ExecuteStatement';
   const request = {
@@ -211,8 +226,11 @@ function run() {
   const verb = isStatement && syntaxOf(request.Statement).match(/\w+/)?.[0].toUpperCase();
   // A statement may read another table than the selected one, or omit the key.
   const baseTable = isStatement ? undefined : sources[0];
+  const mayWrite = isStatement && verb !== 'SELECT';
+  if (mayWrite && request.Statement === lastWrite && !confirm('You have just run this statement. Run it again?')) return;
+  lastWrite = mayWrite ? request.Statement : undefined;
   clearResults();
-  showPage({ operation, request, keyNames, baseTable, verb, mayWrite: isStatement && verb !== 'SELECT' }, []);
+  showPage({ operation, request, keyNames, baseTable, verb, mayWrite }, []);
 }
 
 /** A DELETE succeeds whether or not the item exists. Only the returned item shows which. */
@@ -231,23 +249,47 @@ async function executeDelete(request) {
   }
 }
 
-/** The API's limit counts items before the filter, so a page of matches can take many requests. */
-async function collectMatches({ operation, request, keyNames }, cursor) {
-  const page = latest.filter = { Items: [], LastEvaluatedKey: cursor?.ExclusiveStartKey, examined: 0 };
+async function executeWrite({ request, verb }) {
+  isWriting = true;
+  try {
+    if (verb === 'DELETE') return await executeDelete(request);
+    const { Items } = await call('ExecuteStatement', request);
+    return { Items, outcome: 'Statement executed.' };
+  } catch (error) {
+    if (error.isOutcomeUnknown) error.message += ' (the statement may have taken effect)';
+    else lastWrite = undefined;
+    throw error;
+  } finally {
+    isWriting = false;
+  }
+}
+
+/**
+ * The API's limit counts items before the filter, so a page of matches can take many requests.
+ * A cursor has `start`, the request members that continue the read, and `surplus`, the items already read.
+ */
+async function collectMatches({ operation, request, keyNames }, { start, surplus = [] } = { start: {} }) {
+  const page = latest.filter = { Items: [...surplus], examined: 0 };
+  const mayFilter = request.FilterExpression || request.Statement;
+  const wanted = mayFilter ? request.Limit : 1;
   byId('stop').hidden = false;
-  for (let sent = 0; sent < FILTER_REQUESTS_MAX; sent += 1) {
-    const response = await call(operation, { ...request, Limit: FILTER_ITEMS_PER_REQUEST, ExclusiveStartKey: page.LastEvaluatedKey });
-    page.Items.push(...response.Items);
-    page.examined += response.ScannedCount;
-    page.LastEvaluatedKey = response.LastEvaluatedKey;
-    if (page !== latest.filter || !page.LastEvaluatedKey || page.Items.length >= request.Limit) break;
-    byId('progress').textContent = `Searching: ${count(page.Items.length)} found, ${count(page.examined)} examined…`;
+  for (let sent = 0; sent < FILTER_REQUESTS_MAX && start && page.Items.length < wanted; sent += 1) {
+    // A statement is known to filter only once a response falls short.
+    const Limit = request.FilterExpression || (request.Statement && sent > 0) ? FILTER_ITEMS_PER_REQUEST : request.Limit;
+    const { Items, ScannedCount, NextToken, LastEvaluatedKey } = await call(operation, { ...request, ...start, Limit });
+    page.Items.push(...Items);
+    if (request.FilterExpression) page.examined += ScannedCount;
+    start = request.Statement ? NextToken && { NextToken } : LastEvaluatedKey && { ExclusiveStartKey: LastEvaluatedKey };
+    if (page !== latest.filter) break;
+    const cost = page.examined ? `${count(page.examined)} examined` : several(sent + 1, 'request');
+    byId('progress').textContent = `Searching: ${count(page.Items.length)} found, ${cost}…`;
   }
-  if (page.Items.length > request.Limit) {
-    page.Items.length = request.Limit;
-    page.LastEvaluatedKey = Object.fromEntries(keyNames.map((name) => [name, page.Items.at(-1)[name]]));
-  }
-  return page;
+  const rest = page.Items.splice(request.Limit);
+  if (rest.length === 0) return { ...page, next: start && { start } };
+  // A token cannot point into the middle of a response, but a key can.
+  if (request.Statement) return { ...page, next: { start, surplus: rest } };
+  const ExclusiveStartKey = Object.fromEntries(keyNames.map((name) => [name, page.Items.at(-1)[name]]));
+  return { ...page, next: { start: { ExclusiveStartKey } } };
 }
 
 function stopFilter() {
@@ -255,18 +297,12 @@ function stopFilter() {
   byId('stop').hidden = true;
 }
 
-function fetchPage(search, cursor) {
-  if (search.verb === 'DELETE') return executeDelete(search.request);
-  if (search.request.FilterExpression) return collectMatches(search, cursor);
-  return call(search.operation, { ...search.request, ...cursor });
-}
-
 /** `cursors` has the start of each page after the first, up to the one to show. On an error the current page stays. */
 async function showPage(search, cursors) {
   const previousProgress = byId('progress').textContent;
   byId('progress').textContent = 'Loading…';
   faultIn(byId('items'));
-  const pending = latest.items = fetchPage(search, cursors.at(-1));
+  const pending = latest.items = search.mayWrite ? executeWrite(search) : collectMatches(search, cursors.at(-1));
   updateForm();
   const response = await pending.catch((error) => error);
   if (pending !== latest.items) return;
@@ -275,11 +311,9 @@ async function showPage(search, cursors) {
   updateForm();
   if (response instanceof Error) {
     byId('progress').textContent = previousProgress;
-    if (search.mayWrite && response.isOutcomeUnknown) response.message += ' (the statement may have taken effect)';
     return showError('items', response);
   }
-  const { Items: items = [], LastEvaluatedKey: ExclusiveStartKey, NextToken, examined, outcome = 'Statement executed.' } = response;
-  const next = NextToken ? { NextToken } : !search.request.Statement && ExclusiveStartKey && { ExclusiveStartKey };
+  const { Items: items = [], next, examined, outcome } = response;
   const empty = next ? 'no matches here; continue with Next' : `no ${cursors.length > 0 ? 'more ' : ''}items`;
   const found = items.length > 0 ? several(items.length, 'item') : empty;
   const cost = examined ? ` (${count(examined)} examined)` : '';
@@ -292,7 +326,8 @@ async function showPage(search, cursors) {
 }
 
 function clearResults() {
-  latest.items = undefined;
+  // A write cannot be abandoned: Run stays disabled until its outcome is shown.
+  if (!isWriting) latest.items = undefined;
   stopFilter();
   showItems([]);
   faultIn(byId('items'));
@@ -300,6 +335,15 @@ function clearResults() {
   byId('previous').disabled = byId('next').disabled = true;
 }
 
+/** Drops the second click of a double click and the repeats of a held Enter key, which can arrive after a write has ended. */
+function dropRepeat(event) {
+  const isRepeat = event.detail > 1 || (event.repeat && event.key === 'Enter');
+  if (!isRepeat || !event.target.matches('#run, dialog button')) return;
+  event.preventDefault();
+  event.stopPropagation();
+}
+
+for (const type of ['click', 'keydown']) addEventListener(type, dropRepeat, { capture: true });
 for (const id of ['partition-keys', 'sort-keys']) repeatKeyFields(byId(id));
 byId('insecure').hidden = isSecureContext;
 byId('sign-in').addEventListener('submit', (event) => {
@@ -326,6 +370,7 @@ byId('names').addEventListener('click', async (event) => {
 });
 // Reloading discards the key and everything that was read with it.
 byId('account').addEventListener('click', () => (hasKey() ? location.reload() : showSignIn()));
+byId('new').addEventListener('click', () => openNewItem(sources[0]));
 byId('refresh').addEventListener('click', load);
 byId('filter').addEventListener('input', showTableList);
 byId('source').addEventListener('change', resetKeys);

@@ -1,11 +1,12 @@
-// Saves an edited item. It writes only what differs: a put would erase an attribute that another client has just added,
-// which no condition can rule out, and a large item would not fit in a request.
+// Reads and writes single items. An update writes only what differs: a put would erase an attribute that another client
+// has just added, which no condition can rule out, and a large item would not fit in a request.
 
 import { call } from './api.js';
 
 /** A change takes two of a statement's 300 operators, so only large values are split, and only into a few parts. */
 const [UNSPLIT_CHARACTERS_MAX, PARTS_MAX] = [4096, 32];
 const CONFLICT = 'The item was changed or deleted after it was loaded. Nothing was saved. Copy your edits, then reload it.';
+const STRINGS_AND_BRACES = /("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?|[{}]/g;
 
 const quote = (text, mark = '"') => mark + text.replaceAll(mark, mark + mark) + mark;
 const member = (object, name) => (Object.hasOwn(object, name) ? object[name] : undefined);
@@ -52,8 +53,22 @@ async function write(Statement, parameters) {
     await call('ExecuteStatement', { Statement, Parameters: parameters.filter((value) => value !== undefined) });
   } catch (error) {
     if (error.code === 'ConditionalCheckFailedException') error.message = CONFLICT;
-    if (error.isOutcomeUnknown) error.message += ' (the item may have been saved)';
+    if (error.code?.startsWith('DuplicateItem')) error.message = 'An item with this key already exists. Nothing was saved.';
+    if (error.isOutcomeUnknown) error.message += ' (the change may have taken effect)';
     throw error;
+  }
+}
+
+/** `JSON.parse` keeps only the last of two members with the same name. `json` must be valid. */
+function rejectDuplicateNames(json) {
+  const objects = [];
+  for (const [token, string, colon] of json.matchAll(STRINGS_AND_BRACES)) {
+    if (token === '{') objects.push(new Set());
+    if (token === '}') objects.pop();
+    if (!colon) continue;
+    const [name, names] = [JSON.parse(string), objects.at(-1)];
+    if (names.has(name)) throw new Error(`The name ${JSON.stringify(name)} appears twice. Nothing was saved.`);
+    names.add(name);
   }
 }
 
@@ -63,6 +78,7 @@ export function parseItem(text) {
     if (typeof value === 'number') throw new Error('Quote numbers so that they keep all digits: `{"N": "42"}`.');
     return value === null && /^([SNB]S?|BOOL|NULL|M|L)$/.test(name) ? undefined : value;
   });
+  rejectDuplicateNames(text);
   if (!isMap(item) || !Object.values(item).every(isMap)) throw new Error('Each attribute needs a type: `{"name": {"S": "text"}}`.');
   return item;
 }
@@ -73,6 +89,12 @@ export const hasSameKey = ({ keys }, left, right) => keys.every(({ name }) => is
 export function insertItem({ TableName }, item) {
   const members = Object.keys(item).map((name) => `${quote(name, "'")}:?`);
   return write(`INSERT INTO ${quote(TableName)} VALUE {${members}}`, Object.values(item));
+}
+
+/** Succeeds whether or not the item exists. */
+export function deleteItem({ TableName, keys }, item) {
+  const conditions = keys.map(({ name }) => `${quote(name)}=?`);
+  return write(`DELETE FROM ${quote(TableName)} WHERE ${conditions.join(' AND ')}`, keys.map(({ name }) => item[name]));
 }
 
 /** Fails if the stored item is no longer `original`. */

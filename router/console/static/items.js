@@ -2,12 +2,14 @@
 
 import { byId, faultIn } from './ask.js';
 import { fill, make, table } from './draw.js';
-import { hasSameKey, insertItem, parseItem, readItem, updateItem } from './edit.js';
+import { deleteItem, hasSameKey, insertItem, parseItem, readItem, updateItem } from './edit.js';
 
 const [COLUMNS_MAX, CELL_CHARACTERS_MAX] = [20, 200];
-/** The dialog's `item`, its `baseTable` if it can be edited, and `replaceRow`. */
+/** The dialog's `item`, its `baseTable` if it can be edited, `isNew` until it is stored, and `replaceRow`. */
 let opened;
 let shown;
+/** Stays set if the dialog closes, until the request ends. */
+let isBusy = false;
 
 /** An attribute value as indented JSON without type tags. Sets become arrays, and binaries stay base64. */
 function plainJson(attribute, indent = '') {
@@ -51,41 +53,48 @@ function showJson() {
   byId('json').textContent = byId('typed').checked ? typedJson() : plainJson({ M: opened.item });
 }
 
-function showDialog({ isEditing = false, status }) {
-  byId('json').hidden = byId('format').hidden = isEditing;
+/** With `isUnknown` or `isDeleted`, there is no stored item to show. */
+function showDialog({ isEditing = false, isUnknown = false, isDeleted = false, status }) {
+  byId('item-head').textContent = opened.isNew ? 'New item' : 'Item';
+  byId('json').hidden = byId('format').hidden = isEditing || isUnknown || isDeleted;
   byId('editor').hidden = !isEditing;
-  byId('edit').hidden = !opened.baseTable;
+  byId('edit').hidden = byId('delete').hidden = byId('copy-hint').hidden = !opened.baseTable || opened.isNew || isDeleted;
   byId('edit').textContent = isEditing ? 'Reload' : 'Edit';
   fill(byId('item-status'), status);
   showJson();
+  byId('draft').value = typedJson();
+  byId('draft').setSelectionRange(0, 0);
+  byId(isEditing ? 'draft' : 'close').focus();
 }
 
 function open(selection) {
   opened = selection;
   faultIn(byId('item'));
-  setBusy(false);
-  showDialog({ status: !opened.baseTable && 'To edit an item, open it from a Scan or Query.' });
   byId('item').showModal();
+  showDialog({ isEditing: opened.isNew, status: !opened.baseTable && 'To edit an item, open it from a Scan or Query.' });
 }
 
-function setBusy(isBusy) {
-  byId('edit').disabled = byId('save').disabled = byId('draft').readOnly = isBusy;
+/** Opens the editor on an item with blank keys. */
+export function openNewItem(baseTable) {
+  open({ baseTable, isNew: true, item: Object.fromEntries(baseTable.keys.map(({ name, type }) => [name, { [type]: '' }])) });
 }
 
-/** Shows the result of `edit` or `save`, unless another item was opened meanwhile. An error keeps the draft. */
+function setBusy(value) {
+  isBusy = byId('edit').disabled = byId('delete').disabled = byId('save').disabled = byId('draft').readOnly = value;
+}
+
+/** Runs one action at a time and shows its result, unless another item was opened meanwhile. An error keeps the draft. */
 async function perform(action) {
+  if (isBusy) return;
   const selection = opened;
   faultIn(byId('item'));
   setBusy(true);
   const result = await action(selection).catch((error) => error);
-  if (selection !== opened) return;
   setBusy(false);
+  if (selection !== opened) return;
   if (result instanceof Error) return faultIn(byId('item'), result.message, false);
   Object.assign(opened, result);
   showDialog(result);
-  byId('draft').value = typedJson();
-  byId('draft').setSelectionRange(0, 0);
-  byId(result.isEditing ? 'draft' : 'close').focus();
 }
 
 async function edit({ baseTable, item: row }) {
@@ -94,15 +103,34 @@ async function edit({ baseTable, item: row }) {
   return { item, isEditing: true };
 }
 
-async function save({ baseTable, item: original, replaceRow }) {
-  const item = parseItem(byId('draft').value);
-  if (!hasSameKey(baseTable, original, item)) {
-    await insertItem(baseTable, item);
-    return { item, replaceRow: undefined, status: 'Saved as a new item. The original is unchanged.' };
+async function save({ baseTable, item: original, isNew, replaceRow }) {
+  const draft = parseItem(byId('draft').value);
+  if (!isNew && hasSameKey(baseTable, original, draft)) {
+    await updateItem(baseTable, original, draft);
+    return readBack(baseTable, draft, replaceRow, 'Saved.');
   }
-  await updateItem(baseTable, original, item);
+  await insertItem(baseTable, draft);
+  return readBack(baseTable, draft, undefined, `Saved as a new item.${isNew ? '' : ' The original is unchanged.'}`);
+}
+
+/** The stored item can differ from the draft: numbers are normalized, and other clients write. A failed read is no failed save. */
+async function readBack(baseTable, draft, replaceRow, status) {
+  const saved = { item: draft, isNew: false, replaceRow };
+  const item = await readItem(baseTable, draft).catch((error) => error);
+  if (item instanceof Error) return { ...saved, isUnknown: true, status: `${status} Reading it back failed: ${item.message}` };
   replaceRow?.(item);
-  return { item, status: 'Saved.' };
+  return item ? { ...saved, item, status } : { ...saved, isDeleted: true, status: `${status} It has since been deleted.` };
+}
+
+function confirmDelete({ baseTable: { TableName, keys }, item }) {
+  const key = keys.map(({ name }) => `${name} = ${cell(item, name)}`).join(', ');
+  return confirm(`Delete the item with ${key} from ${TableName}?`);
+}
+
+async function remove({ baseTable, item, replaceRow }) {
+  await deleteItem(baseTable, item);
+  replaceRow?.(undefined);
+  return { isDeleted: true, status: 'Deleted.' };
 }
 
 /** Replaces the rows. Key attributes come first. Without `baseTable`, the items cannot be edited. */
@@ -114,7 +142,8 @@ export function showItems(items, keyNames = [], baseTable = undefined) {
     item: items[at],
     baseTable,
     replaceRow(saved) {
-      items[at] = saved;
+      if (saved) items[at] = saved;
+      else items.splice(at, 1);
       if (shown === items) showItems(items, keyNames, baseTable);
     },
   });
@@ -131,6 +160,7 @@ byId('format').addEventListener('change', showJson);
 byId('close').addEventListener('click', () => mayDiscard() && byId('item').close());
 byId('item').addEventListener('cancel', (event) => mayDiscard() || event.preventDefault());
 byId('edit').addEventListener('click', () => mayDiscard() && perform(edit));
+byId('delete').addEventListener('click', () => confirmDelete(opened) && perform(remove));
 byId('editor').addEventListener('submit', (event) => {
   event.preventDefault();
   perform(save);

@@ -31,12 +31,28 @@ TABLE = {
         "Projection": {"ProjectionType": "KEYS_ONLY"},
     }],
 }
+KEY: Item = {"ship": {"S": "a"}, "leg": {"N": "1"}}
+CONTROL_KEY = 2
 UNUSUAL_ITEM = {
     "ship": {"S": MARKUP},
     "leg": {"N": DIGITS},
     MARKUP: {"L": [{"NULL": True}, {"BOOL": False}, {"M": {}}, {"NS": [DIGITS]}]},
     "__proto__": {"S": "tea" * 100},
 }
+
+# Counts requests in `sent`, and records questions in `asked`. `before` can delay or fail a request.
+SPY = """{
+    const send = fetch;
+    Object.assign(window, { sent: [], asked: [], answer: true, before: () => {} });
+    window.confirm = (question) => asked.push(question) && answer;
+    window.fetch = async (url, options) => {
+        sent.push(url.split('/').at(-1));
+        await before(sent.at(-1));
+        return send(url, options);
+    };
+}"""
+HOLD_STATEMENTS = "before = (name) => name === 'ExecuteStatement' && new Promise((resolve) => { window.release = resolve; })"
+RELEASE = "before = () => {}; release()"
 
 
 def populate(api: str, key: Key) -> None:
@@ -67,6 +83,25 @@ class Page:
     def click(self, selector: str) -> None:
         self.browser.run(f"{self.element(selector)}.click()")
 
+    def press(self, selector: str, count: int) -> None:
+        """Clicks with the mouse. A `count` of 2 is the second click of a double click."""
+        self.browser.run(f"{self.element(selector)}.scrollIntoView()")
+        box = self.browser.run(f"{self.element(selector)}.getBoundingClientRect().toJSON()")
+        for kind in ("mousePressed", "mouseReleased"):
+            self.browser.call("Input.dispatchMouseEvent", type=kind, x=box["x"] + 5, y=box["y"] + 5, button="left", clickCount=count)
+
+    def press_enter(self, selector: str, **options: object) -> None:
+        self.browser.run(f"{self.element(selector)}.focus()")
+        self.browser.call("Input.dispatchKeyEvent", type="keyDown", key="Enter", text="\r", windowsVirtualKeyCode=13, **options)
+
+    def spy(self) -> None:
+        self.element("#workspace")
+        self.browser.run(SPY)
+
+    def sent_statements(self) -> int:
+        """The number of statements sent since the last call."""
+        return list(self.browser.run("sent.splice(0)")).count("ExecuteStatement")
+
     def enter(self, **fields: str) -> None:
         for name, value in fields.items():
             field = self.element("#" + name.replace("_", "-"))
@@ -89,8 +124,8 @@ class Page:
         self.element("#save:enabled")
         return dict(json.loads(self.browser.run("draft.value")))
 
-    def save(self, item: Item, expected: str) -> None:
-        self.enter(draft=json.dumps(item))
+    def save(self, item: Item | str, expected: str) -> None:
+        self.enter(draft=item if isinstance(item, str) else json.dumps(item))
         self.click("#save")
         self.expect(f"saving shows {expected}", says("#item", expected))
 
@@ -222,7 +257,7 @@ def editing(page: Page, api: str, inspect: Inspect) -> None:
     page.save(small | other, "Saved as a new item")
     page.equal("a changed key makes a copy", [stored(key), stored(other)], [small, small | other])
     page.edit()
-    page.save(key, "DuplicateItem")
+    page.save(key, "already exists")
 
     # Holds the update back, so that the other client writes after the editor's last read.
     page.browser.run("""{ const send = fetch; window.fetch = async (url, options) => {
@@ -240,6 +275,142 @@ def editing(page: Page, api: str, inspect: Inspect) -> None:
         page.equal(f"a racing {operation} is preserved", stored(other), members.get("Item"))
     page.click("#edit")
     page.expect("a deleted item cannot be reloaded", says("#item", "no longer exists"))
+
+
+def open_new_table(page: Page, api: str, name: str) -> Callable[[], list[Item]]:
+    """Creates a table with one item and selects it. Returns a function that reads its items."""
+    page.spy()
+    call(api, ANY_KEY, "CreateTable", TABLE | {"TableName": name})
+    call(api, ANY_KEY, "PutItem", {"TableName": name, "Item": KEY | {"n": {"N": "0"}}})
+    page.click("#refresh")
+    page.follow(f"[data-key={name}]", "Page 1: 1 item")
+    return lambda: list(call(api, ANY_KEY, "Scan", {"TableName": name, "ConsistentRead": True})["Items"])
+
+
+def repeated_writes(page: Page, api: str) -> None:
+    stored = open_new_table(page, api, "counter")
+    page.click("[value=ExecuteStatement]")
+    page.enter(statement="UPDATE counter SET n = n + 1 WHERE ship = 'a' AND leg = 1")
+    page.press("#run", 1)
+    page.expect("the first click writes", says("#progress", "Statement executed"))
+    page.press("#run", 2)
+    page.equal("the second click does not", page.sent_statements(), 1)
+    page.element("#run:enabled")
+    page.press_enter("#run", autoRepeat=True)
+    page.equal("nor does a held key", page.sent_statements(), 0)
+    page.element("#run:enabled")
+    page.browser.run("answer = false")
+    page.press_enter("#statement", modifiers=CONTROL_KEY)
+    page.equal("the same write needs confirmation", [page.sent_statements(), page.browser.run("asked.length")], [0, 1])
+
+    page.element("#run:enabled")
+    page.browser.run(f"answer = true; {HOLD_STATEMENTS}")
+    page.click("#run")
+    page.click("#refresh")
+    page.expect("the table is reopened", "sent.includes('DescribeTable')", says("#indexes", "counter"))
+    page.press_enter("#statement", modifiers=CONTROL_KEY)
+    page.browser.run("request.requestSubmit()")
+    page.equal("a statement in flight is not repeated", page.sent_statements(), 1)
+    page.browser.run(RELEASE)
+    page.expect("its outcome is shown", says("#progress", "Statement executed"))
+    page.equal("each intended write counts once", stored(), [KEY | {"n": {"N": "2"}}])
+
+    page.run("Scan", "Page 1: 1 item")
+    page.click("#rows button")
+    page.enter(draft=json.dumps(page.edit() | {"leg": {"N": "2"}}))
+    page.browser.run(f"{HOLD_STATEMENTS}; editor.requestSubmit(); editor.requestSubmit()")
+    page.equal("a save in flight is not repeated", page.sent_statements(), 1)
+    page.browser.run(RELEASE)
+    page.expect("the save ends", says("#item", "Saved"))
+    page.press("#delete", 2)
+    page.equal("a double click that ends on Delete does nothing", page.sent_statements(), 0)
+
+
+def duplicate_names(page: Page, api: str) -> None:
+    stored = open_new_table(page, api, "names")
+    page.click("#rows button")
+    original = page.edit()
+    for name, members in {
+        "n": '"n": {"N": "1"}, "n" : {"N": "2"}',
+        "deep": r'"l": {"L": [{"M": {"deep": {"S": "}"}, "d\u0065ep": {"S": "b"}}}]}',
+    }.items():
+        page.edit()
+        page.save(f"{json.dumps(KEY)[:-1]}, {members}}}", f'"{name}" appears twice')
+        page.equal(f"a duplicate {name} saves nothing", stored(), [original])
+    page.edit()
+    page.save(KEY | {"m": {"M": {"m": {"S": '"m": {"m": \\'}, "n": {"S": "n"}}}, "n": {"S": "m"}}, "Saved.")
+
+
+def stored_item_after_save(page: Page, api: str) -> None:
+    open_new_table(page, api, "numbers")
+    page.click("#rows button")
+    page.save(page.edit() | {"n": {"N": "01.50"}}, "Saved.")
+    shown = page.texts("#json") + page.texts("#rows [data-name=n]")
+    page.equal("the dialog and the row show the stored number", ['"n": 1.5' in shown[0], shown[1]], [True, "1.5"])
+    draft = page.edit() | {"n": {"N": "2"}}
+    page.browser.run("sent = []; before = (name) => name === 'Query' && sent.includes('ExecuteStatement') && Promise.reject()")
+    page.save(draft, "Saved. Reading it back failed")
+    page.expect("the draft does not pass for the stored item", "json.hidden")
+
+
+def new_and_delete(page: Page, api: str, inspect: Inspect) -> None:
+    stored = open_new_table(page, api, "fleet")
+    original = stored()
+    page.click("#new")
+    page.equal("a new item has blank keys", json.loads(page.browser.run("draft.value")), {"ship": {"S": ""}, "leg": {"N": ""}})
+    inspect("browse-new")
+    page.save(KEY, "already exists")
+    page.equal("a new item overwrites nothing", stored(), original)
+    second = KEY | {"leg": {"N": "2"}}
+    page.save(second, "Saved as a new item")
+    page.click("#close")
+    page.click("#rows button")
+    page.browser.run("answer = false; sent = []")
+    page.click("#delete")
+    question = 'Delete the item with ship = "a", leg = 1 from fleet?'
+    page.equal("Delete asks first", [page.browser.run("asked"), page.sent_statements()], [[question], 0])
+    page.browser.run("answer = true")
+    page.click("#delete")
+    page.expect("the row is removed", says("#item", "Deleted."), "rows.children.length === 0")
+    page.equal("only that item is deleted", stored(), [second])
+
+
+def statement_per_table(page: Page) -> None:
+    statement = "DELETE FROM cargo WHERE ship = 'a' AND leg = 1"
+    page.follow("[data-key=cargo]", "Page 1")
+    page.click("[value=ExecuteStatement]")
+    page.enter(statement=statement)
+    for name, expected in (("empty", 'SELECT * FROM "empty"'), ("cargo", statement)):
+        page.click(f"[data-key={name}]")
+        page.equal(f"{name} has its own statement", page.browser.run("statement.value"), expected)
+
+
+def empty_statement_pages(page: Page) -> None:
+    page.spy()
+    page.run("ExecuteStatement", "Page 1: 1 item", statement="SELECT * FROM grid WHERE d = 2099")
+    page.run("ExecuteStatement", "Page 1: 25 items", statement="SELECT * FROM grid WHERE a = 69")
+    legs = page.texts("#rows [data-name=leg]")
+    page.follow("#next", "Page 2: 5 items")
+    legs += page.texts("#rows [data-name=leg]")
+    page.equal("a statement shows each match once", list(map(int, legs)), list(range(69, 2100, 70)))
+    page.browser.run("sent = []; for (const id of ['run', 'stop']) document.getElementById(id).click()")
+    page.expect("a statement can be stopped", says("#progress", "continue with Next"), "sent.length === 1")
+    page.follow("#next", "Page 2: 25 items")
+
+
+def no_quorum(scenario: Scenario) -> None:
+    pattern = r"ready: (http\S+).*console: +(\S+)\s"
+    api, console = scenario.start(pattern, "dev", "--processes", "--port=0", "--console-port=0", "--data", scenario.data)
+    call(api, ANY_KEY, "CreateTable", TABLE)
+    with scenario.paused(1), scenario.paused(2):
+        page = Page(scenario, console)
+        # The leader serves reads until its lease ends.
+        retry = f"{says('#names', 'cargo')} && refresh.click()"
+        page.expect("the list fails without a quorum", f"{visible('#list .fault')} || {retry}")
+        (text,) = page.texts("#list")
+        is_explained = "tables are unknown. ListTables failed: " in text and "No tables" not in text
+        page.check("the tables are unknown, not absent", "" if is_explained else text)
+    page.expect("the list recovers", f"{says('#names', 'cargo')} || refresh.click()")
 
 
 def item_view(page: Page, name: str, inspect: Inspect) -> None:
@@ -322,7 +493,14 @@ def run(scenario: Scenario, console: str, api: str, inspect: Inspect) -> None:
     populate_grid(api)
     indexes_and_filters(Page(scenario, console), inspect)
     editing(Page(scenario, console, 390, "dark"), api, inspect)
+    for check in (repeated_writes, duplicate_names, stored_item_after_save):
+        check(Page(scenario, console), api)
+    new_and_delete(Page(scenario, console, 390, "dark"), api, inspect)
+    statement_per_table(Page(scenario, console))
+    empty_statement_pages(Page(scenario, console))
     for width, scheme in ((1280, "light"), (390, "dark")):
         item_view(Page(scenario, console, width, scheme), f"browse-{width}-{scheme}", inspect)
     other_origin(scenario, console)
-    permissions(scenario, inspect)
+    for play in (functools.partial(permissions, inspect=inspect), no_quorum):
+        with Scenario(scenario.evenkeel, scenario.browser, scenario.check, scenario.data.parent) as own:
+            play(own)
