@@ -20,9 +20,6 @@ use crate::replica::{Binding, Replica, Role, Step};
 use crate::settings::{Environment, ROUND_MAX, trap};
 use evenkeel_model::{Ballot, Slot};
 
-/// A slower drive extends the rounds of a campaign no further.
-const WRITE_LATENCY_NS_MAX: u64 = 4_000_000_000;
-
 /// The state of a candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Campaign {
@@ -301,7 +298,7 @@ impl Replica {
     /// Starts another round under the same ballot. The requests are sent again, in case they were lost.
     fn repeat_round<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         // The voters' drives may be as slow as this one.
-        let drive_ns = step.env.write_latency_ns().min(WRITE_LATENCY_NS_MAX) / 2;
+        let drive_ns = step.write_latency_ns() / 2;
         self.wake = Some(step.now.after(step.election_round_ns() + drive_ns));
         let durable = self.durable;
         let Some(campaign) = self.campaigning() else { return };

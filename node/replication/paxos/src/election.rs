@@ -274,7 +274,9 @@ impl Replica {
         // Without a known leader, another member's election may be under way.
         let path_ns =
             if self.role() == ReplicaRole::Follower(None) { 2 * step.env.round_trip_ns() } else { 0 };
-        path_ns + wait_ns + rank as u64 * (wait_ns / 2) + (mixed >> 33) % wait_ns.max(1)
+        // A candidate's prepares leave after a durable write, and must arrive before the next rank campaigns.
+        let rank_ns = wait_ns / 2 + step.write_latency_ns() * 5 / 4;
+        path_ns + wait_ns + rank as u64 * rank_ns + (mixed >> 33) % wait_ns.max(1)
     }
 
     /// Reverts to a follower without a leader, to retry later.

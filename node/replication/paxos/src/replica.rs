@@ -158,6 +158,12 @@ impl<F: Environment> Step<'_, F> {
     pub fn election_round_ns(&self) -> u64 {
         self.env.settings().election_round_ns + 2 * self.env.round_trip_ns()
     }
+
+    /// The latency of a slow drive, up to the limit by which it may extend elections.
+    pub fn write_latency_ns(&self) -> u64 {
+        const LATENCY_NS_MAX: u64 = 4_000_000_000;
+        self.env.write_latency_ns().min(LATENCY_NS_MAX)
+    }
 }
 
 impl Replica {

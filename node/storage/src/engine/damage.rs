@@ -195,6 +195,8 @@ impl<D: Disk, R: Runtime> DamageTracker<D, R> {
             self.failed_reads.borrow_mut().entry(id).or_default().remove(&failed);
         }
         self.failed_reads.borrow_mut().remove(&id);
+        // A flush may have backed off after one of those reads.
+        self.schedule.wake_flusher();
         let mut partitions = self.state.partitions.borrow_mut();
         partitions.get_mut(id).is_some_and(|partition| partition.content.clear_read_error())
     }

@@ -278,7 +278,11 @@ impl Content {
 
     /// Clears the damage if it is only a read error, and returns whether it was.
     pub(crate) fn clear_read_error(&mut self) -> bool {
-        self.damage.take_if(|damage| damage.read_error().is_some()).is_some()
+        let is_cleared = self.damage.take_if(|damage| damage.read_error().is_some()).is_some();
+        if is_cleared {
+            self.retry_at_ns = 0;
+        }
+        is_cleared
     }
 
     pub(super) fn shrink(&mut self) {

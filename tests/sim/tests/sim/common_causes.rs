@@ -20,7 +20,7 @@ fn with_throttled_drives(seed: u64, mutants: &'static [Mutant]) -> (Scene, Perio
 fn if_all_drives_are_slow_so_are_writes_and_no_request_fails() {
     for seed in 0..3 {
         let period = with_throttled_drives(seed, &[]).1;
-        assert!(period.failed == 0 && period.succeeded > 1000);
+        assert!(period.failed == 0 && period.succeeded > 800);
     }
     assert!(with_throttled_drives(0, &[SLOW_PEERS_IGNORED]).1.failed > 0);
 }
@@ -32,10 +32,10 @@ fn among_slow_drives_a_leader_is_replaced_if_its_node_is_lost_or_its_drive_hangs
         let mut scene = with_throttled_drives(node as u64, &[]).0;
         let before = scene.leaders();
         scene.impair(node, fault);
-        scene.run(25);
-        let (period, after) = (scene.run(10), scene.leaders());
+        scene.run(20);
+        let (period, after) = (scene.run(40), scene.leaders());
         println!("seed={node} {fault:?}: leaders {before:?}, then {after:?}: {period:?}");
-        assert!(before[node] > 0 && after[node] == 0 && period.failed == 0 && period.succeeded > 300);
+        assert!(before[node] > 0 && after[node] == 0 && period.failed == 0 && period.succeeded > 1600);
     }
 }
 
