@@ -210,7 +210,7 @@ impl HealthController<'_> {
         });
         self.counted.census.replace(Some((tenure, census.clone())));
         let mut progress = self.counted.progress.get();
-        progress.record(census.totals.missing, self.runtime.now_ns());
+        progress.record(census.totals.missing, census.totals.missing_bytes, self.runtime.now_ns());
         self.counted.progress.set(progress);
         Ok(census)
     }
@@ -299,7 +299,8 @@ impl HealthController<'_> {
     fn tally(self, view: &CatalogueView, inputs: &Inputs, id: PartitionId) -> Option<Tally> {
         let row = view.partition(id)?;
         let status = view.status(row.table).filter(|&status| status != TableStatus::Deleting)?;
-        Some(inputs.tally(row, status, self.health))
+        let bytes = || self.reports.group(id).map_or(0, |group| group.bytes);
+        Some(inputs.tally(row, status, self.health).with_bytes(bytes))
     }
 
     async fn inputs(self) -> Inputs {

@@ -10,6 +10,11 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use tokio::sync::Mutex;
 
+/// Creating an empty replica takes about as long as copying this much.
+const REPLICA_WORK_BYTES: u64 = 1 << 20;
+/// There is no estimate until 1/N of the work is done, because small replicas finish first and say little about large ones.
+const MEASURED_PART: u64 = 10;
+
 /// The last census and the repair progress.
 #[derive(Default)]
 pub(crate) struct CachedCensus {
@@ -44,7 +49,10 @@ pub(crate) struct Progress {
     left: u64,
     /// The peak since it was last zero.
     total: u64,
-    /// When it was last at that peak.
+    /// The same two as work, in bytes.
+    left_bytes: u64,
+    total_bytes: u64,
+    /// When the work was last at its peak.
     began_ns: u64,
 }
 
@@ -70,19 +78,23 @@ impl Counter {
 }
 
 impl Progress {
-    pub fn record(&mut self, left: u64, now_ns: u64) {
+    pub fn record(&mut self, left: u64, missing_bytes: u64, now_ns: u64) {
         if left == 0 {
             *self = Progress::default();
-        } else if left >= self.total {
-            *self = Progress { left, total: left, began_ns: now_ns };
+            return;
         }
-        self.left = left;
+        (self.left, self.total) = (left, self.total.max(left));
+        self.left_bytes = missing_bytes + left * REPLICA_WORK_BYTES;
+        if self.left_bytes >= self.total_bytes {
+            (self.total_bytes, self.began_ns) = (self.left_bytes, now_ns);
+        }
     }
 
     pub fn state(&self, now_ns: u64) -> Option<HealingState> {
-        let Progress { left, total, began_ns } = *self;
-        let took_ms = now_ns.saturating_sub(began_ns) / 1_000_000;
-        let left_ms = took_ms.saturating_mul(left).checked_div(total - left);
+        let Progress { left, total, left_bytes, total_bytes, began_ns } = *self;
+        let (took_ms, done_bytes) = (now_ns.saturating_sub(began_ns) / 1_000_000, total_bytes - left_bytes);
+        let left_ms = (done_bytes > total_bytes / MEASURED_PART)
+            .then(|| (took_ms as f64 * left_bytes as f64 / done_bytes as f64) as u64);
         (left > 0).then_some(HealingState { left, total, left_ms })
     }
 }
@@ -92,18 +104,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn small_replicas_do_not_make_a_large_one_seem_near() {
+        let (mut progress, second) = (Progress::default(), 1_000_000_000);
+        let left_ms = |progress: &Progress, now_ns| progress.state(now_ns).unwrap().left_ms;
+        progress.record(12, 8 << 30, 0);
+        progress.record(2, 8 << 30, 5 * second);
+        assert_eq!(left_ms(&progress, 5 * second), None);
+        progress.record(1, 7 << 30, 10 * second);
+        assert!(matches!(left_ms(&progress, 10 * second), Some(69_000..=70_000)));
+    }
+
+    #[test]
     fn remaining_time_is_extrapolated_per_replica() {
         let (mut progress, second) = (Progress::default(), 1_000_000_000);
-        progress.record(0, second);
+        progress.record(0, 0, second);
         assert_eq!(progress.state(second), None);
-        progress.record(50, 2 * second);
-        progress.record(100, 3 * second);
-        progress.record(100, 10 * second);
+        progress.record(50, 0, 2 * second);
+        progress.record(100, 0, 3 * second);
+        progress.record(100, 0, 10 * second);
         let state = |left, left_ms| Some(HealingState { left, total: 100, left_ms });
         assert_eq!(progress.state(10 * second), state(100, None), "none was created yet");
-        progress.record(75, 15 * second);
+        progress.record(75, 0, 15 * second);
         assert_eq!(progress.state(15 * second), state(75, Some(15_000)));
-        progress.record(0, 20 * second);
+        progress.record(0, 0, 20 * second);
         assert_eq!(progress.state(20 * second), None);
     }
 }

@@ -24,6 +24,8 @@ pub(crate) struct Tally {
     in_sync: u8,
     voters: u8,
     missing: u8,
+    /// The size of the missing replicas.
+    missing_bytes: u64,
     has_log_replica: bool,
     members: [Option<MemberTally>; MEMBERS_MAX],
 }
@@ -56,6 +58,7 @@ pub(crate) struct Totals {
     pub log_replicas: u64,
     /// Replicas still to be created.
     pub missing: u64,
+    pub missing_bytes: u64,
     on_nodes: BTreeMap<NodeId, ReplicasOnNode>,
 }
 
@@ -107,6 +110,7 @@ impl Inputs {
             in_sync: count(&|at| runs(at) && is_intact(at)).min(MEMBERS_MAX) as u8,
             voters: count(&|at| runs(at) && votes(at)) as u8,
             missing: wanted.saturating_sub(count(&stays)) as u8,
+            missing_bytes: 0,
             has_log_replica: count(&is_storage) < members.len(),
             members: std::array::from_fn(|at| {
                 members.get(at).map(|member| MemberTally {
@@ -118,6 +122,17 @@ impl Inputs {
                 })
             }),
         }
+    }
+}
+
+impl Tally {
+    /// Sets the size of one replica.
+    pub fn with_bytes(self, bytes: impl FnOnce() -> u64) -> Tally {
+        if self.missing == 0 {
+            return self;
+        }
+        // The sums must not overflow, whatever a node reports.
+        Tally { missing_bytes: bytes().min(1 << 40) * u64::from(self.missing), ..self }
     }
 }
 
@@ -134,6 +149,7 @@ impl Totals {
         add(&mut self.partitions[usize::from(tally.in_sync)], 1);
         add(&mut self.log_replicas, tally.has_log_replica.into());
         add(&mut self.missing, tally.missing.into());
+        add(&mut self.missing_bytes, tally.missing_bytes.cast_signed());
         for member in tally.members.iter().flatten() {
             let node = self.on_nodes.entry(member.place.node).or_default();
             add(&mut node.all, 1);
