@@ -10,6 +10,7 @@ use crate::{LocalConfig, metadata};
 use evenkeel_client_core::{ClientFile, TlsFiles};
 use evenkeel_driver::{Requirements, create_dir, write_file};
 use evenkeel_keys::EncryptionSection;
+use evenkeel_model::catalogue::zones::CATALOGUE_REPLICAS;
 use evenkeel_node::NodeConfig;
 use evenkeel_node::config::{
     AdmissionSection, ArchiveMode, ArchiveSection, ClusterSection, LocalMemory, LogFormat, NodeEntry,
@@ -47,7 +48,6 @@ const WAL_SEGMENT_BYTES: u64 = 8 << 20;
 /// WAL space per shard.
 const WAL_BYTES_MAX: u64 = 512 << 20;
 /// Replicas of partition 0, given enough zones.
-const CATALOGUE_REPLICAS: usize = 3;
 const ARCHIVE: &str = "archive";
 /// The directory with the buckets of exports and imports.
 const BUCKETS: &str = "buckets";
@@ -330,6 +330,7 @@ fn node_config(
         commit: None,
         exceeded_shards: None,
         log: LogFormat::Text,
+        log_level: None,
         node: NodeSection {
             id,
             name: None,
@@ -450,6 +451,7 @@ fn router_config(config: &LocalConfig, saved: &StoredSettings, entries: &[NodeEn
         available_connections: None,
         injector: None,
         log: LogFormat::Text,
+        log_level: None,
         http: HttpSection {
             listen: config.http,
             region: config.region.clone(),

@@ -49,6 +49,7 @@ pub fn write(
         let listen = SocketAddr::new(config.exposed_address().unwrap_or(HOST), advertised.port());
         let server = MetadataConfig {
             log: LogFormat::Text,
+            log_level: None,
             metadata: MetadataSection { listen, pin: false, io_backend: config.written_backend() },
             cluster: ClusterSection { id: saved.cluster.clone(), nodes: nodes.to_vec() },
             tls: layout::tls_section(Path::new(layout::CERTIFICATES), ROLE),

@@ -44,6 +44,8 @@ pub mod streams;
 pub mod stretched;
 mod table;
 mod users;
+#[doc(hidden)]
+pub mod zones;
 
 pub use features::{TableFeatures, is_hidden};
 pub use nodes::*;

@@ -20,7 +20,7 @@ use evenkeel_host::queue::QUEUE_DEPTH_MIN;
 use evenkeel_keys::{EncryptionSection, RootKey};
 use evenkeel_model::{ClusterId, NodeId, ReplicaDescriptor};
 use evenkeel_process::config::{cluster_id, fault};
-pub use evenkeel_process::{AdminSection, ConfigError, LogFormat, TlsSection};
+pub use evenkeel_process::{AdminSection, ConfigError, LogFormat, LogLevel, TlsSection};
 use evenkeel_process::{Changes, Overrides};
 use evenkeel_storage::limits::SEGMENT_BYTES_MIN;
 use evenkeel_wire::message::NodeAddress;
@@ -55,6 +55,7 @@ pub struct NodeConfig {
     pub exceeded_shards: Option<u16>,
     #[serde(default)]
     pub log: LogFormat,
+    pub log_level: Option<LogLevel>,
     pub node: NodeSection,
     pub cluster: ClusterSection,
     /// Its identity.
@@ -465,6 +466,7 @@ impl NodeConfig {
     /// A value that cannot be compared, such as a non-UTF-8 path. Nothing is applied then.
     pub fn apply_reload(&mut self, new: &NodeConfig) -> Result<Changes, ConfigError> {
         let mut now = self.clone();
+        now.log_level = new.log_level;
         now.cluster.replace_after_seconds = new.cluster.replace_after_seconds;
         now.cluster.remove_after_seconds = new.cluster.remove_after_seconds;
         now.cluster.metadata = new.cluster.metadata.clone();

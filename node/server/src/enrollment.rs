@@ -22,10 +22,9 @@ use evenkeel_control::{ControlError, Nodes};
 use evenkeel_driver::{Core, CoreConfig, IoBackend, Placement, run_core};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::{all, unless};
+use evenkeel_model::catalogue::zones::check_zones;
 use evenkeel_model::{ClusterId, NodeId, ShardId};
-use evenkeel_node_service::enrollment::{
-    Applicant, Bootstrap, RETRY_INTERVAL, Seeds, check_zones, membership,
-};
+use evenkeel_node_service::enrollment::{Applicant, Bootstrap, RETRY_INTERVAL, Seeds, membership};
 use evenkeel_process::TlsSection;
 use evenkeel_process::config::{fault, in_url};
 use evenkeel_process::system::random;

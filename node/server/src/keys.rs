@@ -1,12 +1,12 @@
 //! The keys of a node's configuration file, `node.toml`.
 
 use evenkeel_process::keys::{
-    ADMIN, ADMIN_TLS, ENCRYPTION, Key, LOG, STORE_CREDENTIALS, STORE_OPTIONS, STORE_URL, Section, ValueKind,
-    tls,
+    ADMIN, ADMIN_TLS, ENCRYPTION, Key, LOG, LOG_LEVEL, STORE_CREDENTIALS, STORE_OPTIONS, STORE_URL, Section,
+    ValueKind, tls,
 };
 
 pub const KEYS: &[Section] = &[
-    Section { name: "", is_list: false, text: "", keys: &[LOG] },
+    Section { name: "", is_list: false, text: "", keys: &[LOG, LOG_LEVEL] },
     Section { name: "node", is_list: false, text: "This node.", keys: NODE },
     Section { name: "cluster", is_list: false, text: "The cluster that the node belongs to.", keys: CLUSTER },
     Section {

@@ -52,7 +52,6 @@ mod transport;
 pub use config::{ConfigError, NodeConfig};
 pub use enrollment::{bootstrap, check_forming, enroll};
 pub use evenkeel_driver::{is_memory_backed, memory_bytes};
-pub use evenkeel_node_service::enrollment::check_zones;
 pub use keys::KEYS;
 pub use metric_table::metrics;
 pub use migration::{MIGRATION_STEPS, check_migration};

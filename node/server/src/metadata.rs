@@ -116,7 +116,7 @@ impl MetadataHandle {
     /// # Errors
     /// A value that cannot be compared.
     pub fn reload(&mut self, new: &MetadataConfig) -> Result<Changes, ConfigError> {
-        self.config.changes(new)
+        self.config.apply_reload(new)
     }
 
     /// The operator warning about the server's certificates.

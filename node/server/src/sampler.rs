@@ -27,6 +27,7 @@ pub struct Measurement {
     at: Instant,
     usage: NodeUsage,
     native: Rates,
+    denied: f32,
     tables: Vec<(u64, Rates)>,
     leader_changes: LeaderChanges,
 }
@@ -38,6 +39,7 @@ pub struct Sampler {
     sequence: u64,
     sampled_at: Instant,
     cpu_time: Duration,
+    denied_count: u64,
     elections: ElectionLog,
 }
 
@@ -50,6 +52,7 @@ impl Sampler {
             sequence: 0,
             sampled_at: Instant::now(),
             cpu_time: thread_cpu_time().unwrap_or_default(),
+            denied_count: 0,
             elections: ElectionLog::default(),
         }
     }
@@ -73,7 +76,8 @@ impl Sampler {
             self.elections.observe(measurement.shard, &measurement.leader_changes);
         }
         self.elections.write(place.node, self.sampled_at);
-        let (summary, detail) = self.sum(&shards);
+        let (summary, mut detail) = self.sum(&shards);
+        detail.router_silent_ms = service.samples.router_silent_ms();
         let source = Source::Node(place.node.0, service.context.node.incarnation);
         self.sequence += 1;
         service.samples.store_sample(
@@ -108,7 +112,12 @@ impl Sampler {
                 [reads, writes, throttled].map(|count| count as f32 / span.as_secs_f32());
             Rates { reads, writes, throttled, failed: 0.0 }
         };
-        let (mut native, mut tables) = (Rates::default(), Vec::new());
+        let counts = &service.context.counts;
+        let [reads, writes] =
+            counts.native_failures.each_ref().map(|count| count.take() as f32 / span.as_secs_f32());
+        let (mut native, mut tables) =
+            (Rates { reads, writes, failed: reads + writes, throttled: 0.0 }, Vec::new());
+        let denied = counts.denied.get() - std::mem::replace(&mut self.denied_count, counts.denied.get());
         for (table, [routed, direct]) in service.admission.meters.take_requests() {
             native.add(rates(direct), 1.0);
             let mut both = rates(routed);
@@ -120,6 +129,7 @@ impl Sampler {
             at: self.sampled_at,
             usage,
             native,
+            denied: denied as f32 / span.as_secs_f32(),
             tables: busiest(tables),
             leader_changes: service.context.shard.leader_changes(),
         }
@@ -127,6 +137,7 @@ impl Sampler {
 
     fn sum(&self, shards: &[Arc<Measurement>]) -> (Summary, Detail) {
         let (mut requests, mut tables) = (Rates::default(), BTreeMap::<u64, Rates>::new());
+        let mut denied = 0.0;
         let mut node = NodeUsage {
             memory_bytes: ProcessUsage::read().map_or(0, |usage| usage.resident_bytes),
             memory_bytes_max: self.memory_bytes_max,
@@ -148,13 +159,14 @@ impl Sampler {
             // A stalled shard serves nothing.
             if shard.at.elapsed() < 2 * INTERVAL {
                 requests.add(shard.native, 1.0);
+                denied += shard.denied;
                 shard.tables.iter().for_each(|(id, rates)| tables.entry(*id).or_default().add(*rates, 1.0));
             }
         }
         let table_ids = busiest(tables.into_iter().collect()).into_iter().collect();
         (
             Summary { requests, node: Some(node), ..Summary::default() },
-            Detail { table_ids, ..Detail::default() },
+            Detail { table_ids, others: requests, denied, ..Detail::default() },
         )
     }
 }

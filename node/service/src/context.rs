@@ -103,9 +103,13 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
     }
 
     /// Encodes a result, and counts a rejection.
-    pub(crate) fn response(&self, kind: Option<Kind>, header: &FrameHeader, result: Response) -> Bytes {
+    pub(crate) fn response(&self, session: &Session, header: &FrameHeader, result: Response) -> Bytes {
         result.unwrap_or_else(|rejection| {
+            let kind = Kind::from_number(header.kind);
             self.counts.refused(kind);
+            if session.is_native() && rejection.is_failure() {
+                self.counts.count_native_failure(kind);
+            }
             rejection.reply(header)
         })
     }

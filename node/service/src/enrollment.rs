@@ -9,7 +9,7 @@ mod bootstrap;
 pub(crate) mod member;
 
 pub use applicant::{Applicant, Assignment};
-pub use bootstrap::{Bootstrap, check_zones};
+pub use bootstrap::Bootstrap;
 
 use crate::heartbeat::Heartbeats;
 use crate::transport::{Encoder, encoder, refusal_text};

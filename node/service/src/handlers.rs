@@ -118,7 +118,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             match self.serve_inline(channel, kind, &frame, began_ns, is_expired) {
                 Some(Served::Done) => {}
                 Some(Served::Rejected(rejection)) => {
-                    channel.send(&frame.header, self.context.response(kind, &frame.header, Err(rejection)));
+                    channel
+                        .send(&frame.header, self.context.response(session, &frame.header, Err(rejection)));
                 }
                 Some(Served::Proposed) => continue,
                 Some(Served::Unpacked(Unpacked { channel, writes })) => {
@@ -175,7 +176,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 permit
             });
             let (response, took_ns) = (
-                context.response(kind, &frame.header, result),
+                context.response(session, &frame.header, result),
                 context.runtime.now_ns().saturating_sub(began_ns),
             );
             match timed_index(kind) {
@@ -199,7 +200,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let message = "too many large requests are arriving at this shard; retry shortly";
         let rejection = Rejection::new(Cause::TooManyRequests, message);
         self.context.counts.begin(kind);
-        channel.send(header, self.context.response(kind, header, Err(rejection)));
+        channel.send(header, self.context.response(channel.session(), header, Err(rejection)));
         self.context.counts.end();
     }
 
@@ -218,7 +219,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             .and_then(|()| handle());
         self.auditor.audit_response(session, &Frame { header: *header, body: Bytes::new() }, None, &result);
         self.context.counts.end();
-        self.context.response(kind, header, result)
+        self.context.response(session, header, result)
     }
 
     /// Waits for a request's memory, authorizes it and runs its handler.
@@ -326,6 +327,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             ClusterKind::TakeBack => members::take_back(&self.control, session, frame).await,
             ClusterKind::Rejoin => data_loss::rejoin(&self.control, session, frame).await,
             ClusterKind::HealthReport => batch::health_report(&self.control, session, frame, &mut None).await,
+            ClusterKind::RelayedReport => Box::pin(self.heartbeats.relay(session, frame)).await,
             ClusterKind::RequestBatch => self.request_batch(session, frame).await,
             ClusterKind::ArchiveUpTo => archive::archive_up_to(context, frame).await,
             ClusterKind::BeginWithContent => archive::begin_with_content(context, frame),

@@ -1,8 +1,11 @@
 //! This shard's heartbeats to the catalogue's leader, once per second. The responses carry the cluster map.
 
+mod detour;
+
 use crate::context::ShardContext;
 use crate::control_host::ControlHost;
 use crate::transport::refusal_code;
+use detour::Unanswered;
 use evenkeel_control::heartbeat::{self, HeartbeatOutcome, Reporter};
 use evenkeel_control::registration::RegistrationError;
 use evenkeel_control::{Monitor, Sample};
@@ -30,9 +33,7 @@ pub async fn report<D: Disk, R: Runtime>(
             heartbeats.monitor.borrow_mut().on_ack(reply)
         };
         if place != own {
-            let Ok(frame) = heartbeats.context.transport.ask(place, &message).await else {
-                return HeartbeatOutcome::Silent;
-            };
+            let Ok(frame) = heartbeats.send(place, message).await else { return HeartbeatOutcome::Silent };
             let nodes = &heartbeats.context.identity.nodes;
             let is_unknown = |leader: ShardAddr| nodes.address(leader).is_none();
             let lacks_address = decode::<Redirect>(&frame).is_ok_and(|redirect| {
@@ -90,6 +91,7 @@ pub struct Heartbeats<D: Disk, R: Runtime> {
     pub(crate) context: Rc<ShardContext<D, R>>,
     control: Rc<ControlHost<D, R>>,
     monitor: RefCell<Monitor>,
+    unanswered: Rc<Unanswered>,
     /// When the catalogue's leader last acknowledged a heartbeat.
     pub(crate) acknowledged_ns: Cell<Option<u64>>,
 }
@@ -97,7 +99,8 @@ pub struct Heartbeats<D: Disk, R: Runtime> {
 impl<D: Disk, R: Runtime> Heartbeats<D, R> {
     pub(crate) fn new(context: Rc<ShardContext<D, R>>, control: Rc<ControlHost<D, R>>) -> Self {
         let monitor = Monitor::new(context.identity.place, &context.shard, context.runtime.now_ns());
-        Self { monitor: RefCell::new(monitor), acknowledged_ns: Cell::default(), context, control }
+        let (unanswered, acknowledged_ns) = Default::default();
+        Self { monitor: RefCell::new(monitor), unanswered, acknowledged_ns, context, control }
     }
 
     pub fn health(&self) -> Rc<Sample> {

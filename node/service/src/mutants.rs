@@ -21,6 +21,8 @@ pub const TABLE_QUOTA_IGNORED: Mutant = Mutant("service: native clients bypass t
 pub const THROTTLED_WRITE_APPLIED: Mutant = Mutant("service: a throttled write is applied");
 /// A client that cannot reach a leader gets no help from its followers.
 pub const DETOUR_DECLINED: Mutant = Mutant("service: no request is passed on to the leader");
+/// A node that reaches only followers of the catalogue counts as down.
+pub const HEARTBEAT_NOT_RELAYED: Mutant = Mutant("service: no heartbeat is passed on to the leader");
 /// A shard with a slow drive or a lossy network keeps leading.
 pub const SLOWNESS_IGNORED: Mutant = Mutant("service: a slow shard keeps its work");
 /// Writers that outrun the flushes are rejected.

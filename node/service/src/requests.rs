@@ -3,6 +3,7 @@
 use evenkeel_host::Histogram;
 use evenkeel_model::PartitionId;
 use evenkeel_wire::Kind;
+use evenkeel_wire::kinds::{Class, ItemKind};
 use std::cell::Cell;
 
 /// Requests received and rejected, by kind, and requests in flight.
@@ -21,6 +22,8 @@ pub struct RequestCounts {
     pub expired: Cell<u64>,
     /// Eventually consistent reads of stale replicas.
     pub stale_reads: Cell<u64>,
+    /// Native clients' reads and writes that have failed since the last sample.
+    pub native_failures: [Cell<u64>; 2],
     /// Requests denied for lack of a role or permission.
     pub denied: Cell<u64>,
     /// Requests that enforcement would have denied.
@@ -42,6 +45,7 @@ impl Default for RequestCounts {
             look_ups: Cell::default(),
             expired: Cell::default(),
             stale_reads: Cell::default(),
+            native_failures: Default::default(),
             denied: Cell::default(),
             unenforced: Cell::default(),
             audit_dropped: Cell::default(),
@@ -97,6 +101,16 @@ impl RequestCounts {
         if let Some(index) = kind.and_then(index) {
             add(&self.refused[index]);
         }
+    }
+
+    /// Counts a native client's item request that the cluster could not serve. Routers count their own, after retries.
+    pub(crate) fn count_native_failure(&self, kind: Option<Kind>) {
+        let Some(Class::Item(kind)) = kind.and_then(Kind::class) else { return };
+        let is_write = matches!(
+            kind,
+            ItemKind::Put | ItemKind::Delete | ItemKind::Update | ItemKind::Prepare | ItemKind::Finish
+        );
+        add(&self.native_failures[usize::from(is_write)]);
     }
 
     pub fn opened(&self) {

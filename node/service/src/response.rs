@@ -42,6 +42,19 @@ impl Rejection {
         }
     }
 
+    /// Whether the cluster is at fault. It is not for a redirect to a leader, for throttling, or for the request's errors.
+    pub(crate) fn is_failure(&self) -> bool {
+        use RefusalCode::{Damaged, Expired, Failed, LogFull, Overloaded, TableFull, Unknown};
+        match self {
+            Rejection::Refusal(refusal) => matches!(
+                RefusalCode::from_number(refusal.code),
+                Some(Overloaded | TableFull | LogFull | Expired | Failed | Unknown | Damaged)
+            ),
+            Rejection::Elsewhere(redirect) => redirect.leader.is_none(),
+            Rejection::Owner(_) => false,
+        }
+    }
+
     /// Encodes the response frame.
     pub fn reply(&self, header: &FrameHeader) -> Bytes {
         match self {

@@ -6,7 +6,7 @@ use crate::response::{Rejection, Response, reply};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_wire::message::{Done, ReadSamples, RecordSample, Samples, StoredSample};
 use evenkeel_wire::{Cause, Frame, decode};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -69,11 +69,18 @@ impl Ring {
 pub struct SampleStore<D: Disk, R: Runtime> {
     context: Rc<ShardContext<D, R>>,
     rings: RefCell<[Ring; 2]>,
+    /// When a router's sample last arrived.
+    router_ns: Cell<Option<u64>>,
 }
 
 impl<D: Disk, R: Runtime> SampleStore<D, R> {
     pub(crate) fn new(context: Rc<ShardContext<D, R>>) -> Self {
-        Self { rings: RefCell::default(), context }
+        Self { rings: RefCell::default(), router_ns: Cell::default(), context }
+    }
+
+    /// The time since a router's last sample, if there was one.
+    pub fn router_silent_ms(&self) -> Option<u64> {
+        Some(self.context.runtime.now_ns().saturating_sub(self.router_ns.get()?) / 1_000_000)
     }
 
     /// Stores a monitoring sample. Consoles read those of a node's first shard.
@@ -90,6 +97,7 @@ impl<D: Disk, R: Runtime> SampleStore<D, R> {
             return Err(Rejection::new(Cause::Invalid, "the sample is too large"));
         }
         self.store_sample(&sample.summary, &sample.detail);
+        self.router_ns.set(Some(self.context.runtime.now_ns()));
         Ok(reply(&frame.header, &Done {}))
     }
 

@@ -32,7 +32,7 @@ pub const CHARACTERS_MAX: usize = 200;
 
 /// Whether a table is internal, so that its requests are not application traffic.
 pub fn is_own(table: &str) -> bool {
-    [TABLE, CANARY_TABLE, "evenkeel-bench"].contains(&table)
+    [TABLE, CANARY_TABLE].contains(&table)
 }
 
 /// Truncates text for use in a sort key.

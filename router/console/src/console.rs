@@ -2,15 +2,15 @@
 
 use crate::availability::Days;
 use crate::cache::{Cached, CachedByKey};
+use crate::facts::FactReader;
 use crate::live::{Live, MINUTES_MAX};
-use crate::names::NodeNames;
-use crate::outage::{Outage, RECOVER};
+use crate::outage::Outage;
 use crate::table_browser::TableBrowser;
 use crate::verdict::verdict;
 use crate::{heat, json_view, pages, regions, slow_requests};
 use bytes::Bytes;
 use evenkeel_availability::is_own;
-use evenkeel_client_core::health::{self, ClusterHealth};
+use evenkeel_client_core::health;
 use evenkeel_client_core::{Client, ClientConfig, Error, NodeVersions, TableRow, now_s};
 use evenkeel_http::Endpoint;
 use evenkeel_model::catalogue::is_hidden;
@@ -57,6 +57,7 @@ pub struct Console {
     config: ClientConfig,
     outage: Cached,
     cluster: Cached,
+    facts: FactReader,
     versions: Cached,
     tables: Cached,
     slowest: Cached,
@@ -106,6 +107,7 @@ impl Console {
             config,
             outage: Cached::new(seconds(2)),
             cluster: Cached::new(seconds(2)),
+            facts: FactReader::default(),
             versions: Cached::new(seconds(60)),
             tables: Cached::new(seconds(10)),
             slowest: Cached::new(seconds(5)),
@@ -122,7 +124,7 @@ impl Console {
     async fn data(&self, uri: &Uri) -> Result<Bytes, DataError> {
         let client = || self.client.get().ok_or(DataError::NotConnected);
         let answer = match uri.path() {
-            "/data/cluster" => self.cluster.get(cluster(client()?)).await,
+            "/data/cluster" => self.cluster.get(cluster(client()?, &self.facts)).await,
             "/data/live" => {
                 let text = argument(uri, "minutes")?;
                 let minutes = text.parse().ok().filter(|minutes| (1..=MINUTES_MAX).contains(minutes));
@@ -225,28 +227,13 @@ fn argument<'a>(uri: &'a Uri, name: &str) -> Result<&'a str, DataError> {
     }
 }
 
-async fn cluster(client: &Client) -> Result<Value, Error> {
-    let (health, servers, names, restorable) = tokio::join!(
-        health::describe(client),
-        client.metadata_servers(),
-        NodeNames::read(client),
-        health::restorable(client, false)
-    );
-    let (ClusterHealth { state, problems, .. }, servers) = (health?, servers.unwrap_or_default());
-    let mut shown = json_view::cluster(&state, &servers);
-    let global = client.global_tables().await?;
-    shown["global_tables"] = regions::as_json(&global);
-    let mut verdict = verdict(&state, &servers)
-        .with(&problems)
-        .with_regions(&global)
-        .with_archive(&restorable.unwrap_or_default());
-    verdict.todo.extend((state.without_quorum() > 0).then(|| RECOVER.to_owned()));
-    for text in verdict.todo.iter_mut().chain([&mut verdict.says]) {
-        *text = names.annotate(text);
-    }
-    names.add_to(&mut shown);
-    shown["verdict"] = json!(verdict);
-    shown["problems"] = crate::problems::as_json(&problems);
+async fn cluster(client: &Client, reader: &FactReader) -> Result<Value, Error> {
+    let facts = reader.read(client, false).await?;
+    let mut shown = json_view::cluster(&facts.state, &facts.servers);
+    facts.names.add_to(&mut shown);
+    shown["global_tables"] = regions::as_json(&facts.global_tables);
+    shown["verdict"] = json!(verdict(&facts));
+    shown["problems"] = crate::problems::as_json(&facts.problems);
     Ok(shown)
 }
 

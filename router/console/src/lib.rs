@@ -1,10 +1,14 @@
 //! The web console: a read-only view of the cluster, and an optional table browser.
 //!
-//! This crate knows nothing of how a cluster is started.
+//! It also has the [findings] that `evenkeel status` and canaries show. This crate knows nothing of how a cluster is started.
 
+pub mod archive;
 mod availability;
 mod cache;
 mod console;
+pub mod encryption;
+pub mod facts;
+pub mod findings;
 mod heat;
 pub mod json_view;
 mod live;
@@ -16,6 +20,7 @@ pub mod regions;
 pub mod restorable;
 mod slow_requests;
 mod table_browser;
+pub mod traffic;
 mod verdict;
 
 pub use console::Console;

@@ -5,6 +5,11 @@ use evenkeel_model::NodeId;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
+/// A number of partitions, with its noun.
+pub fn partitions(count: u64) -> String {
+    if count == 1 { "1 partition".to_owned() } else { format!("{count} partitions") }
+}
+
 #[derive(Debug, Default)]
 pub struct NodeNames(BTreeMap<NodeId, String>);
 

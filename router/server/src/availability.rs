@@ -64,7 +64,9 @@ pub enum RequestOutcome {
     Done,
     Failed,
     Throttled,
-    /// The request was unauthorized or invalid.
+    /// The request lacked a valid signature or a permission.
+    Denied,
+    /// The request was invalid.
     Refused,
 }
 
@@ -78,6 +80,7 @@ impl RequestOutcome {
                 ErrorKind::ConditionalCheckFailed | ErrorKind::DuplicateItem | ErrorKind::TransactionCanceled,
             ) => RequestOutcome::Done,
             Some(ErrorKind::ThroughputExceeded | ErrorKind::Throttling) => RequestOutcome::Throttled,
+            Some(ErrorKind::AccessDenied | ErrorKind::Authentication(_)) => RequestOutcome::Denied,
             Some(_) => RequestOutcome::Refused,
         }
     }
@@ -143,6 +146,7 @@ pub struct WorkerAvailability {
     latency: [[Cell<u64>; BUCKETS]; 2],
     repeated: Counter,
     lost: Counter,
+    denied: Counter,
     /// The counts for the console.
     pub activity: WorkerActivity,
 }
@@ -155,6 +159,7 @@ impl WorkerAvailability {
             activity: WorkerActivity::new(),
             repeated: metric::REPEATED.register_counter(Vec::new()),
             lost: metric::LOST.register_counter(Vec::new()),
+            denied: metric::DENIED.register_counter(Vec::new()),
         }
     }
 
@@ -227,7 +232,13 @@ impl<'a> InFlight<'a> {
         let result = if self.subject.throttled.get() { RequestOutcome::Throttled } else { result };
         let is_of_applications = self.count(result);
         let activity = &self.consumption.observed.activity;
-        activity.rejected.set(activity.rejected.get() + u64::from(result == RequestOutcome::Refused));
+        if matches!(result, RequestOutcome::Refused | RequestOutcome::Denied) {
+            activity.rejected.update(|count| count + 1);
+        }
+        if result == RequestOutcome::Denied {
+            activity.denied.update(|count| count + 1);
+            self.consumption.observed.denied.increment(1);
+        }
         if is_of_applications && matches!(result, RequestOutcome::Done | RequestOutcome::Failed) {
             let count = &self.consumption.observed.latency[self.access() as usize]
                 [usize::from(took.availability_bucket)];

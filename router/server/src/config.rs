@@ -13,7 +13,7 @@ use evenkeel_model::ClusterId;
 use evenkeel_process::config::{cluster_id, fault, listen_address, number_or_auto};
 pub use evenkeel_process::https::HttpTlsSection;
 pub use evenkeel_process::origin::WebOrigin;
-pub use evenkeel_process::{AdminSection, ConfigError, LogFormat, TlsSection};
+pub use evenkeel_process::{AdminSection, ConfigError, LogFormat, LogLevel, TlsSection};
 use evenkeel_process::{Changes, Overrides};
 use evenkeel_trust::plain_http::PlainUse;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -55,6 +55,7 @@ pub struct RouterConfig {
     pub injector: Option<Arc<Injector>>,
     #[serde(default)]
     pub log: LogFormat,
+    pub log_level: Option<LogLevel>,
     pub http: HttpSection,
     #[serde(default)]
     pub admission: AdmissionSection,
@@ -336,6 +337,7 @@ impl RouterConfig {
     /// A value that cannot be compared, such as a path that is not UTF-8. Then nothing is taken.
     pub fn apply_reload(&mut self, new: &RouterConfig) -> Result<Changes, ConfigError> {
         let mut now = self.clone();
+        now.log_level = new.log_level;
         now.http.connections_max = new.http.connections_max;
         now.http.shutdown_delay_seconds = new.http.shutdown_delay_seconds;
         now.http.accept_without_effect = new.http.accept_without_effect;

@@ -115,6 +115,11 @@ impl Consumption {
         counts
     }
 
+    /// Records the age of the oldest record that a reader of this table's stream gets.
+    pub fn record_stream_lag(&self, table: &TableRow, lag_ms: u64) {
+        self.observed.activity.record_stream_lag(&self.of(table).name, lag_ms);
+    }
+
     /// The counters of the named table, if a request has opened it.
     pub fn named(&self, table: &str) -> Option<Rc<TableCounts>> {
         let id = *self.ids.borrow().get(table)?;

@@ -1,12 +1,12 @@
 //! The keys of a router's configuration file, `router.toml`.
 
 use evenkeel_process::keys::{
-    ADMIN, ADMIN_TLS, ENCRYPTION, Key, LOG, STORE_CREDENTIALS, STORE_OPTIONS, STORE_URL, Section, ValueKind,
-    allow_plain_http, tls,
+    ADMIN, ADMIN_TLS, ENCRYPTION, Key, LOG, LOG_LEVEL, STORE_CREDENTIALS, STORE_OPTIONS, STORE_URL, Section,
+    ValueKind, allow_plain_http, tls,
 };
 
 pub const KEYS: &[Section] = &[
-    Section { name: "", is_list: false, text: "", keys: &[LOG] },
+    Section { name: "", is_list: false, text: "", keys: &[LOG, LOG_LEVEL] },
     Section { name: "http", is_list: false, text: "The DynamoDB API, for applications.", keys: HTTP },
     Section {
         name: "http.tls",

@@ -56,6 +56,15 @@ pub const MEMORY: Metric = Metric::gauge(
     "Memory reserved for large requests and responses, by pool: bodies, decompressed, responses or work.",
 );
 
+pub const STREAM_LAG: Metric = Metric::gauge(
+    "evenkeel_router_stream_lag_seconds",
+    "Age of the oldest record that a reader of the table's stream was handed in the last minute or two.",
+);
+pub const DENIED: Metric = Metric::counter(
+    "evenkeel_router_requests_denied_total",
+    "Item requests denied for lack of a valid signature or a permission.",
+);
+
 /// Capacity units used, of reads and of writes.
 pub const CONSUMED: [Metric; 2] = [
     Metric::counter(
@@ -177,6 +186,8 @@ pub fn metrics() -> Vec<Metric> {
         TABLE_REQUESTS,
         REPEATED,
         LOST,
+        DENIED,
+        STREAM_LAG,
     ];
     own.into_iter().chain(CONSUMED).chain(PROVISIONED).chain(THROTTLE_EVENTS).chain(CLIENT).collect()
 }

@@ -1,5 +1,7 @@
 //! Takes a router's monitoring samples for the console, and sends them to nodes.
 
+mod stream_lags;
+
 use crate::archive::Archive;
 use crate::frontend::Frontend;
 use crate::latency::Latency;
@@ -12,6 +14,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+use stream_lags::StreamLags;
 use tokio::time::{MissedTickBehavior, interval_at};
 
 /// Workers flush on whole seconds since they started. Sampling in between gives each interval equally many flushes.
@@ -28,6 +31,8 @@ pub struct Activity {
     tables: BTreeMap<Option<String>, [Tally; 2]>,
     latency: BTreeMap<u8, u64>,
     rejected: u64,
+    denied: u64,
+    stream_lag_ms: BTreeMap<String, u64>,
 }
 
 /// What one worker has counted since its last flush.
@@ -36,13 +41,22 @@ pub struct WorkerActivity {
     pub outcomes: RefCell<Outcomes>,
     /// Invalid or unauthorized item requests.
     pub rejected: Cell<u64>,
+    /// The unauthorized ones among them.
+    pub denied: Cell<u64>,
+    stream_lag_ms: RefCell<BTreeMap<String, u64>>,
     latency: [Cell<u64>; LATENCY_BUCKETS],
 }
 
 impl WorkerActivity {
     pub fn new() -> WorkerActivity {
         let latency = std::array::from_fn(|_| Cell::new(0));
-        WorkerActivity { outcomes: RefCell::default(), rejected: Cell::new(0), latency }
+        let (outcomes, rejected, denied, stream_lag_ms) = Default::default();
+        WorkerActivity { outcomes, rejected, denied, stream_lag_ms, latency }
+    }
+
+    /// Records the age of a record that a stream's reader gets; 0 if the reader has caught up.
+    pub fn record_stream_lag(&self, table: &str, lag_ms: u64) {
+        keep_greatest(&mut self.stream_lag_ms.borrow_mut(), table, lag_ms);
     }
 
     pub fn record_latency(&self, latency: Latency) {
@@ -53,6 +67,10 @@ impl WorkerActivity {
     pub fn flush(&self, total: &Mutex<Activity>) {
         let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
         total.rejected += self.rejected.take();
+        total.denied += self.denied.take();
+        for (table, lag_ms) in self.stream_lag_ms.take() {
+            keep_greatest(&mut total.stream_lag_ms, &table, lag_ms);
+        }
         for (table, tallies) in self.outcomes.take() {
             total
                 .tables
@@ -68,13 +86,21 @@ impl WorkerActivity {
     }
 }
 
+fn keep_greatest(lags_ms: &mut BTreeMap<String, u64>, table: &str, lag_ms: u64) {
+    match lags_ms.get_mut(table) {
+        Some(greatest_ms) => *greatest_ms = lag_ms.max(*greatest_ms),
+        None => drop(lags_ms.insert(table.to_owned(), lag_ms)),
+    }
+}
+
 impl Activity {
     fn into_figures(self, span: Duration) -> (Summary, Detail) {
         let rate = |count: u64| count as f32 / span.as_secs_f32();
         let all = |tally: Tally| rate(tally.done + tally.failed + tally.throttled);
         let mut summary =
             Summary { rejected: rate(self.rejected), latency: self.latency, ..Summary::default() };
-        let mut detail = Detail::default();
+        let mut detail =
+            Detail { denied: rate(self.denied), stream_lag_ms: self.stream_lag_ms, ..Detail::default() };
         for (table, [reads, writes]) in self.tables {
             let rates = Rates {
                 reads: all(reads),
@@ -87,7 +113,10 @@ impl Activity {
             } else {
                 summary.requests.add(rates, 1.0);
             }
-            detail.tables.extend(table.map(|name| (name, rates)));
+            match table {
+                Some(name) => drop(detail.tables.insert(name, rates)),
+                None => detail.others = rates,
+            }
         }
         (summary, detail)
     }
@@ -123,7 +152,7 @@ impl Backlog {
 pub async fn run(front: Rc<Frontend>, name: String, activity: Arc<Mutex<Activity>>) {
     let source = Source::Router(name, RandomState::new().hash_one(()));
     let (writer, backlog) = (Rc::<SampleWriter>::default(), Rc::<Backlog>::default());
-    let mut sampled_at = Instant::now() + PHASE;
+    let (mut sampled_at, mut stream_lags) = (Instant::now() + PHASE, StreamLags::default());
     let mut ticks = interval_at((sampled_at + INTERVAL).into(), INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     for sequence in 0.. {
@@ -132,6 +161,7 @@ pub async fn run(front: Rc<Frontend>, name: String, activity: Arc<Mutex<Activity
         sampled_at += span;
         let counted = std::mem::take(&mut *activity.lock().unwrap_or_else(PoisonError::into_inner));
         let (summary, mut detail) = counted.into_figures(span);
+        detail.stream_lag_ms = stream_lags.update(detail.stream_lag_ms, sampled_at);
         detail.jobs = front.archive.as_ref().map(Archive::running_jobs).unwrap_or_default();
         detail.lacks_archive = front.archive.is_none();
         detail.issuers_without_keys = front.issuers.without_keys();

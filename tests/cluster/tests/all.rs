@@ -24,6 +24,7 @@ mod drives;
 mod encryption;
 mod examples;
 mod exposure;
+mod findings;
 mod global_tables;
 mod http_slice;
 mod import;

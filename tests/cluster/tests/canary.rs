@@ -18,13 +18,13 @@ use std::thread;
 const DAY_S: u64 = 86_400;
 
 /// `evenkeel canary`, killed on drop.
-struct Canary {
-    child: ChildGuard,
+pub struct Canary {
+    pub child: ChildGuard,
     admin: String,
 }
 
 impl Canary {
-    fn start(file: &Path) -> Canary {
+    pub fn start(file: &Path) -> Canary {
         let mut command = binary::command(&["canary", "--attached", "--config"]);
         let child = ChildGuard::spawn(command.arg(file).stdin(Stdio::piped()));
         let line = child.until_logged("admin: http://");
@@ -34,7 +34,7 @@ impl Canary {
         }
     }
 
-    fn get(&self, path: &str) -> (u16, String) {
+    pub fn get(&self, path: &str) -> (u16, String) {
         admin_page(&self.admin, path, None).expect("it answers")
     }
 
@@ -52,7 +52,7 @@ impl Canary {
 }
 
 /// Answers every request with this text, on 127.0.0.1; returns where, and the bodies of the requests.
-fn serve(text: &'static str) -> (SocketAddr, mpsc::Receiver<String>) {
+pub fn serve(text: &'static str) -> (SocketAddr, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("there are free ports");
     let address = listener.local_addr().expect("it listens");
     let (heard, bodies) = mpsc::channel();
@@ -74,7 +74,7 @@ fn serve(text: &'static str) -> (SocketAddr, mpsc::Receiver<String>) {
 }
 
 /// The file of a canary for this cluster that watches one endpoint and calls another.
-fn configure(dev: &Dev, watched: SocketAddr, webhook: SocketAddr) -> String {
+pub fn configure(dev: &Dev, watched: SocketAddr, webhook: SocketAddr) -> String {
     let client = read_toml(&dev.client_file());
     format!(
         "canary = {{ name = \"desk\", endpoints = [\"http://{}\"], per_second = 20 }}\n\

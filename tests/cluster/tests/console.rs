@@ -14,13 +14,13 @@ use std::sync::Mutex;
 const CONSOLE: &str = "console:     http://";
 
 /// Its address, and its process unless it is part of `dev`.
-struct Console {
+pub struct Console {
     address: String,
     _process: Option<ChildGuard>,
 }
 
 impl Console {
-    async fn of(dev: &Dev) -> Console {
+    pub async fn of(dev: &Dev) -> Console {
         Console { address: dev.printed_after(CONSOLE).await, _process: None }
     }
 
@@ -55,7 +55,7 @@ impl Console {
         http.request(request.body(Full::default()).expect("a well-formed request")).await.expect("a response")
     }
 
-    async fn get(&self, path: &str) -> Value {
+    pub async fn get(&self, path: &str) -> Value {
         let answer = self.fetch(Method::GET, path, "localhost").await;
         assert_eq!(answer.status, 200, "{path}: {}", answer.text());
         answer.json()

@@ -202,3 +202,19 @@ fn logs_are_json_if_configured() {
     assert_eq!((&start["level"], &start["node"]), (&json!("INFO"), &json!(1)), "{start}");
     assert!(start["timestamp"].is_string() && start["target"].is_string(), "{start}");
 }
+
+#[tokio::test]
+async fn the_log_level_changes_on_reload() {
+    use evenkeel_cluster_tests::cluster::change_file;
+    use evenkeel_cluster_tests::processes::{ChildGuard, signal};
+    let directory = data_directory();
+    Dev::start(directory.path()).stop();
+    let file = directory.path().join("node-1/node.toml");
+    let node = ChildGuard::server("node", &file, &[]);
+    node.until_logged("no quorum");
+    assert!(!node.logged().contains("DEBUG"));
+    change_file(&file, |config| drop(config.insert("log_level".to_owned(), "debug".into())));
+    signal("HUP", node.id());
+    assert!(node.until_logged("reloaded").contains("log_level"));
+    node.until_logged("DEBUG");
+}

@@ -398,6 +398,11 @@ impl Replicas {
         Some(&self.node.get()?.shard)
     }
 
+    /// The last census, if this core leads the catalogue.
+    pub(crate) fn overview(&self) -> Option<evenkeel_control::Overview> {
+        self.node.get()?.service.control.current()?.overview()
+    }
+
     /// Scrubs everything, unless a scrub is in progress.
     fn scrub(&self, number: u64) {
         let Some(engine) = self.node.get().map(|node| node.engine.clone()) else { return };

@@ -126,6 +126,7 @@ impl Canary {
                 self.keep_prepared(),
                 self.probe(),
                 self.poll_loop(),
+                self.watch_findings(),
                 self.prune(),
                 self.watch_regions(),
                 repeat(DNS_INTERVAL, async || self.routers.resolve().await),

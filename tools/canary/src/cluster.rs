@@ -4,8 +4,8 @@ use crate::metric_table::{SILENT, WITHOUT_QUORUM};
 use crate::scrape::Samples;
 use evenkeel_client_core::health::{self, WaitCause};
 use evenkeel_client_core::{Client, ClusterState, MetadataReport};
+use evenkeel_console::traffic::Traffic;
 use evenkeel_model::NodeStatus;
-use evenkeel_process::samples::{missing_issuer_keys, routers_without_archive};
 
 /// Whether a metric comes from this module rather than an admin endpoint.
 pub fn provides(metric: &str) -> bool {
@@ -60,7 +60,7 @@ pub fn samples(
 /// The missing issuer keys that routers report in these monitoring details.
 pub fn issuer_samples(details: &[String]) -> Samples {
     let mut samples = Samples::default();
-    for (router, issuer) in missing_issuer_keys(details) {
+    for (router, issuer) in Traffic::of(details).missing_issuer_keys {
         samples.add("evenkeel_router_issuer_keys", &[("instance", &router), ("issuer", &issuer)], 0.0);
     }
     samples
@@ -86,7 +86,7 @@ pub async fn restorable_samples(client: &Client) -> Samples {
 
 fn missing_archive(waits: &[(Option<WaitCause>, String)], details: &[String]) -> Samples {
     let is_missing = waits.iter().any(|(cause, _)| *cause == Some(WaitCause::MissingArchive))
-        || !routers_without_archive(details).is_empty();
+        || !Traffic::of(details).routers_without_archive.is_empty();
     let mut samples = Samples::default();
     samples.add("evenkeel_cluster_archive_missing", &[], u8::from(is_missing).into());
     samples

@@ -7,7 +7,7 @@ use evenkeel_http::plain_http::PlainUse;
 use evenkeel_http::{Address, Protocol, redact_url, url_credentials};
 use evenkeel_model::ClusterId;
 use evenkeel_process::config::{cluster_id, fault, is_host};
-use evenkeel_process::{AdminSection, Changes, ConfigError, LogFormat, Overrides, TlsSection};
+use evenkeel_process::{AdminSection, Changes, ConfigError, LogFormat, LogLevel, Overrides, TlsSection};
 use http::Uri;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -30,6 +30,7 @@ const PLAIN_WEBHOOK: PlainUse = PlainUse {
 pub struct CanaryConfig {
     #[serde(default)]
     pub log: LogFormat,
+    pub log_level: Option<LogLevel>,
     pub canary: CanarySection,
     #[serde(default)]
     pub alarms: AlarmsSection,
@@ -179,6 +180,7 @@ impl CanaryConfig {
         let (name, per_second) = (Some(name.to_owned()), Some(per_second));
         CanaryConfig {
             log: LogFormat::default(),
+            log_level: None,
             canary: CanarySection { name, endpoints, ca: None, per_second, spool_file: None },
             alarms: AlarmsSection::default(),
             admin: None,
@@ -246,6 +248,7 @@ impl CanaryConfig {
     pub fn take_over(&mut self, new: &CanaryConfig) -> Result<Changes, ConfigError> {
         new.alarms.check_plain_http()?;
         let mut now = self.clone();
+        now.log_level = new.log_level;
         now.canary.per_second = new.canary.per_second;
         now.alarms = new.alarms.clone();
         let changes = Changes::between(KEYS, self, &now, new)?;

@@ -1,9 +1,9 @@
 //! The keys of a canary's configuration file, `canary.toml`.
 
-use evenkeel_process::keys::{ADMIN, ADMIN_TLS, Key, LOG, Section, ValueKind, allow_plain_http};
+use evenkeel_process::keys::{ADMIN, ADMIN_TLS, Key, LOG, LOG_LEVEL, Section, ValueKind, allow_plain_http};
 
 pub const KEYS: &[Section] = &[
-    Section { name: "", is_list: false, text: "", keys: &[LOG] },
+    Section { name: "", is_list: false, text: "", keys: &[LOG, LOG_LEVEL] },
     Section { name: "canary", is_list: false, text: "The canary's probe requests.", keys: CANARY },
     Section {
         name: "alarms",

@@ -17,6 +17,7 @@ mod election;
 mod endpoints;
 mod events;
 mod failover;
+mod findings;
 mod keys;
 mod metric_table;
 mod observations;

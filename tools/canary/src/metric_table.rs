@@ -31,6 +31,10 @@ pub const WITHOUT_QUORUM: Metric = Metric::gauge(
     "evenkeel_canary_partitions_without_quorum",
     "Partitions that cannot accept writes for lack of a quorum, capped at ten.",
 );
+pub const FINDINGS: Metric = Metric::gauge(
+    "evenkeel_canary_findings",
+    "Findings that `evenkeel status` would show, by kind. Reported by the elected canary.",
+);
 pub const ALARM_FIRING: Metric =
     Metric::gauge("evenkeel_canary_alarms", "1 while an alarm is firing, by name.");
 /// Alarms not delivered to the webhook.
@@ -41,5 +45,15 @@ pub const ALARMS_LOST: Metric = Metric::counter(
 );
 
 pub fn metrics() -> Vec<Metric> {
-    vec![REQUESTS, ATTEMPTS, WRONG_ANSWERS, DURATION, SILENT, WITHOUT_QUORUM, ALARM_FIRING, ALARMS_LOST]
+    vec![
+        REQUESTS,
+        ATTEMPTS,
+        WRONG_ANSWERS,
+        DURATION,
+        SILENT,
+        WITHOUT_QUORUM,
+        FINDINGS,
+        ALARM_FIRING,
+        ALARMS_LOST,
+    ]
 }

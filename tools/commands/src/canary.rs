@@ -43,6 +43,7 @@ impl Server for CanaryHandle {
         status.set("endpoints", config.canary.endpoints.clone());
         ServerInfo {
             log: config.log,
+            log_level: config.log_level,
             needs: Requirements::default(),
             admin: config.admin.clone(),
             status,

@@ -1,20 +1,18 @@
 //! `evenkeel encryption`: the state of encryption at rest, and key rotation.
 
 mod options;
-mod report;
 
 pub use options::RootKeyOptions;
-pub use report::EncryptionReport;
 
 use crate::cluster::ClusterArguments;
 use crate::error::{CommandError, failure};
-use crate::output::{Output, eprint, print, print_json};
+use crate::output::{Output, columns, eprint, print, print_json};
 use clap::{Args, Subcommand};
 use evenkeel_client_core::Client;
 use evenkeel_client_core::encryption::{ALIAS_PREFIX, ChangeKeys, NodeKeys, change_keys};
+use evenkeel_console::encryption::{EncryptionReport, list, node_failures};
 use evenkeel_keys::KeyFile;
 use evenkeel_model::NodeId;
-use report::{list, node_failures};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -101,9 +99,24 @@ fn change(
 async fn show(client: &Client, output: Output) -> Result<(), CommandError> {
     let report = EncryptionReport::read(client).await?;
     match output {
-        Output::Table => Ok(print(&report.as_text())?),
+        Output::Table => Ok(print(&text(&report))?),
         Output::Json => Ok(print_json(&report.as_json())?),
     }
+}
+
+/// A table of the keyrings, and the summary.
+fn text(report: &EncryptionReport) -> String {
+    if report.nodes.is_empty() {
+        return "encryption at rest is off: see docs/encryption.md\n".to_owned();
+    }
+    let nodes = report.responses().map(|(node, keys)| {
+        let ids = keys.data_keys.iter().map(|id| format!("id {id}"));
+        [format!("node {node}"), keys.root_key.clone(), list(ids)]
+    });
+    let archive = report.cluster.archive.iter().filter(|archive| archive.data_key_count > 0).map(|archive| {
+        ["archive".to_owned(), list(&archive.root_keys), format!("{} in total", archive.data_key_count)]
+    });
+    columns(["KEYRING", "ROOT KEY", "DATA KEYS"], &Vec::from_iter(nodes.chain(archive))) + &report.summary()
 }
 
 fn new_key(path: &Path) -> Result<(), CommandError> {

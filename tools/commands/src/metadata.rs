@@ -38,6 +38,7 @@ impl Server for MetadataHandle {
         status.set("listen", config.metadata.listen.to_string());
         ServerInfo {
             log: config.log,
+            log_level: config.log_level,
             needs: config.needs(),
             admin: config.admin.clone(),
             status,

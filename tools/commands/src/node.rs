@@ -50,6 +50,7 @@ impl Server for NodeHandle {
         cluster.seeds.extend(config.seeds());
         ServerInfo {
             log: config.log,
+            log_level: config.log_level,
             needs: config.needs(),
             admin: config.admin.clone(),
             status: status_of(config),

@@ -7,16 +7,9 @@ use crate::cluster::ClusterArguments;
 use crate::error::CommandError;
 use crate::output::{Output, print, print_json};
 use clap::Args;
-use evenkeel_client_core::{Client, ClusterState, Error, NodeVersions};
-use evenkeel_model::NodeStatus;
+use evenkeel_client_core::{Client, Error};
 use evenkeel_model::catalogue::SINGLE_REPLICA;
-use evenkeel_node::check_zones;
 use serde_json::json;
-
-/// The command that records the consent.
-pub const ACCEPT: &str = "evenkeel node replication --single-replica";
-/// The WAL version from which `status --check` requires the consent. Scripts wait for that check during an upgrade.
-const CONSENT_FROM: u16 = 10;
 
 #[derive(Args, Clone, Debug)]
 pub struct ReplicationArguments {
@@ -54,16 +47,4 @@ pub async fn record(client: &Client, is_accepted: bool) -> Result<(), Error> {
 
 pub async fn is_accepted(client: &Client) -> Result<bool, Error> {
     Ok(client.security_row(SINGLE_REPLICA).await?.is_some())
-}
-
-/// What `status` says of a cluster without the consent, if it needs one.
-pub fn risk(state: &ClusterState) -> Option<String> {
-    let members = state.nodes.iter().filter(|node| node.life != NodeStatus::Gone);
-    let risk = check_zones(members.map(|node| node.address.zone.as_str())).err()?;
-    Some(format!("{risk}; add nodes in other zones, or accept that with `{ACCEPT}`"))
-}
-
-/// Whether a missing consent degrades the cluster. A node that joins during an upgrade may have the new format early.
-pub fn requires_consent(nodes: &[NodeVersions]) -> bool {
-    nodes.iter().flat_map(|node| &node.versions).all(|versions| versions.log >= CONSENT_FROM)
 }

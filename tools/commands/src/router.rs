@@ -33,6 +33,7 @@ pub fn run(arguments: &RouterArguments) -> Result<(), CommandError> {
     raise_limits();
     let config = load(arguments)?;
     telemetry::log_as(config.log);
+    telemetry::set_level(config.log_level);
     if !arguments.attached {
         crate::build_info::warn_if_unoptimised();
     }
@@ -57,7 +58,8 @@ pub fn run(arguments: &RouterArguments) -> Result<(), CommandError> {
                 () = signals.received() => break,
                 _ = tick.tick() => manager.tick(router.check_live(), router.health()),
                 is_wanted = reload.received() => if is_wanted {
-                    report_reload(&arguments.config, load(arguments).and_then(|new| router.reload(&new)));
+                    let apply = |new: RouterConfig| router.reload(&new).inspect(|_| telemetry::set_level(new.log_level));
+                    report_reload(&arguments.config, load(arguments).and_then(apply));
                 } else {
                     break;
                 },

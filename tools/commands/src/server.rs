@@ -11,8 +11,8 @@ use crate::{doctor, telemetry};
 use evenkeel_driver::Requirements;
 use evenkeel_node::NodeError;
 use evenkeel_process::{
-    Admin, AdminEndpoint, AdminSection, Changes, ConfigError, Liveness, LogFormat, Overrides, Readiness,
-    Status, Warning,
+    Admin, AdminEndpoint, AdminSection, Changes, ConfigError, Liveness, LogFormat, LogLevel, Overrides,
+    Readiness, Status, Warning,
 };
 use evenkeel_router::admin_access::{self, UserSource};
 use std::net::SocketAddr;
@@ -86,6 +86,7 @@ pub struct Startup {
 /// The settings needed before a server starts.
 pub struct ServerInfo {
     pub log: LogFormat,
+    pub log_level: Option<LogLevel>,
     pub needs: Requirements,
     pub admin: Option<AdminSection>,
     /// What `/status` says of it.
@@ -98,9 +99,10 @@ pub struct ServerInfo {
 pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), CommandError> {
     let load = || S::load(file, &Overrides::among(std::env::vars_os()));
     let mut config = load()?;
-    let ServerInfo { log, needs, admin, status, cluster } = S::info(&config);
+    let ServerInfo { log, log_level, needs, admin, status, cluster } = S::info(&config);
     status.set("commit", crate::build_info::commit());
     telemetry::log_as(log);
+    telemetry::set_level(log_level);
     if !attached {
         crate::build_info::warn_if_unoptimised();
     }
@@ -159,7 +161,8 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), CommandError> {
                     manager.tick(status.check_live(), server.health());
                 }
                 is_wanted = reload.received() => if is_wanted {
-                    report_reload(file, load().and_then(|new| server.reload(&new)));
+                    let apply = |new| server.reload(&new).inspect(|_| telemetry::set_level(S::info(&new).log_level));
+                    report_reload(file, load().and_then(apply));
                 } else {
                     break;
                 },

@@ -1,37 +1,26 @@
 //! `evenkeel status`: a short health summary. Whatever is healthy takes one line.
 
-mod archive;
 mod check;
 mod outage;
 mod panics;
 
 use crate::cluster::ClusterArguments;
-use crate::encryption::EncryptionReport;
 use crate::error::CommandError;
 use crate::nodes::node_status;
 use crate::output::{Output, columns, print, print_json, span, warning_lines};
 use crate::secrets::{CA_REPLACEMENT, CA_WARNING};
-use crate::{policy, region, replication, security, versions};
+use crate::{policy, region, security, versions};
 use clap::Args;
-use evenkeel_client_core::global_tables::GlobalTableRow;
-use evenkeel_client_core::health::{self, ClusterHealth, PanicReport, Problems, Restorable, WaitCause};
-use evenkeel_client_core::{
-    Blame, Client, ClusterState, CoreArchive, EndangeredPartition, HealingState, MetadataReport, NodeState,
-    NodeVersions,
-};
+use evenkeel_client_core::health::{self, PanicReport, Problems};
+use evenkeel_client_core::{Blame, Client, ClusterState, EndangeredPartition, HealingState, NodeState};
+use evenkeel_console::facts::{FactReader, Facts};
+use evenkeel_console::findings::{self, SILENT_MS, findings};
 use evenkeel_console::json_view::{self, awaited, is_unreplicated, present};
-use evenkeel_console::names::NodeNames;
-use evenkeel_console::outage::RECOVER;
-use evenkeel_console::{problems, regions, restorable};
-use evenkeel_model::catalogue::SINGLE_REPLICA;
+use evenkeel_console::names::partitions;
+use evenkeel_console::{archive, problems, regions, restorable};
 use evenkeel_model::{NodeId, NodeStatus};
-use evenkeel_process::samples::{missing_issuer_keys, routers_without_archive};
-use evenkeel_process::system::now_ms;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
-
-/// A node's missing heartbeats are shown after this many milliseconds.
-const SILENT_MS: u64 = 10_000;
 
 #[derive(Args, Clone, Debug)]
 pub struct StatusArguments {
@@ -52,24 +41,8 @@ pub struct Degraded(pub Vec<String>);
 
 /// The status of a cluster that responds.
 pub struct Report {
-    state: ClusterState,
-    names: NodeNames,
-    waits: Vec<(Option<WaitCause>, String)>,
-    accepts_single_replica: bool,
-    /// One line per router and issuer without signing keys.
-    issuer_faults: Vec<String>,
-    /// One line per router without the archive that point-in-time recovery needs.
-    archive_faults: Vec<String>,
-    /// Out-of-sync replicas, failing jobs and stuck transactions.
-    pub problems: Problems,
+    pub facts: Facts,
     panics: Vec<(NodeId, PanicReport)>,
-    servers: Vec<MetadataReport>,
-    versions: Vec<NodeVersions>,
-    archive: Vec<CoreArchive>,
-    restorable: Restorable,
-    encryption: EncryptionReport,
-    global_tables: Vec<GlobalTableRow>,
-    now_ms: u64,
     is_enforced: bool,
     trusts_old_ca: bool,
     /// Policies that grant more than in AWS, and pairings with retired CAs.
@@ -78,80 +51,61 @@ pub struct Report {
 
 impl Report {
     pub async fn read(client: &Client) -> Result<Report, evenkeel_client_core::Error> {
-        let ClusterHealth { state, problems, .. } = health::describe(client).await?;
-        let servers = client.metadata_servers().await.unwrap_or_default();
+        let facts = FactReader::default().read(client, true).await?;
         let rows = client.security_rows().await?;
-        let (is_enforced, trusts_old_ca) = (rows.is_enforced(), rows.get(CA_REPLACEMENT).is_some());
-        let (waits, details, panics, archive, restorable, encryption, versions) = tokio::try_join!(
-            health::waits(client),
-            async { Ok(health::recent_details(client, &state).await) },
-            async { Ok(health::last_panics(client, &state).await) },
-            client.archive_states(),
-            health::restorable(client, true),
-            EncryptionReport::read(client),
-            client.admin().node_versions()
-        )?;
-        let retired = region::status::retired_authorities(client, rows.pairings()).await;
+        let (panics, retired) = tokio::join!(
+            health::last_panics(client, &facts.state),
+            region::status::retired_authorities(client, rows.pairings())
+        );
         Ok(Report {
-            names: NodeNames::read(client).await,
-            security_warnings: [policy::arns::warnings(&rows), retired].concat(),
-            waits,
-            accepts_single_replica: rows.get(SINGLE_REPLICA).is_some(),
-            issuer_faults: issuer_faults(&details),
-            archive_faults: archive_faults(client, &details).await,
-            is_enforced,
-            trusts_old_ca,
-            state,
-            problems,
+            facts,
             panics,
-            servers,
-            versions,
-            archive,
-            restorable,
-            encryption,
-            global_tables: client.global_tables().await?,
-            now_ms: now_ms(),
+            is_enforced: rows.is_enforced(),
+            trusts_old_ca: rows.get(CA_REPLACEMENT).is_some(),
+            security_warnings: [policy::arns::warnings(&rows), retired].concat(),
         })
     }
 
-    /// The status and the result of the check.
+    /// The status, the findings and the result of the check.
     pub fn as_json(&self) -> Value {
-        let mut shown = json_view::cluster(&self.state, &self.servers);
-        self.names.add_to(&mut shown);
-        shown["archive"] = archive::as_json(&self.archive);
-        shown["restorable"] = restorable::as_json(&self.restorable);
-        shown["problems"] = problems::as_json(&self.problems);
+        let (facts, findings) = (&self.facts, findings(&self.facts));
+        let mut shown = json_view::cluster(&facts.state, &facts.servers);
+        facts.names.add_to(&mut shown);
+        shown["archive"] = archive::as_json(&facts.survey.archive);
+        shown["restorable"] = restorable::as_json(&facts.restorable);
+        shown["problems"] = problems::as_json(&facts.problems);
         shown["panics"] = panics::as_json(&self.panics);
         shown["security"] = security::as_json(self.is_enforced);
         shown["security"]["trusts_old_ca"] = self.trusts_old_ca.into();
         shown["security"]["warnings"] = self.security_warnings.clone().into();
-        shown["encryption"] = self.encryption.as_json();
-        shown["global_tables"] = regions::as_json(&self.global_tables);
-        shown["versions"] = self.versions.iter().map(versions::as_json).collect();
-        shown["check"] = check::as_json(&check::reasons(self));
+        shown["encryption"] = facts.survey.encryption.as_json();
+        shown["global_tables"] = regions::as_json(&facts.global_tables);
+        shown["versions"] = facts.survey.versions.iter().map(versions::as_json).collect();
+        shown["check"] = check::as_json(&check::reasons(&findings));
+        shown["findings"] = json!(findings);
         shown
     }
 
-    /// The risk of a single replica, unless the operator has accepted it.
-    fn unaccepted_risk(&self) -> Option<String> {
-        replication::risk(&self.state).filter(|_| !self.accepts_single_replica)
-    }
-
     fn as_text(&self) -> String {
-        let Report { state, problems, servers, archive, now_ms, .. } = self;
-        text(state, problems)
+        let facts @ Facts { state, problems, survey, now_ms, .. } = &self.facts;
+        // The other findings are shown within their sections.
+        let of_requests = findings(facts).into_iter().filter(|finding| !finding.blocks_restart);
+        let lines: Vec<String> =
+            findings::servers(facts).into_iter().chain(of_requests).map(|finding| finding.line()).collect();
+        let risk = findings::single_replica_risk(facts).map(|finding| finding.evidence);
+        let text = text(state, problems)
             + &panics::text(&self.panics, *now_ms)
-            + &warning_lines(self.unaccepted_risk().as_slice())
-            + &faulty(state, servers)
-            + &archive::text(archive, &self.restorable, state, *now_ms)
-            + &self.encryption.summary()
+            + &warning_lines(risk.as_slice())
+            + &warning_lines(&lines)
+            + &archive::text(&survey.archive, &facts.restorable, state, *now_ms)
+            + &survey.encryption.summary()
             + if self.is_enforced { "" } else { security::WARNING }
             + if self.trusts_old_ca { CA_WARNING } else { "" }
-            + &warning_lines(&self.archive_faults)
-            + &warning_lines(&self.issuer_faults)
+            + &warning_lines(&findings::restore_faults(facts))
             + &warning_lines(&self.security_warnings)
-            + &region::status::summary(&self.global_tables, *now_ms)
-            + &versions::summary(&self.versions)
+            + &region::status::summary(&facts.global_tables, *now_ms)
+            + &versions::summary(&survey.versions);
+        facts.names.annotate(&text)
     }
 }
 
@@ -160,9 +114,9 @@ pub fn run(arguments: &StatusArguments) -> Result<(), CommandError> {
     let mut reasons = Vec::new();
     let result = arguments.cluster.ask(async |client| {
         let report = Report::read(client).await?;
-        reasons.extend(check::reasons(&report).into_iter().map(|reason| reason.message));
+        reasons.extend(check::reasons(&findings(&report.facts)).into_iter().map(|reason| reason.message));
         match output {
-            Output::Table => Ok(print(&report.names.annotate(&report.as_text()))?),
+            Output::Table => Ok(print(&report.as_text())?),
             Output::Json => Ok(print_json(&report.as_json())?),
         }
     });
@@ -177,36 +131,13 @@ pub fn run(arguments: &StatusArguments) -> Result<(), CommandError> {
     if arguments.check && !reasons.is_empty() { Err(Degraded(reasons).into()) } else { Ok(()) }
 }
 
-async fn archive_faults(client: &Client, details: &[String]) -> Vec<String> {
-    let routers = routers_without_archive(details);
-    // Nodes of release 0.4.0 do not tell a console.
-    if routers.is_empty() || !health::has_recovery(client).await.unwrap_or(false) {
-        return Vec::new();
-    }
-    let line = |router| {
-        format!(
-            "point-in-time recovery is enabled, but router {router} has no [archive] section, and cannot restore"
-        )
-    };
-    routers.into_iter().map(line).collect()
-}
-
-fn issuer_faults(details: &[String]) -> Vec<String> {
-    let line = |(router, issuer)| {
-        format!(
-            "router {router} has no signing keys of {issuer}, and rejects its tokens; the router's log says why"
-        )
-    };
-    missing_issuer_keys(details).into_iter().map(line).collect()
-}
-
 fn text(state: &ClusterState, problems: &Problems) -> String {
     let mut zones: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for node in present(state) {
         zones.entry(&node.address.zone).or_default().push(format!("node {}", describe(state, node)));
     }
     let rows: Vec<_> = zones.into_iter().map(|(zone, nodes)| [zone.to_owned(), nodes.join(", ")]).collect();
-    let mut lines = vec![columns(["ZONE", "NODES"], &rows), copies(state)];
+    let mut lines = vec![columns(["ZONE", "NODES"], &rows), findings::replica_counts(state)];
     if state.stand_ins > 0 {
         lines.push(format!(
             "log replicas temporarily replace lost replicas of {}",
@@ -217,11 +148,7 @@ fn text(state: &ClusterState, problems: &Problems) -> String {
     lines.extend(state.endangered.iter().map(|partition| endangered(state, problems, partition)));
     lines.extend(unlisted(state));
     if state.without_quorum() > 0 {
-        let is_node_down =
-            state.nodes.iter().any(|node| matches!(node.life, NodeStatus::Down | NodeStatus::Gone));
-        let advice =
-            if is_node_down { RECOVER } else { "all nodes are up; see docs/drives.md#two-replicas-are-lost" };
-        lines.push(format!("some partitions have no quorum: {advice}"));
+        lines.push(format!("some partitions have no quorum: {}", findings::quorum_remedy(state)));
     }
     lines.extend(problems::lines(problems));
     lines.extend(state.waiting.iter().cloned());
@@ -255,26 +182,6 @@ fn describe(state: &ClusterState, node: &NodeState) -> String {
     }
 }
 
-fn partitions(count: u64) -> String {
-    if count == 1 { "1 partition".to_owned() } else { format!("{count} partitions") }
-}
-
-fn copies(state: &ClusterState) -> String {
-    let [none, one, two, three] = state.partitions;
-    let all = none + one + two + three;
-    match (none, is_unreplicated(state)) {
-        (0, true) => {
-            format!("{} with one replica: replication requires nodes in three zones", partitions(all))
-        }
-        // Operators' scripts wait for this exact text, as earlier manuals advised.
-        _ if three == all => format!("{} with three copies", partitions(all)),
-        _ => format!(
-            "{}: {three} with three replicas, {two} with two, {one} with one, {none} with none",
-            partitions(all)
-        ),
-    }
-}
-
 fn progress(healing: &HealingState) -> String {
     let HealingState { left, total, left_ms } = *healing;
     let soon = left_ms.map_or(String::new(), |left_ms| format!(", about {} to go", span(left_ms)));
@@ -305,35 +212,11 @@ fn unlisted(state: &ClusterState) -> Option<String> {
         .then(|| format!("  and {more} more"))
 }
 
-/// One line per metadata server that serves no lookups, unless its node is already reported down.
-fn faulty(state: &ClusterState, servers: &[MetadataReport]) -> String {
-    let is_down = |report: &&MetadataReport| {
-        let node = report.server.place.map(|place| place.node);
-        let is_match = |known: &&NodeState| Some(known.address.id) == node;
-        state
-            .nodes
-            .iter()
-            .find(is_match)
-            .is_some_and(|node| matches!(node.life, NodeStatus::Down | NodeStatus::Gone))
-    };
-    let line = |MetadataReport { server, state }: &MetadataReport| {
-        let fault = match state {
-            Ok(state) if state.is_whole => return None,
-            Ok(_) => "is still loading the partition map".to_owned(),
-            Err(reason) => format!("is unreachable: {reason}"),
-        };
-        Some(format!("metadata server {} {fault}\n", server.address))
-    };
-    servers.iter().filter(|report| !is_down(report)).filter_map(line).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::nodes::tests::{node, state};
-    use evenkeel_client_core::{MetadataServer, MetadataState};
-    use evenkeel_model::{PartitionId, ShardAddr, ShardId};
-    use serde_json::json;
+    use evenkeel_model::PartitionId;
 
     fn text(state: &ClusterState) -> String {
         super::text(state, &Problems::default())
@@ -349,35 +232,6 @@ mod tests {
         assert_eq!(
             text(&state(nodes)),
             "ZONE  NODES\na     node 1 up, node 4 up\nb     node 2 up\n\n7 partitions with three copies\n"
-        );
-    }
-
-    #[test]
-    fn only_failing_metadata_servers_on_live_nodes_are_listed() {
-        let cluster = state(vec![node(1, "a", NodeStatus::Up, 7), node(2, "b", NodeStatus::Down, 7)]);
-        let report = |address: &str, node: Option<u32>, is_whole: Option<bool>| {
-            let place = node.map(|node| ShardAddr { node: NodeId(node), shard: ShardId(0) });
-            let whole = |is_whole| MetadataState { is_whole, ..MetadataState::default() };
-            MetadataReport {
-                server: MetadataServer { address: address.to_owned(), place },
-                state: is_whole.map(whole).ok_or_else(|| "no answer within 2s".to_owned()),
-            }
-        };
-        let servers = [
-            report("db1:7101", Some(1), Some(true)),
-            report("db2:7101", Some(2), None),
-            report("m1:7100", None, Some(false)),
-            report("m2:7100", None, None),
-        ];
-        assert_eq!(
-            faulty(&cluster, &servers),
-            "metadata server m1:7100 is still loading the partition map\n\
-             metadata server m2:7100 is unreachable: no answer within 2s\n"
-        );
-        let shown = json_view::cluster(&cluster, &servers);
-        assert_eq!(
-            (&shown["metadata"][0]["fault"], &shown["metadata"][3]["whole"]),
-            (&json!(null), &json!(false))
         );
     }
 

@@ -1,12 +1,12 @@
 //! One-time setup of the process's logging and metrics.
 
 use crate::output;
-use evenkeel_process::{LogFormat, MetricsRecorder, MetricsRenderer, render_histograms};
+use evenkeel_process::{LogFormat, LogLevel, MetricsRecorder, MetricsRenderer, render_histograms};
 use serde_json::json;
 use std::fmt;
 use std::io::IsTerminal;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::{Format, Full, Json, Writer};
@@ -21,6 +21,10 @@ pub const DEV_FILTER: &str = "warn,evenkeel_node::stalls=error";
 
 /// Whether to log JSON. Global, because logging starts before the configuration is read.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// Replaces the filter with that of a level, or with the initial one.
+type FilterSwitch = Box<dyn Fn(Option<Level>) + Send + Sync>;
+static SWITCH_FILTER: OnceLock<FilterSwitch> = OnceLock::new();
 
 /// Formats each event in the current log format.
 struct Lines {
@@ -49,14 +53,34 @@ where
 
 /// Sends logs to standard error, as text. The environment overrides `default_filter`.
 pub fn log_to_standard_error(default_filter: &str) {
-    tracing_subscriber::fmt()
-        .with_env_filter(filter(default_filter))
+    let filter = filter(default_filter);
+    let initial = filter.to_string();
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(filter)
         .with_writer(|| evenkeel_process::output::Stderr)
         .with_ansi(std::io::stderr().is_terminal())
         // This would panic if stderr is a closed pipe.
         .log_internal_errors(false)
         .map_event_format(lines)
-        .init();
+        .with_filter_reloading();
+    let handle = builder.reload_handle();
+    builder.init();
+    let switch = move |level: Option<Level>| {
+        let filter = EnvFilter::new(level.map_or_else(|| initial.clone(), |level| level.to_string()));
+        handle.reload(filter).expect("the subscriber is never dropped");
+    };
+    SWITCH_FILTER.get_or_init(|| Box::new(switch));
+}
+
+/// Applies a server's `log_level`. Without one, the filter of the environment applies again.
+pub fn set_level(level: Option<LogLevel>) {
+    let level = level.map(|level| match level {
+        LogLevel::Error => Level::ERROR,
+        LogLevel::Warn => Level::WARN,
+        LogLevel::Info => Level::INFO,
+        LogLevel::Debug => Level::DEBUG,
+    });
+    SWITCH_FILTER.get().into_iter().for_each(|switch| switch(level));
 }
 
 fn filter(default_filter: &str) -> EnvFilter {

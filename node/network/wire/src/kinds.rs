@@ -306,6 +306,7 @@ kinds! {
         Enroll = 0x0292, Node;
         AskRuns = 0x02A0, Monitor;
         AskPanic = 0x03A0, Monitor;
+        RelayedReport = 0x03B0, Node;
     }
     responses {
         Welcome = 0x8001;

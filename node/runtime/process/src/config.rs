@@ -29,6 +29,16 @@ pub enum LogFormat {
     Json,
 }
 
+/// The least severe events in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogLevel {
+    Error,
+    Warn,
+    Info,
+    Debug,
+}
+
 /// The admin endpoint: `/metrics`, `/livez`, `/readyz`, `/status`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -20,6 +20,13 @@ pub const LOG: Key = Key::default(
     "\"text\"",
     "Log format on standard error: \"text\", or \"json\" for one object per line.",
 );
+pub const LOG_LEVEL: Key = Key::optional(
+    "log_level",
+    ValueKind::Text,
+    "\"info\"",
+    "The least severe events to log: \"error\", \"warn\", \"info\" or \"debug\". It overrides `EVENKEEL_LOG`.",
+)
+.live();
 pub const ADMIN: &[Key] = &[
     Key::required(
         "listen",

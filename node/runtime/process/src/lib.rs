@@ -32,7 +32,7 @@ mod web;
 
 pub use admin::{Admin, AdminEndpoint, MetricsRenderer};
 pub use certificate::Certificate;
-pub use config::{AdminSection, ConfigError, LogFormat, Pem, PemError, TlsSection};
+pub use config::{AdminSection, ConfigError, LogFormat, LogLevel, Pem, PemError, TlsSection};
 pub use config_writer::{at, documented};
 pub use evenkeel_host::{Histogram, HistogramSnapshot};
 pub use guard::{AccessDenied, Guard, Visit};

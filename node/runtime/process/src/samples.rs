@@ -3,7 +3,7 @@
 //! They travel as JSON. Readers ignore unknown fields and default missing ones, so releases can be mixed.
 
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The interval between a process's samples.
@@ -121,33 +121,20 @@ pub struct Detail {
     pub tables: BTreeMap<String, Rates>,
     /// A node's requests by table id, from routers and native clients.
     pub table_ids: BTreeMap<u64, Rates>,
+    /// A router's requests whose table is unknown, or all requests of native clients at a node.
+    pub others: Rates,
+    /// Requests per second that lacked a valid signature or a permission.
+    pub denied: f32,
+    /// The age of the oldest record that a router has handed to a stream's readers, by table name.
+    pub stream_lag_ms: BTreeMap<String, u64>,
+    /// The time since a node has last stored a router's sample, if it ever has.
+    pub router_silent_ms: Option<u64>,
     /// Descriptions of a router's backups, exports and imports.
     pub jobs: Vec<String>,
     /// The OIDC issuers for which a router has no usable signing key.
     pub issuers_without_keys: Vec<String>,
     /// Whether a router has no `[archive]` section.
     pub lacks_archive: bool,
-}
-
-/// The routers for which one of these encoded details reports no archive.
-pub fn routers_without_archive(details: &[String]) -> BTreeSet<String> {
-    let samples = details.iter().filter_map(|json| serde_json::from_str::<Sample<Detail>>(json).ok());
-    let name = |sample: Sample<Detail>| match sample.source {
-        Source::Router(name, _) if sample.figures.lacks_archive => Some(name),
-        _ => None,
-    };
-    samples.filter_map(name).collect()
-}
-
-/// Each router and issuer for which one of these encoded details reports no signing keys.
-pub fn missing_issuer_keys(details: &[String]) -> BTreeSet<(String, String)> {
-    let mut missing = BTreeSet::new();
-    for sample in details.iter().filter_map(|json| serde_json::from_str::<Sample<Detail>>(json).ok()) {
-        if let Source::Router(name, _) = sample.source {
-            missing.extend(sample.figures.issuers_without_keys.into_iter().map(|url| (name.clone(), url)));
-        }
-    }
-    missing
 }
 
 /// The bucket of a latency.

@@ -5,7 +5,7 @@ use crate::config::{NodeEntry, check_nodes};
 use evenkeel_driver::{IoBackend, Requirements};
 use evenkeel_model::ClusterId;
 use evenkeel_process::config::{cluster_id, fault, listen_address};
-use evenkeel_process::{AdminSection, Changes, ConfigError, LogFormat, Overrides, TlsSection};
+use evenkeel_process::{AdminSection, Changes, ConfigError, LogFormat, LogLevel, Overrides, TlsSection};
 use evenkeel_wire::message::NodeAddress;
 use serde::{Deserialize, Serialize};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,6 +19,7 @@ const PORT: u16 = 7100;
 pub struct MetadataConfig {
     #[serde(default)]
     pub log: LogFormat,
+    pub log_level: Option<LogLevel>,
     #[serde(default)]
     pub metadata: MetadataSection,
     pub cluster: ClusterSection,
@@ -93,8 +94,11 @@ impl MetadataConfig {
     }
 
     /// The changed values that need a restart. No key is reloadable.
-    pub(super) fn changes(&self, new: &MetadataConfig) -> Result<Changes, ConfigError> {
-        Changes::between(KEYS, self, self, new)
+    pub(super) fn apply_reload(&mut self, new: &MetadataConfig) -> Result<Changes, ConfigError> {
+        let now = MetadataConfig { log_level: new.log_level, ..self.clone() };
+        let changes = Changes::between(KEYS, self, &now, new)?;
+        *self = now;
+        Ok(changes)
     }
 
     pub(super) fn cluster_id(&self) -> Result<ClusterId, ConfigError> {
@@ -136,7 +140,7 @@ mod tests {
         assert_eq!(config.addresses()[0].port_base, 7101);
         let new = load(&format!("metadata = {{ listen = \"127.0.0.1:1\" }}\n{GOOD}")).unwrap();
         assert_eq!(new.metadata.listen, SocketAddr::from(([127, 0, 0, 1], 1)));
-        let changes = config.changes(&new).unwrap();
+        let changes = config.clone().apply_reload(&new).unwrap();
         assert!(changes.taken.is_empty() && changes.waiting.contains(&"metadata.listen".to_owned()));
     }
 

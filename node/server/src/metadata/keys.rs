@@ -1,10 +1,10 @@
 //! The keys of a metadata server's configuration file, `metadata.toml`.
 
 use crate::keys::NODES;
-use evenkeel_process::keys::{ADMIN, ADMIN_TLS, Key, LOG, Section, ValueKind, tls};
+use evenkeel_process::keys::{ADMIN, ADMIN_TLS, Key, LOG, LOG_LEVEL, Section, ValueKind, tls};
 
 pub const KEYS: &[Section] = &[
-    Section { name: "", is_list: false, text: "", keys: &[LOG] },
+    Section { name: "", is_list: false, text: "", keys: &[LOG, LOG_LEVEL] },
     Section { name: "metadata", is_list: false, text: "This server.", keys: METADATA },
     Section {
         name: "cluster",

@@ -4,33 +4,12 @@ use super::{Seeds, membership};
 use crate::transport::{encoder, refusal_text};
 use evenkeel_host::join::at_most;
 use evenkeel_model::NodeId;
+use evenkeel_model::catalogue::zones::{CATALOGUE_REPLICAS, check_zones};
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::{FormCluster, NamedNode};
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 const REQUESTS_IN_FLIGHT_MAX: usize = 32;
-const CATALOGUE_REPLICAS: usize = 3;
-
-/// Checks that nodes in these zones, one entry for each, need no consent to a single replica.
-///
-/// One node obviously has the only replica. Several suggest a redundancy that too few zones do not give.
-///
-/// # Errors
-/// What would happen to the data, for a message that goes on to say how to consent.
-pub fn check_zones<'a>(zones: impl IntoIterator<Item = &'a str>) -> Result<(), String> {
-    let zones = Vec::from_iter(zones);
-    let distinct = Vec::from_iter(BTreeSet::from_iter(zones.iter().copied()));
-    if zones.len() <= 1 || distinct.len() >= CATALOGUE_REPLICAS {
-        return Ok(());
-    }
-    Err(format!(
-        "replication needs three zones, but the {} nodes are only in {}, so each item has one replica and is lost \
-         with its machine",
-        zones.len(),
-        distinct.join(" and ")
-    ))
-}
 
 /// One run of the operator's command.
 pub struct Bootstrap {

@@ -155,7 +155,9 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                         .send_with(header, &|buffer| encode_into(buffer, response, header.request_id, times));
                 });
             }
-            Err(error) => channel.send(header, self.context.response(kind, header, Err(error.into()))),
+            Err(error) => {
+                channel.send(header, self.context.response(channel.session(), header, Err(error.into())))
+            }
         }
         self.context.counts.record_latency(kind, write.now_ns.saturating_sub(*began_ns));
         self.context.end_request(channel.session());

@@ -241,6 +241,8 @@ async fn records_at(call: &Call<'_>, iterator: ShardIterator, limit: u32) -> Res
     let next = page.next;
     let records: Vec<_> = page.changes.into_iter().map(|(at, row)| (at, row.into_received())).collect();
     let changes = records.iter().filter_map(|(_, row)| Change::parse(row));
+    let oldest_ms = changes.clone().next().map_or(made_ms, |(header, _)| header.timestamp.0 / 1_000_000);
+    call.throughput.consumption().record_stream_lag(&table, made_ms.saturating_sub(oldest_ms));
     let bytes = changes
         .map(|(_, change)| RECORD_BYTES + change.key.len() + json_bytes(change.old) + json_bytes(change.new))
         .sum();

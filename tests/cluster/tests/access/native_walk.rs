@@ -49,7 +49,7 @@ const BY_ROLE: [(&str, &str); 11] = [
     (
         "node",
         "AskKeyProof CallRegion PollRegionCall CreatePartition DropPartition RegisterNode ReplaceMember Rejoin GrowGroup TakeBack PassLead SplitPartition \
-         HealthReport ShardWishes RequestBatch ArchiveUpTo BeginWithContent RenewSettings RenewDuties \
+         HealthReport RelayedReport ShardWishes RequestBatch ArchiveUpTo BeginWithContent RenewSettings RenewDuties \
          ConfigureReplication SurveyArchive \
          TakeChanges ToPartition AskPartitionReport ReplicaCall Join",
     ),

@@ -18,6 +18,7 @@ use evenkeel_caller::{Caller, StageTimes};
 use evenkeel_history::{Consistency, Outcome, Request};
 use evenkeel_host::memory::{CERTAIN_PPM, Faults as DiskFaults, TestRuntime};
 use evenkeel_host::{Mutant, Runtime};
+use evenkeel_model::NodeStatus;
 use evenkeel_partition::Job;
 use evenkeel_wire::message::Attempt;
 use std::cell::{Cell, RefCell};
@@ -277,6 +278,19 @@ impl Scene {
                 }
             }
         }
+    }
+
+    /// Cuts the link between two nodes.
+    pub fn cut(&mut self, one: usize, other: usize) {
+        self.cluster.world.network.cut(End::Node(one), End::Node(other));
+        self.cluster.world.network.cut(End::Node(other), End::Node(one));
+    }
+
+    /// The node that leads the catalogue, and how many nodes it takes to be up.
+    pub fn nodes_up(&self) -> Option<(usize, u64)> {
+        let up = NodeStatus::ALL.iter().position(|status| *status == NodeStatus::Up)?;
+        let mut cores = self.cluster.world.cores();
+        cores.find_map(|(at, core)| Some((at.node, core.overview()?.nodes[up])))
     }
 
     /// Ends all faults.

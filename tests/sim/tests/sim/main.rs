@@ -5,6 +5,7 @@
 mod archive;
 mod bandwidth;
 mod common_causes;
+mod cut_links;
 mod full_disks;
 mod isolation;
 mod models;

@@ -237,6 +237,12 @@ mod tests {
                 "sum by (table) (rate(evenkeel_router_throttled_requests_total[2m])) > 0",
                 "5m",
             ),
+            ("EvenkeelRequestsDenied", "sum(rate(evenkeel_router_requests_denied_total[2m])) > 0", "5m"),
+            (
+                "EvenkeelStreamConsumerBehind",
+                "max by (table) (evenkeel_router_stream_lag_seconds) > 3600",
+                "5m",
+            ),
             ("EvenkeelIndexBehind", "max by (instance, node) (evenkeel_index_lag_seconds) > 60", "5m"),
             (
                 "EvenkeelSlow",

@@ -42,7 +42,7 @@ pub async fn collect(file: &Path, missing: &Missing) -> Value {
 async fn status(client: &Client) -> Result<Value, Error> {
     let mut report = Report::read(client).await?;
     // The cause of a quarantine is a panic message, which can contain anything.
-    report.problems.replicas.iter_mut().for_each(|replica| replica.reason.clear());
+    report.facts.problems.replicas.iter_mut().for_each(|replica| replica.reason.clear());
     Ok(report.as_json())
 }
 

@@ -184,9 +184,9 @@ impl Cluster {
         self.machines.iter().filter_map(|machine| Some((machine, machine.node?)))
     }
 
-    /// See [`evenkeel_node::check_zones`].
+    /// See [`evenkeel_model::catalogue::zones::check_zones`].
     pub fn check_zones(&self) -> Result<(), String> {
-        evenkeel_node::check_zones(self.nodes().map(|(machine, _)| machine.zone.as_str()))
+        evenkeel_model::catalogue::zones::check_zones(self.nodes().map(|(machine, _)| machine.zone.as_str()))
     }
 
     /// Whether the nodes are in enough zones for three replicas.

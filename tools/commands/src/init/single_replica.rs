@@ -8,6 +8,7 @@ use super::{OPERATOR, file_error};
 use crate::cluster::{ask_if_reachable, file_of_ca};
 use crate::error::{CommandError, failure};
 use crate::replication;
+use evenkeel_console::findings::ACCEPT_SINGLE_REPLICA;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -43,6 +44,9 @@ pub fn record(directory: &Path, is_new: bool) -> Result<Option<String>, CommandE
     let is_done = is_new || file_of_ca(directory).and_then(in_cluster).is_some();
     let operator = evenkeel_machines::quoted(&directory.join(OPERATOR).display().to_string());
     Ok((!is_done).then(|| {
-        format!("\n# Record the choice of a single replica:\n{} --cluster {operator}\n", replication::ACCEPT)
+        format!(
+            "\n# Record the choice of a single replica:\n{} --cluster {operator}\n",
+            ACCEPT_SINGLE_REPLICA
+        )
     }))
 }

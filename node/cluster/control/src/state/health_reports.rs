@@ -122,6 +122,9 @@ impl HealthReports {
         let Some((_, condition, reporter)) = self.index.borrow().worst(id, place) else {
             return String::new();
         };
+        if condition == ReplicaCondition::Unresponsive {
+            return format!("its leader is on node {}", reporter.node);
+        }
         let shards = self.shards.borrow();
         let mut reported = shards[&reporter].health.replicas.iter();
         let found = reported.find(|one| (one.partition, one.place, one.condition) == (id, place, condition));

@@ -42,7 +42,7 @@ pub struct ReplicaProblem {
     pub place: ShardAddr,
     /// Why it does not count.
     pub condition: ReplicaCondition,
-    /// The cause of a quarantine; may be empty.
+    /// The cause of a quarantine, or the leader that gets no answer; may be empty.
     pub reason: String,
 }
 
@@ -104,7 +104,13 @@ pub struct HealthReport {
     pub health: ShardHealth,
 }
 
-/// The response to [`HealthReport`].
+/// A heartbeat that passes through a follower of the catalogue, because its shard cannot reach the leader.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct RelayedReport {
+    pub report: HealthReport,
+}
+
+/// The response to [`HealthReport`] and [`RelayedReport`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct HealthReportAck {
     /// The response to the report.

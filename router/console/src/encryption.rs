@@ -1,6 +1,5 @@
 //! The state of encryption, for `evenkeel encryption status` and `evenkeel status`.
 
-use crate::output::columns;
 use evenkeel_client_core::encryption::{self, EncryptionState, NodeKeyState, NodeKeys};
 use evenkeel_client_core::{Client, Error};
 use evenkeel_model::NodeId;
@@ -10,9 +9,9 @@ use std::collections::BTreeSet;
 /// The keys of all nodes and the archive.
 #[derive(Default)]
 pub struct EncryptionReport {
-    pub(super) cluster: EncryptionState,
+    pub cluster: EncryptionState,
     /// The encrypted nodes.
-    pub(super) nodes: NodeKeys,
+    pub nodes: NodeKeys,
 }
 
 const SEVERAL_ROOT_KEYS: &str = "several root keys are in use: give every node all of them, and run `evenkeel encryption rotate-root-key`";
@@ -31,23 +30,23 @@ impl EncryptionReport {
         }
     }
 
-    fn responses(&self) -> impl Iterator<Item = (NodeId, &NodeKeyState)> {
+    pub fn responses(&self) -> impl Iterator<Item = (NodeId, &NodeKeyState)> {
         self.nodes.iter().filter_map(|(node, keys)| Some((*node, keys.as_ref().ok()?)))
     }
 
     /// The root keys that are known to be in use.
-    pub(super) fn root_keys(&self) -> BTreeSet<&String> {
+    pub fn root_keys(&self) -> BTreeSet<&String> {
         let of_archive = self.cluster.archive.iter().flat_map(|archive| &archive.root_keys);
         self.responses().map(|(_, keys)| &keys.root_key).chain(of_archive).collect()
     }
 
     /// The nodes that still need an old data key.
-    pub(super) fn rewriting(&self) -> Vec<NodeId> {
+    pub fn rewriting(&self) -> Vec<NodeId> {
         self.responses().filter(|(_, keys)| keys.data_keys.len() > 1).map(|(node, _)| node).collect()
     }
 
     /// The keyrings whose state is unknown, or that could not be saved.
-    pub(super) fn failures(&self) -> Vec<String> {
+    pub fn failures(&self) -> Vec<String> {
         let of_archive = self.cluster.archive.iter().flat_map(|archive| &archive.failure);
         node_failures(&self.nodes).chain(of_archive.map(|reason| format!("archive: {reason}"))).collect()
     }
@@ -96,26 +95,6 @@ impl EncryptionReport {
         lines.join("\n  ") + "\n"
     }
 
-    /// A table of the keyrings, and the summary.
-    pub(super) fn as_text(&self) -> String {
-        if self.nodes.is_empty() {
-            return "encryption at rest is off: see docs/encryption.md\n".to_owned();
-        }
-        let nodes = self.responses().map(|(node, keys)| {
-            let ids = keys.data_keys.iter().map(|id| format!("id {id}"));
-            [format!("node {node}"), keys.root_key.clone(), list(ids)]
-        });
-        let archive =
-            self.cluster.archive.iter().filter(|archive| archive.data_key_count > 0).map(|archive| {
-                [
-                    "archive".to_owned(),
-                    list(&archive.root_keys),
-                    format!("{} in total", archive.data_key_count),
-                ]
-            });
-        columns(["KEYRING", "ROOT KEY", "DATA KEYS"], &Vec::from_iter(nodes.chain(archive))) + &self.summary()
-    }
-
     pub fn as_json(&self) -> Value {
         let nodes = self.nodes.iter().map(|(node, keys)| match keys {
             Ok(NodeKeyState { root_key, data_keys, failure }) => {
@@ -143,13 +122,13 @@ impl EncryptionReport {
     }
 }
 
-pub(super) fn node_failures(nodes: &NodeKeys) -> impl Iterator<Item = String> {
+pub fn node_failures(nodes: &NodeKeys) -> impl Iterator<Item = String> {
     nodes.iter().filter_map(|(node, keys)| {
         let reason = keys.as_ref().map_or_else(Some, |keys| keys.failure.as_ref())?;
         Some(format!("node {node}: {reason}"))
     })
 }
 
-pub(super) fn list(items: impl IntoIterator<Item: ToString>) -> String {
+pub fn list(items: impl IntoIterator<Item: ToString>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }

@@ -1,10 +1,10 @@
-//! The archive section of `evenkeel status`.
+//! The state of the archive as text and as JSON, and its faults.
 
-use super::partitions;
-use crate::output::{size, span};
+use crate::names::partitions;
+use crate::restorable::{gap_lines, oldest_line, overdue};
 use evenkeel_client_core::health::Restorable;
 use evenkeel_client_core::{ArchiveState, ClusterState, CoreArchive, phrase};
-use evenkeel_console::restorable::{gap_lines, oldest_line, overdue};
+use evenkeel_model::text::{duration::span, size::size};
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,7 +128,7 @@ pub fn as_json(cores: &[CoreArchive]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nodes::tests::{node, state};
+    use crate::facts::tests::{node, state};
     use evenkeel_model::ShardId;
 
     #[test]
