@@ -2,10 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
-use evenkeel_cluster_tests::http::{access_key, create_table};
+use evenkeel_cluster_tests::http::{access_key, admin_page, create_table};
 use evenkeel_cluster_tests::processes::{ChildGuard, signal};
 use evenkeel_cluster_tests::regions::Region;
-use evenkeel_cluster_tests::{Dev, HANG_TIMEOUT, Http, binary, data_directory, until};
+use evenkeel_cluster_tests::{Dev, HANG_TIMEOUT, Http, binary, data_directory, free_address, until};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
@@ -295,4 +295,31 @@ async fn changes_are_printed_and_forwarded_from_the_checkpoint() {
         signal("TERM", forwarder.id());
         assert!(forwarder.until_exit().success());
     }
+}
+
+#[tokio::test]
+async fn a_blocked_forwarder_exports_its_lag_and_failures() {
+    let (dev, directory, admin) = (start(), data_directory(), free_address());
+    let mut http = dev.http().await;
+    http.create_table(TABLE, &[("id", "N")]).await;
+    set_stream(&mut http, Some("NEW_IMAGE")).await;
+    http.put(TABLE, &item(1, "new")).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (endpoint, to) = (dev.address(), listener.local_addr().unwrap());
+    let line =
+        format!("stream forward {TABLE} --endpoint http://{endpoint} --to http://{to} --admin {admin}");
+    let _forwarder = ChildGuard::spawn(&mut command(directory.path(), &line));
+    let metric = |name: &str| -> Option<f64> {
+        let series = format!("evenkeel_forwarder_{name}{{table=\"{TABLE}\"}} ");
+        let (_, page) = admin_page(admin, "/metrics", None)?;
+        page.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok())
+    };
+
+    // The retry gets no response for now.
+    receive(&listener, 500).await;
+    let first = until!(lag = metric("lag_seconds"), lag > Some(0.0));
+    until!(lag = metric("lag_seconds"), lag > first);
+    assert_eq!(metric("failures_total"), Some(1.0));
+    receive(&listener, 200).await;
+    until!(lag = metric("lag_seconds"), lag == Some(0.0));
 }

@@ -103,6 +103,7 @@ mod tests {
             .chain(evenkeel_node::metrics())
             .chain(evenkeel_router::metrics())
             .chain(evenkeel_canary::metrics())
+            .chain(evenkeel_migrate::metrics())
             .collect()
     }
 

@@ -1,14 +1,16 @@
 //! `evenkeel migrate` and `evenkeel stream`: their runtime, signals, output and `--cluster`.
 
-use crate::error::CommandError;
+use crate::error::{CommandError, failure};
 use crate::signals::{StopSignals, waiting_runtime};
-use crate::{cluster, dev, init, output};
+use crate::{cluster, dev, init, output, telemetry};
 use evenkeel_client_core::ClientFile;
 use evenkeel_migrate::migration::{self, MigrateArguments};
 use evenkeel_migrate::stream::{self, ClusterEndpoint, StreamArguments};
+use evenkeel_process::{Admin, AdminEndpoint, Readiness, Status};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 
 /// Holds `URL REGION` in the data directory of `evenkeel dev`, whose port can change with each start.
 const ENDPOINT_FILE: &str = "endpoint";
@@ -24,11 +26,25 @@ pub fn run(arguments: &MigrateArguments) -> Result<(), CommandError> {
 }
 
 pub fn run_stream(arguments: &StreamArguments) -> Result<(), CommandError> {
+    // Opened first, because it installs the recorder with which the forwarder registers its metrics.
+    let _admin = arguments.admin().map(open_admin).transpose()?;
     waiting_runtime()?.block_on(async {
         let mut signals = StopSignals::catch()?;
         let print = |text: &str| output::print_part(text).map_err(std::io::Error::other);
         Ok(stream::run(arguments, locate, print, signals.received()).await?)
     })
+}
+
+fn open_admin(address: SocketAddr) -> Result<AdminEndpoint, CommandError> {
+    let (readiness, status) = (Arc::<Readiness>::default(), Arc::new(Status::new("forwarder")));
+    // A standby is ready too, and a failing handler shows in the metrics.
+    readiness.set(Ok(()));
+    status.set("commit", crate::build_info::commit());
+    let admin = Admin { metrics: telemetry::collect_metrics(), readiness, status, guard: None, https: None };
+    let endpoint = AdminEndpoint::open(address, admin)
+        .map_err(|source| failure!("--admin: cannot listen on {address}: {source}"))?;
+    output::announce(format_args!("admin: {}/metrics", endpoint.url()));
+    Ok(endpoint)
 }
 
 /// Records where `evenkeel dev` serves the API.

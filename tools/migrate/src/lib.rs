@@ -6,6 +6,7 @@ mod api;
 mod checkpoints;
 mod error;
 mod lease;
+mod metric_table;
 pub mod migration;
 #[cfg(test)]
 mod mock;
@@ -14,3 +15,4 @@ mod reader;
 pub mod stream;
 
 pub use error::Error;
+pub use metric_table::metrics;

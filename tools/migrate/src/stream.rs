@@ -2,6 +2,7 @@
 
 mod delivery;
 mod forward;
+mod monitor;
 mod tail;
 
 use crate::api::transport::parse_endpoint;
@@ -10,6 +11,7 @@ use crate::error::{Error, Result};
 use crate::reader::Start;
 use reqwest::Url;
 use serde_json::json;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -88,6 +90,16 @@ pub async fn run(
             () = stop => Ok(()),
         },
         Command::Forward(arguments) => forward::run(arguments, locate, stop).await,
+    }
+}
+
+impl StreamArguments {
+    /// Where the caller should serve the process's metrics.
+    pub fn admin(&self) -> Option<SocketAddr> {
+        match &self.command {
+            Command::Tail(_) => None,
+            Command::Forward(arguments) => arguments.admin,
+        }
     }
 }
 

@@ -1,10 +1,11 @@
 //! Delivery of one batch to a handler: Lambda's event format, partial failures, retries and the dead-letter file.
 
+use super::monitor::Monitor;
 use crate::api::text;
 use crate::api::transport::{self, parse_url};
 use crate::error::{Error, Result};
 use crate::pacing::Retrier;
-use crate::reader::sequence_number;
+use crate::reader::{created_ms, sequence_number};
 use evenkeel_http::plain_http::PlainUse;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
 use reqwest::{Client, StatusCode, Url};
@@ -67,11 +68,12 @@ enum Failure {
 
 pub struct Handler<'a> {
     arguments: &'a HandlerArguments,
+    monitor: &'a Monitor,
     http: Client,
 }
 
 impl<'a> Handler<'a> {
-    pub fn new(arguments: &'a HandlerArguments) -> Result<Handler<'a>> {
+    pub fn new(arguments: &'a HandlerArguments, monitor: &'a Monitor) -> Result<Handler<'a>> {
         let HandlerArguments { to, header, .. } = arguments;
         if to.scheme() == "http"
             && (to.authority().contains('@') || header.iter().any(|(name, _)| name == AUTHORIZATION))
@@ -84,6 +86,7 @@ impl<'a> Handler<'a> {
         }
         Ok(Handler {
             arguments,
+            monitor,
             http: transport::client(&arguments.to, arguments.to_ca.as_deref(), arguments.timeout)?,
         })
     }
@@ -94,6 +97,7 @@ impl<'a> Handler<'a> {
         let (mut size, mut attempts, mut backoff) = (records.len(), 0, Retrier::default());
         while !records.is_empty() {
             size = size.min(records.len());
+            let _pending = self.monitor.track(created_ms(&records[0]));
             permitted().await;
             let reason = match self.post(&records[..size]).await {
                 Ok(()) => {
@@ -114,12 +118,14 @@ impl<'a> Handler<'a> {
                     "reported in batchItemFailures".to_owned()
                 }
             };
+            self.monitor.failures.increment(1);
             let number = sequence_number(&records[0]);
             if let Some(path) =
                 self.arguments.dead_letter.as_ref().filter(|_| attempts > self.arguments.retries)
             {
                 let event = json!({"Records": records[..1], "error": reason, "attempts": attempts});
                 append(path, &format!("{event}\n")).map_err(Error::file(path))?;
+                self.monitor.dead_letters.increment(1);
                 tracing::warn!("record {number} failed: {reason}; moved it to {}", path.display());
                 (records, attempts, backoff) = (&records[1..], 0, Retrier::default());
             } else {
@@ -225,6 +231,7 @@ mod tests {
     use super::*;
     use crate::api::elements;
     use crate::mock;
+    use evenkeel_process::MetricsRecorder;
 
     fn records() -> Vec<Value> {
         (0..5).map(|number| json!({"dynamodb": {"SequenceNumber": number.to_string()}})).collect()
@@ -260,8 +267,8 @@ mod tests {
     #[tokio::test]
     async fn only_the_failing_record_goes_to_the_dead_letter_file() {
         let partial = r#"{"batchItemFailures":[{"itemIdentifier":"2"}]}"#;
-        for (status, body, expected) in
-            [(200, partial, "01234 234 34"), (500, "", "01234 012 01 234 23 2 2 3 4")]
+        for (status, body, expected, failures) in
+            [(200, partial, "01234 234 34", 2), (500, "", "01234 012 01 234 23 2 2 3 4", 6)]
         {
             let (sender, batches) = std::sync::mpsc::channel();
             let to = mock::serve(move |_, event| {
@@ -273,9 +280,16 @@ mod tests {
             let (dead_letter, timeout) = (Some(file.path().to_owned()), Duration::from_secs(60));
             let arguments =
                 HandlerArguments { to, header: Vec::new(), to_ca: None, timeout, dead_letter, retries: 1 };
-            Handler::new(&arguments).unwrap().deliver(&records(), async || ()).await.unwrap();
+            let recorder = MetricsRecorder::default();
+            let monitor = metrics::with_local_recorder(&recorder, || Monitor::new("orders"));
+            Handler::new(&arguments, &monitor).unwrap().deliver(&records(), async || ()).await.unwrap();
             assert_eq!(batches.try_iter().collect::<Vec<_>>().join(" "), expected);
             assert_eq!(serde_json::from_reader::<_, Value>(file).unwrap()["Records"], json!([records()[2]]));
+            let page = recorder.render();
+            for (name, count) in [("failures", failures), ("dead_letters", 1)] {
+                let line = format!("evenkeel_forwarder_{name}_total{{table=\"orders\"}} {count}\n");
+                assert!(page.contains(&line), "{page}");
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! `evenkeel stream forward`: the lease, the checkpoints, and the move from one stream to the next.
 
 use super::delivery::{Handler, HandlerArguments, lambda_record};
+use super::monitor::Monitor;
 use super::{Locate, Source, parse_start};
 use crate::api::stream_label;
 use crate::checkpoints::{Checkpoints, TABLE_DEFAULT};
@@ -9,6 +10,7 @@ use crate::lease::{Lease, token};
 use crate::pacing::Retrier;
 use crate::reader::{Consumer, PAGE_RECORDS_MAX, Position, Reader, Start};
 use serde_json::Value;
+use std::net::{SocketAddr, ToSocketAddrs};
 use tokio::sync::Semaphore;
 
 const STREAM: &str = "stream";
@@ -39,6 +41,9 @@ pub struct Arguments {
     /// Table for leases and checkpoints, created if missing.
     #[arg(long, value_name = "NAME", default_value = TABLE_DEFAULT)]
     checkpoint_table: String,
+    /// Serve the forwarder's lag and failures at /metrics on this loopback address.
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_admin)]
+    pub(super) admin: Option<SocketAddr>,
 }
 
 /// The consumer of one stream.
@@ -56,7 +61,8 @@ pub async fn run(arguments: &Arguments, locate: Locate, stop: impl Future<Output
             "a table cannot hold its own checkpoints; change --checkpoint-table".to_owned(),
         ));
     }
-    let (api, handler) = (arguments.source.connect(locate)?, Handler::new(&arguments.handler)?);
+    let monitor = Monitor::new(table);
+    let (api, handler) = (arguments.source.connect(locate)?, Handler::new(&arguments.handler, &monitor)?);
     let name = arguments.name.clone().unwrap_or_else(|| arguments.handler.name());
     let checkpoints =
         Checkpoints { api: &api, table: &arguments.checkpoint_table, job: format!("forward/{table}/{name}") };
@@ -68,6 +74,7 @@ pub async fn run(arguments: &Arguments, locate: Locate, stop: impl Future<Output
     let result = tokio::select! {
         result = forward(arguments, &handler, &checkpoints, &lease) => result,
         result = lease.renew() => result,
+        never = monitor.run(&api) => match never {},
         () = stop => Ok(()),
     };
     lease.release().await;
@@ -135,6 +142,16 @@ async fn forward(
     }
 }
 
+/// Beyond loopback, admin endpoints authenticate the cluster's users, which the DynamoDB API does not reveal.
+fn parse_admin(text: &str) -> std::result::Result<SocketAddr, String> {
+    let addresses = text.to_socket_addrs().map_err(|error| format!("{error}; expected HOST:PORT"))?;
+    // IPv4 is preferred, as by servers and their scrapers.
+    let loopback = addresses.filter(|address| address.ip().is_loopback()).min_by_key(SocketAddr::is_ipv6);
+    loopback.ok_or_else(|| {
+        "the endpoint has no authentication; use a loopback address such as 127.0.0.1".to_owned()
+    })
+}
+
 fn prefix(arn: &str) -> String {
     format!("{SHARDS}{}/", stream_label(arn))
 }
@@ -162,6 +179,21 @@ impl Consumer for Forwarder<'_> {
                 Err(error) if error.is_transient() => backoff.retry(error).await,
                 result => return result,
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_admin_address_must_be_loopback() {
+        for text in ["127.0.0.1:9100", "[::1]:0"] {
+            assert_eq!(parse_admin(text).unwrap().to_string(), text);
+        }
+        for text in ["0.0.0.0:9100", "[::]:9100", "9100"] {
+            assert!(parse_admin(text).is_err(), "{text}");
         }
     }
 }
