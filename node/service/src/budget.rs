@@ -97,12 +97,13 @@ impl Permit {
         if budget.queues.borrow().is_running(*ticket) {
             return Ok(());
         }
+        // The messages do not blame memory: the requests that hold it may be waiting for a leader.
         let rejection = |message: &str| match shortage {
             Some(shortage) => WriteError::Shortage(*shortage).into(),
             None => Rejection::new(Cause::TooManyRequests, message),
         };
         if budget.queues.borrow().is_queue_full(*ticket) {
-            return Err(rejection("too many requests for this table are waiting for memory; retry shortly"));
+            return Err(rejection("too many requests for this table are queued; retry shortly"));
         }
         budget.queued.update(|count| count + 1);
         let granted = poll_fn(|task| budget.queues.borrow_mut().poll_running(*ticket, task.waker()));
@@ -111,7 +112,7 @@ impl Permit {
         let max_wait = leader_timeout(header).saturating_sub(waited);
         // Boxed, because few requests wait.
         let granted = Box::pin(context.runtime.within(max_wait, granted)).await;
-        granted.ok_or_else(|| rejection("the request has waited too long for memory; retry shortly"))
+        granted.ok_or_else(|| rejection("earlier requests have not finished in time; retry shortly"))
     }
 
     /// How much of a page the handler may read, or `None` if it has reserved the most that the request can need.

@@ -65,7 +65,10 @@ impl Days {
         let from_s = until_s - hours * 3600;
         let first_day = from_s / DAY_S;
         // A node may have been down for days.
-        let earlier = client.events_of(first_day.saturating_sub(RETENTION_DAYS)..first_day).await?;
+        let oldest_day = first_day.saturating_sub(RETENTION_DAYS);
+        // One day goes first. Without a quorum, concurrent reads queue behind each other, and fail as an overload.
+        let mut earlier = client.events_of(oldest_day..oldest_day + 1).await?;
+        earlier.extend(client.events_of(oldest_day + 1..first_day).await?);
         let (mut windows, mut events) = (Vec::new(), since(&earlier, from_s));
         for day in first_day..=now_s / DAY_S {
             let day = self.day(client, day, now_s).await?;
@@ -115,6 +118,17 @@ impl Days {
             days.pop_first();
         }
         Ok(read)
+    }
+}
+
+/// Why the figures could not be read. A lost quorum, according to `outage`, explains any error.
+pub fn failure_cause(error: &Error, outage: Option<&Value>) -> String {
+    let summary =
+        outage.filter(|outage| outage["quorum"] == false).and_then(|outage| outage["summary"].as_str());
+    match (summary, error) {
+        (Some(summary), _) => format!("the cluster does not respond ({summary})"),
+        (None, Error::Expired { .. }) => format!("the cluster does not respond ({error})"),
+        (None, _) => error.to_string(),
     }
 }
 
@@ -246,6 +260,15 @@ mod tests {
         assert_eq!(observed("canaries").0, json!([5]));
         assert_eq!(day.windows[0]["canaries"]["reads_us"], Value::Null);
         assert_eq!((day.last.began_s, day.last.tables["orders"][READS].done), (WINDOW_S, 110));
+    }
+
+    #[test]
+    fn a_lost_quorum_is_named_as_the_cause() {
+        let error = Error::Expired { message: "a read".to_owned() };
+        let cause =
+            |quorum: bool| failure_cause(&error, Some(&json!({ "quorum": quorum, "summary": "no quorum" })));
+        assert_eq!(cause(false), "the cluster does not respond (no quorum)");
+        assert_eq!(cause(true), "the cluster does not respond (timed out: a read)");
     }
 
     #[test]

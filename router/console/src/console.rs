@@ -1,6 +1,6 @@
 //! The console's HTTP routes.
 
-use crate::availability::Days;
+use crate::availability::{Days, failure_cause};
 use crate::cache::{Cached, CachedByKey};
 use crate::facts::FactReader;
 use crate::live::{Live, MINUTES_MAX};
@@ -151,11 +151,21 @@ impl Console {
                 let text = argument(uri, "hours")?;
                 let hours = text.parse::<u64>().ok().filter(|hours| HOURS.contains(hours));
                 let hours = hours.ok_or(DataError::Argument("hours must be between 1 and 168"))?;
-                self.availability.entry(text).get(availability(client()?, &self.days, hours)).await
+                self.availability.entry(text).get(self.availability(client()?, hours)).await
             }
             _ => return Err(DataError::Unknown),
         };
         answer.map_err(DataError::Failed)
+    }
+
+    async fn availability(&self, client: &Client, hours: u64) -> Result<Value, String> {
+        match self.days.last_hours(client, hours, now_s()).await {
+            Ok(shown) => Ok(shown),
+            Err(Error::TableNotFound { .. }) => {
+                Err("availability is not being recorded: run `evenkeel canary` beside each router".to_owned())
+            }
+            Err(error) => Err(failure_cause(&error, self.outage().await.as_ref())),
+        }
     }
 
     async fn outage(&self) -> Option<Value> {
@@ -262,15 +272,6 @@ async fn tables(client: &Client, days: &Days) -> Result<Value, Error> {
     let mut tables = tables?;
     tables.retain(|table| !is_hidden(&table.name));
     Ok(json!({ "began_s": last.began_s, "tables": tables.iter().map(row).collect::<Vec<_>>() }))
-}
-
-async fn availability(client: &Client, days: &Days, hours: u64) -> Result<Value, String> {
-    days.last_hours(client, hours, now_s()).await.map_err(|error| match error {
-        Error::TableNotFound { .. } => {
-            "availability is not being recorded: run `evenkeel canary` beside each router".to_owned()
-        }
-        other => other.to_string(),
-    })
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 // How available the cluster was and how fast it answered, window by window, with what happened meanwhile.
 
-import { byId, count, percent, several, sum, took, watchIn } from './ask.js';
+import { byId, count, faultIn, percent, several, sum, took, watch } from './ask.js';
 import { GUTTER, byFactors, clock, fill, make, timeline } from './draw.js';
 
 /** Places in a tally, as the table of availability has it. Zeros at its end are left out there. */
@@ -31,8 +31,8 @@ export function drawAvailability() {
   if (seen.told === null) return;
   const { from_s: from, until_s: until, window_s: step, events } = seen.told;
   const windows = felt();
-  fill(byId('shares'), figures(windows));
   const told = windows.filter((window) => WAYS.some((way) => window[way].length > 0));
+  fill(byId('shares'), figures(told));
   const spans = events.map((event) => ({ from: event.from_s, until: event.until_s ?? until, kind: event.kind }));
   seen.move = timeline(byId('timeline'), {
     from, until, step, spans, gaps: gaps(told.map(({ began }) => began), from, until, step), lanes: lanes(windows),
@@ -47,14 +47,15 @@ function figures(windows) {
   const all = (place) => sum(windows.flatMap((window) => WAYS.map((way) => part(window[way], place))));
   const figure = (name, value, isBad, title) =>
     make('div', { class: isBad && 'is-bad', title }, make('dt', {}, name), make('dd', {}, value));
+  const total = (place) => (windows.length > 0 ? count(all(place)) : '–');
   const requests = all(DONE) + all(FAILED);
   const repeated = requests > 0 ? `${((all(REPEATED) / requests) * 100).toFixed(2)} %` : '–';
   const [reads, writes] = WAYS.map((way) => meanShare(windows, way));
   return [
     figure('Reads', percent(reads), reads < 0.999, 'Read success rate'),
     figure('Writes', percent(writes), writes < 0.999, 'Write success rate'),
-    figure('Failed', count(all(LOST)), all(LOST) > 0, 'Failed after all SDK retries'),
-    figure('Throttled', count(all(THROTTLED)), false, 'Rejected for exceeding a throughput limit'),
+    figure('Failed', total(LOST), all(LOST) > 0, 'Failed after all SDK retries'),
+    figure('Throttled', total(THROTTLED), false, 'Rejected for exceeding a throughput limit'),
     figure('Retried', repeated, false, 'Retried by an SDK'),
   ];
 }
@@ -142,11 +143,13 @@ function describe(window) {
   byId('moment').textContent = `${moment(window.began)} to ${clock(window.began + seen.told.window_s)}: ${told.join('; ')}`;
 }
 
-const look = watchIn(byId('availability'), () => `/data/availability?hours=${chosen('hours')}`, 60, (told) => {
+const panel = byId('availability');
+const look = watch(() => `/data/availability?hours=${chosen('hours')}`, 60, (told) => {
+  faultIn(panel);
   seen.told = told;
   showAlarms(told.events);
   drawAvailability();
-});
+}, (message) => faultIn(panel, `The current figures are unknown: ${message}`));
 byId('hours').addEventListener('change', look);
 byId('who').addEventListener('change', drawAvailability);
 
