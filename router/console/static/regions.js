@@ -18,7 +18,8 @@ export function showRegions(tables = []) {
     head,
     cells: [
       [replica.region], [replica.status], [replica.link, replica.error !== null], [duration(replica.lag_ms)],
-      [duration(replica.inbound_lag_ms ?? 0)], [size(replica.backlog_bytes)], [count(replica.conflicts)], verified(replica.verification),
+      [replica.inbound_lag_ms !== null && duration(replica.inbound_lag_ms)],
+      [size(replica.backlog_bytes)], [count(replica.conflicts)], verified(replica.verification),
     ],
   })));
   const isBad = ({ cells }) => cells.some(([, bad]) => bad);

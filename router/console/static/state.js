@@ -119,7 +119,9 @@ function describe(node, { copies_wanted: wanted, replace_after_ms: patience }) {
     `${several(node.copies, 'replica')}, leads ${count(node.leads)}`,
     life === 'down' && node.copies > 0 && wanted > 1 && copied && `rebuilt elsewhere ${copied}`,
   ];
-  const disk = ['down', 'gone'].includes(life) ? null : [node.used_bytes, node.free_bytes];
+  // Both sizes are 0 until the node has reported them.
+  const hasDisk = !['down', 'gone'].includes(life) && node.used_bytes + node.free_bytes > 0;
+  const disk = hasDisk ? [node.used_bytes, node.free_bytes] : null;
   const host = node.host.includes(":") ? `[${node.host}]` : node.host;
   return { node: node.node, zone: node.zone, address: `${host}:${node.port}`, life, word, notes, disk };
 }
