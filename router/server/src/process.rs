@@ -13,6 +13,7 @@ use crate::worker::{self, Worker};
 use evenkeel_authentication::{KeyFileError, SealingKey};
 use evenkeel_availability::{Reporter, ReporterKind, Windows};
 use evenkeel_client_core::{Client, ClientConfig, ClientTls, tls};
+use evenkeel_keys::KeyFile;
 use evenkeel_objects::StoreError;
 use evenkeel_process::certificate::{check, now_s};
 use evenkeel_process::config::fault;
@@ -80,6 +81,7 @@ pub struct RouterHandle {
 /// The first one that cannot.
 pub fn check_files(config: &RouterConfig) -> Result<(), StartError> {
     config.check_plain_http()?;
+    check_root_key_file(config)?;
     sealing_key(&config.authentication)?;
     config.admin.check_files()?;
     if let Some(section) = &config.http.tls {
@@ -112,6 +114,7 @@ pub fn start_waiting(config: RouterConfig, metrics: MetricsRenderer) -> Result<R
 fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result<RouterHandle, StartError> {
     config.check()?;
     config.check_plain_http()?;
+    check_root_key_file(&config)?;
     let key = sealing_key(&config.authentication)?;
     let (tls, renewal) = identity(&config, key.clone())?;
     let client = client_config(&config, tls)?;
@@ -326,6 +329,14 @@ fn listen(section: &HttpSection) -> Result<(SocketAddr, Vec<TcpListener>), Start
 /// The error if an address cannot be listened on.
 fn listen_error(key: &'static str, address: SocketAddr) -> impl FnOnce(io::Error) -> StartError {
     move |source| StartError::Listen { key, address, source }
+}
+
+/// The key is read on demand, so the first backup or restore would otherwise be the first to miss it. Vault is not
+/// contacted: its outage must not keep a router from serving requests.
+fn check_root_key_file(config: &RouterConfig) -> Result<(), ConfigError> {
+    let file = config.encryption.as_ref().and_then(|section| section.key_file.as_deref());
+    let read = file.map(KeyFile::read).transpose();
+    read.map(drop).map_err(|error| fault("encryption.key_file", error.to_string()))
 }
 
 fn sealing_key(section: &AuthenticationSection) -> Result<Option<Arc<SealingKey>>, StartError> {

@@ -245,4 +245,6 @@ async fn another_root_key_cannot_join_and_a_lost_one_fails_the_health_check() {
 
     fs::remove_file(&root).unwrap();
     until!(logged = reasons(), logged.contains("a restart would fail: cannot read the root key file"));
+    let router = text(&data.join("router.toml"));
+    fails(&["router", "--config", &router], "encryption.key_file: cannot read the root key file").await;
 }
