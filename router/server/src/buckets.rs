@@ -79,6 +79,8 @@ mod tests {
             ("s3://safe/db", "s3://safe2", "db/OTHER/", false),
             ("s3://safe/db", "s3://safe/db2", "", false),
             ("s3://safe", "s3://safe/buckets/files", "", false),
+            ("s3://safe/db/", "s3://safe/db/buckets/OWN/files", "exports/", false),
+            ("s3://safe/db/", "s3://safe/db/buckets/OWN/files", "../../../OWN/", true),
         ] {
             assert_eq!(is_denied(archive, bucket, key), expected, "{archive} {bucket} {key}");
         }

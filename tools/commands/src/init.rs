@@ -7,17 +7,20 @@
 //! DIR/ca.pem, ca.key     the authority, as `evenkeel certs --dir DIR` uses it
 //! DIR/HOST/              all files of a machine: node.toml, router.toml, canary.toml, metadata.toml, certificates and keys
 //! DIR/operator/          client.toml, with which `evenkeel status` and other commands reach the cluster
+//! DIR/operator/prometheus/   with --prometheus: its configuration, CA, token and alert rules
 //! ```
 
 mod canaries;
 mod cluster;
 mod departures;
 mod encryption;
+mod prometheus;
+mod references;
 mod settings;
 mod single_replica;
 mod steps;
 
-pub use departures::{keep_router, stays_without};
+pub use departures::{keep_router, stays_without, unlist};
 
 use crate::certs::machines::{Machines, sync_if_reachable};
 use crate::encryption::RootKeyOptions;
@@ -95,6 +98,11 @@ pub struct InitArguments {
     /// Serve the admin endpoints over HTTPS, with certificates from the cluster's CA.
     #[arg(long, conflicts_with = "add")]
     admin_tls: bool,
+    /// Let Prometheus scrape the cluster: serve the admin endpoints on all addresses, with HTTPS and a generated token.
+    ///
+    /// Prometheus' configuration, the CA, the token and the alert rules are written to DIR/operator/prometheus.
+    #[arg(long, conflicts_with = "add")]
+    prometheus: bool,
     #[command(flatten)]
     archive: ArchiveArguments,
     /// Encrypt the nodes' data and the archive at rest.
@@ -156,15 +164,18 @@ fn generate(arguments: &InitArguments, removed: &[NodeId]) -> Result<(), Command
         Cluster::new(new_cluster_id(), arguments.data.iter().cloned().collect(), arguments.http_names.clone())
     };
     before.data.check()?;
-    let list = canaries::List::read(directory)?;
+    let mut list = canaries::List::read(directory)?;
     let mut settings = if arguments.add {
         // A node that is only now being replaced still counts: it may be the only one.
         let mut current = before.clone();
         current.forget_nodes(removed, &[]);
         Settings::inherit(directory, &current)?
     } else {
-        Settings::new(&arguments.archive)?.with_admin_tls(arguments.admin_tls)
+        Settings::new(&arguments.archive, &before.id)?.with_admin_tls(arguments.admin_tls)
     };
+    if arguments.prometheus || arguments.add && prometheus::is_set_up(directory) {
+        settings.open_admin_ports(directory);
+    }
     if arguments.canaries {
         let hosts = canaries::missing(directory, &before);
         hosts.iter().try_for_each(|host| canaries::write_file(directory, &before, &settings, host))?;
@@ -187,6 +198,9 @@ fn generate(arguments: &InitArguments, removed: &[NodeId]) -> Result<(), Command
     if let Some(requested) = root_key {
         settings.encrypt(requested, directory, &before)?;
     }
+    if arguments.prometheus {
+        prometheus::create(directory, &cluster.id)?;
+    }
     let accepts_single_replica = arguments.single_replica && !cluster.is_replicated();
     if accepts_single_replica && !arguments.add {
         settings.accept_single_replica();
@@ -198,11 +212,14 @@ fn generate(arguments: &InitArguments, removed: &[NodeId]) -> Result<(), Command
         files.write_machine(machine, arguments.add.then_some(arguments.replaces))?;
     }
     let hosts: Vec<&str> = added.iter().map(|machine| machine.host.as_str()).collect();
+    list.forget(removed);
+    list.forget(arguments.replaces.map(NodeId).as_slice());
     list.write(directory, &cluster, &hosts)?;
     let text = toml::to_string(&cluster).map_err(malformed(&file))?;
     fs::write(&file, text).map_err(file_error(&file))?;
     let notes = settings.notes + &departure_notes(&before, &cluster);
-    let mut script = notes + &steps::list(&cluster, &added, directory, !arguments.add);
+    let mut script =
+        notes + &steps::list(&cluster, &added, &settings.changed_routers, directory, !arguments.add);
     if accepts_single_replica {
         script.extend(single_replica::record(directory, !arguments.add)?);
     }
@@ -542,6 +559,31 @@ mod tests {
             );
             assert_eq!(fs::metadata(machine.join("node.toml")).unwrap().permissions().mode() & 0o077, 0);
         }
+    }
+
+    #[test]
+    fn exports_go_to_a_folder_of_the_cluster_beside_its_archive() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().join("cluster");
+        init(&directory, &["db1", "--archive", "s3://b/p/", "--archive-option", "region=x"]).unwrap();
+        init(&directory, &["db2", "--add", "--single-replica"]).unwrap();
+        let id = read(&directory.join(CLUSTER_FILE)).unwrap().id;
+        for host in ["db1", "db2"] {
+            let archive =
+                RouterConfig::load(&directory.join(host).join("router.toml")).unwrap().archive.unwrap();
+            assert_eq!(archive.bucket("files").unwrap().url, format!("s3://b/p/buckets/{id}/files"));
+        }
+    }
+
+    #[test]
+    fn a_router_needs_a_readable_root_key() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().join("cluster");
+        init(&directory, &["127.0.0.1", "--encrypt"]).unwrap();
+        fs::remove_file(directory.join("127.0.0.1/root.key")).unwrap();
+        let config = RouterConfig::load(&directory.join("127.0.0.1/router.toml")).unwrap();
+        let error = evenkeel_router::check_files(&config).unwrap_err().to_string();
+        assert!(error.contains("encryption.key_file: cannot read the root key file"), "{error}");
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub struct MachinesArguments {
 }
 
 impl MachinesArguments {
-    /// The machines that belong to a cluster in this state. Those whose nodes were replaced or removed stay in the file.
+    /// The machines that belong to a cluster in this state. The file may still list others, after an automatic removal.
     ///
     /// # Errors
     /// The file cannot be used, or names none of them.

@@ -114,10 +114,12 @@ impl Action {
             Action::Ready => ("ready", "systemctl is-active {unit}"),
             Action::Status => ("status", "systemctl status --no-pager --full --lines=10 {unit} || true"),
             Action::RouterMetrics => {
-                // With TLS, the certificate does not name the loopback address.
+                // With TLS, the certificate does not name the loopback address. The token of `init --prometheus`
+                // goes through a pipe, because other users can read a process's arguments.
                 (
                     "router_metrics",
-                    "curl --silent --fail --insecure https://127.0.0.1:9102/metrics \
+                    "sed 's/^/Authorization: Bearer /' /etc/evenkeel/admin.token 2>/dev/null \
+                     | curl --silent --fail --insecure --header @- https://127.0.0.1:9102/metrics \
                      || curl --silent --show-error --fail http://127.0.0.1:9102/metrics",
                 )
             }

@@ -1,8 +1,8 @@
 //! Writes `machines.toml` with every key and command documented, preserving the operator's edits.
 
 use crate::action::Action;
-use crate::fleet::Machine;
-use serde::Serialize;
+use crate::fleet::{Fleet, Machine};
+use serde::{Deserialize, Serialize};
 use toml::Value;
 
 /// The file header.
@@ -25,22 +25,37 @@ const COMMANDS: &str = "
 
 /// The header of the machines.
 const MACHINES: &str = "
-# `evenkeel init` rewrites this list when it adds machines. Services are restarted in the order listed.
+# `evenkeel` updates this list as machines come and go. Services are restarted in the order listed.
 ";
 
-#[derive(Serialize)]
-struct Machines<'a> {
-    machines: &'a [Machine],
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Machines {
+    machines: Vec<Machine>,
 }
 
-/// The text of `machines.toml`. Of the former text only the machines are replaced.
+/// The text of `machines.toml` with these machines. The rest of the former text stays, and so do the entries that are
+/// unchanged, with their comments.
 ///
 /// # Errors
-/// A value cannot be written.
+/// The result would be invalid.
 pub fn written(data: &str, machines: &[Machine], former: Option<&str>) -> Result<String, String> {
-    let machines = toml::to_string(&Machines { machines }).map_err(|error| error.to_string())?;
-    let kept = former.map_or_else(|| preamble(data), without_machines);
-    Ok(format!("{}\n\n{machines}", kept.trim_end()))
+    let former = former.map_or_else(|| preamble(data), str::to_owned);
+    let (mut text, mut missing) = (String::new(), machines.to_vec());
+    for table in tables(&former) {
+        let listed = toml::from_str::<Machines>(table).map(|table| table.machines).unwrap_or_default();
+        if listed.iter().all(|machine| machines.contains(machine)) {
+            missing.retain(|machine| !listed.contains(machine));
+            text += table;
+        }
+    }
+    let mut text = format!("{}\n", text.trim_end());
+    if !missing.is_empty() {
+        text.push('\n');
+        text += &toml::to_string(&Machines { machines: missing }).map_err(|error| error.to_string())?;
+    }
+    Fleet::parse(&text)?;
+    Ok(text)
 }
 
 fn preamble(data: &str) -> String {
@@ -57,14 +72,19 @@ fn preamble(data: &str) -> String {
     all + MACHINES
 }
 
-/// All lines but those of the tables `[[machines]]`.
-fn without_machines(text: &str) -> String {
-    let mut is_machine = false;
-    let is_kept = |line: &&str| {
-        if line.starts_with('[') {
-            is_machine = line.starts_with("[[machines]]");
+/// Splits a text before each table. The comment directly above a header belongs to its table.
+fn tables(text: &str) -> Vec<&str> {
+    let (mut tables, mut start, mut comment_start, mut offset) = (Vec::new(), 0, 0, 0);
+    for line in text.split_inclusive('\n') {
+        if line.trim_start().starts_with('[') {
+            tables.push(&text[start..comment_start]);
+            start = comment_start;
         }
-        !is_machine
-    };
-    text.lines().filter(is_kept).flat_map(|line| [line, "\n"]).collect()
+        offset += line.len();
+        if !line.trim_start().starts_with('#') {
+            comment_start = offset;
+        }
+    }
+    tables.push(&text[start..]);
+    tables
 }

@@ -101,6 +101,20 @@ fn the_file_lists_all_commands_and_preserves_edits() {
     assert!(again.contains("[commands.more]") && again.contains("\"/data\""), "{again}");
 }
 
+#[test]
+fn a_machine_leaves_with_its_comment_and_the_others_keep_theirs() {
+    let machines = ["db1", "db2", "db3"].map(|host| machine(host, "a", &["evenkeel-node"]));
+    let mut text = written("/data", &machines, None).unwrap();
+    for Machine { host, .. } in &machines {
+        let entry = format!("[[machines]]\nhost = \"{host}\"");
+        text = text.replace(&entry, &format!("# above {host}\n{entry} # beside {host}"));
+    }
+    assert_eq!(written("/data", &machines, Some(&text)).unwrap(), text);
+    let text = written("/data", &machines[1..], Some(&text)).unwrap();
+    assert_eq!(["db1", "db2", "db3"].map(|host| text.matches(host).count()), [0, 3, 3], "{text}");
+    assert!(text.contains("[commands]") && text.contains("Services are restarted"), "{text}");
+}
+
 #[tokio::test]
 async fn a_command_reports_its_outcome() {
     let (fleet, here) = here();

@@ -202,12 +202,15 @@ impl Machines {
         Ok(())
     }
 
-    /// Binds the certificates of all machines to their nodes, and revokes those of nodes that have left.
+    /// Binds the certificates of all machines to their nodes, and revokes those of nodes that have left. Their machines
+    /// leave `machines.toml`.
     pub async fn sync(&mut self, client: &Client) -> Result<(), CommandError> {
         let known = Known::read(client).await?;
         self.find_departures(client, &known).await?;
         self.save()?;
-        self.store(client, &known).await
+        self.store(client, &known).await?;
+        let left: Vec<NodeId> = known.removed.iter().copied().filter(|node| self.has_left(*node)).collect();
+        crate::init::unlist(&self.directory, &left)
     }
 
     /// Like [`Machines::sync`], but does not look for departures.
@@ -348,7 +351,7 @@ pub async fn remove_node(
             "node {node} is removed, but its machine has no valid router certificate to keep; give it one with `evenkeel \
              init --add --router HOST=ZONE`"
         )),
-        (false, _) => Ok(()),
+        (false, _) => crate::init::unlist(&machines.directory, &[node]),
     }
 }
 

@@ -2,9 +2,10 @@
 //! earlier version has made lack both until `init --add --canaries`.
 
 use super::cluster::{Cluster, Machine};
-use super::{Settings, file_error, malformed};
+use super::{Settings, file_error, malformed, prometheus};
 use crate::error::CommandError;
 use evenkeel_machines::{Fleet, Machine as Listed, written};
+use evenkeel_model::NodeId;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -57,7 +58,15 @@ impl List {
         Ok(List { path, former })
     }
 
-    /// Updates these machines' entries, preserving other edits.
+    /// Drops the machines of these nodes, and returns whether any was listed.
+    pub fn forget(&mut self, nodes: &[NodeId]) -> bool {
+        let Some((_, machines)) = &mut self.former else { return false };
+        let count = machines.len();
+        machines.retain(|machine| machine.node.is_none_or(|node| !nodes.contains(&NodeId(node))));
+        machines.len() < count
+    }
+
+    /// Updates these machines' entries, preserving other edits, and Prometheus' targets.
     ///
     /// # Errors
     /// It cannot be written.
@@ -71,6 +80,7 @@ impl List {
         machines.retain(|known| changed.iter().all(|machine| machine.host != known.host));
         machines.extend(changed);
         let text = written(&cluster.data[0].to_string_lossy(), &machines, text.as_deref());
-        fs::write(&self.path, text.map_err(malformed(&self.path))?).map_err(file_error(&self.path))
+        fs::write(&self.path, text.map_err(malformed(&self.path))?).map_err(file_error(&self.path))?;
+        prometheus::update(directory, &machines)
     }
 }

@@ -18,6 +18,13 @@ const NODE_ADMIN: &str = "127.0.0.1:9101";
 const ROUTER_ADMIN: &str = "127.0.0.1:9102";
 const METADATA_ADMIN: &str = "127.0.0.1:9103";
 const CANARY_ADMIN: &str = "127.0.0.1:9104";
+/// The service, configuration file and default admin address of each kind of process.
+pub const SERVICES: [(&str, &str, &str); 4] = [
+    ("evenkeel-node", "node.toml", NODE_ADMIN),
+    ("evenkeel-router", "router.toml", ROUTER_ADMIN),
+    ("evenkeel-metadata", "metadata.toml", METADATA_ADMIN),
+    ("evenkeel-canary", "canary.toml", CANARY_ADMIN),
+];
 /// The packaged canary's spool file.
 const CANARY_SPOOL: &str = "/var/lib/evenkeel-canary/untold";
 /// Initial members of the catalogue, given enough zones.

@@ -56,6 +56,17 @@ pub fn keep_router(directory: &Path, node: NodeId) -> Result<(), CommandError> {
     fs::write(&file, toml::to_string(&cluster).map_err(malformed(&file))?).map_err(file_error(&file))
 }
 
+/// Takes the machines of removed nodes out of `machines.toml`. They stay in `cluster.toml`, where `--replaces` and
+/// `--keep-router` look them up.
+pub fn unlist(directory: &Path, nodes: &[NodeId]) -> Result<(), CommandError> {
+    let file = directory.join(CLUSTER_FILE);
+    if nodes.is_empty() || !file.exists() {
+        return Ok(());
+    }
+    let mut list = canaries::List::read(directory)?;
+    if list.forget(nodes) { list.write(directory, &read(&file)?, &[]) } else { Ok(()) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::tests::init;
@@ -95,6 +106,28 @@ mod tests {
         init(&directory, &["--add", "--router", "db3=c"]).unwrap();
         assert_eq!(ended(&directory)[2..], ["db3/metadata.pem", "db3/node.pem"]);
         assert!(has_departed(&third), "a machine that returns gets a new key");
+    }
+
+    #[test]
+    fn removed_and_replaced_machines_leave_the_list() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().join("cluster");
+        let list = directory.join("machines.toml");
+        let hosts = || -> Vec<String> {
+            let fleet = evenkeel_machines::Fleet::read(&list).unwrap();
+            fleet.machines().iter().map(|machine| machine.host.clone()).collect()
+        };
+        init(&directory, &["db1=a", "db2=b", "db3=c", "db4=a"]).unwrap();
+        let edited = fs::read_to_string(&list).unwrap().replace("zone = \"b\"", "zone = \"z\" # moved");
+        fs::write(&list, edited).unwrap();
+        unlist(&directory, &[NodeId(1)]).unwrap();
+        assert_eq!(hosts(), ["db2", "db3", "db4"]);
+        init(&directory, &["db5=c", "--add", "--replaces", "3"]).unwrap();
+        assert_eq!(hosts(), ["db2", "db4", "db5"]);
+        assert!(fs::read_to_string(&list).unwrap().contains("zone = \"z\" # moved"));
+        keep_router(&directory, NodeId(1)).unwrap();
+        unlist(&directory, &[NodeId(1)]).unwrap();
+        assert_eq!(hosts(), ["db2", "db4", "db5", "db1"], "it stays as a router");
     }
 
     #[test]

@@ -60,9 +60,13 @@ pub fn copy_files(section: &Value, source: &Path, config: &Path) -> Result<(), C
     Ok(())
 }
 
-/// Adds the section to existing routers, which need it for an encrypted archive. Returns notes for the script.
-pub fn update_routers(section: &Value, source: &Path, cluster: &Cluster) -> Result<String, CommandError> {
-    let mut notes = String::new();
+/// Adds the section to existing routers, which need it for an encrypted archive. Returns their hosts.
+pub fn update_routers(
+    section: &Value,
+    source: &Path,
+    cluster: &Cluster,
+) -> Result<Vec<String>, CommandError> {
+    let mut hosts = Vec::new();
     for host in cluster.machines.iter().map(|machine| &machine.host) {
         let path = source.with_file_name(host).join("router.toml");
         let Ok(text) = fs::read_to_string(&path) else { continue };
@@ -73,11 +77,9 @@ pub fn update_routers(section: &Value, source: &Path, cluster: &Cluster) -> Resu
         let added = toml::to_string(&json!({ SECTION: section })).map_err(malformed(&path))?;
         let file = fs::File::options().append(true).open(&path);
         file.and_then(|mut file| write!(file, "\n{added}")).map_err(file_error(&path))?;
-        notes += &format!(
-            "# {host}/router.toml now has [encryption]: deploy it with the key, and restart that router.\n"
-        );
+        hosts.push(host.clone());
     }
-    Ok(notes)
+    Ok(hosts)
 }
 
 fn copy(from: &Path, to: &Path) -> Result<(), CommandError> {

@@ -1,7 +1,7 @@
 //! The settings of new machines: those of `--archive`, or with `--add` those in the files of the existing machines.
 
-use super::cluster::Cluster;
-use super::{OPERATOR, encryption, file_error, malformed, write};
+use super::cluster::{Cluster, SERVICES};
+use super::{OPERATOR, encryption, file_error, malformed, prometheus, write};
 use crate::error::CommandError;
 use crate::rollout::plain_http::is_allowed_by;
 use clap::Args;
@@ -31,8 +31,8 @@ const NOT_INHERITED: [(&str, &[&str]); 5] = [
 ];
 /// Keys that `init` sets to "auto". Only another value is an operator's setting.
 const SIZE_KEYS: [&str; 2] = ["memory_bytes", "workers"];
-/// Keys that name a file which `init` does not generate.
-const FILE_KEYS: [&str; 3] = ["ca", "password_file", "webhook_token_file"];
+/// Keys that name a file which machines share.
+const FILE_KEYS: [&str; 4] = ["ca", "password_file", "token_file", "webhook_token_file"];
 
 /// The archive of a new cluster.
 #[derive(Args, Clone, Debug)]
@@ -66,15 +66,17 @@ pub struct Settings {
     settings: Vec<Setting>,
     /// Comment lines for the printed script.
     pub notes: String,
+    /// The existing machines whose `router.toml` has changed.
+    pub changed_routers: Vec<String>,
 }
 
 impl Settings {
     /// The settings of a new cluster. The store is not contacted.
-    pub fn new(arguments: &ArchiveArguments) -> Result<Settings, StoreError> {
+    pub fn new(arguments: &ArchiveArguments, cluster_id: &str) -> Result<Settings, StoreError> {
         let Some(url) = &arguments.archive else {
             let notes =
                 "# The cluster has no archive, and so no backups: see --archive and docs/archive.md.\n";
-            return Ok(Settings { settings: Vec::new(), notes: notes.to_owned() });
+            return Ok(Settings { notes: notes.to_owned(), ..Settings::default() });
         };
         let options = &arguments.archive_option;
         // A credentials file need not exist on this machine.
@@ -97,13 +99,20 @@ impl Settings {
         if arguments.archive_instance_credentials {
             section["instance_credentials"] = json!(true);
         }
-        let setting = |file| Setting {
+        // The credentials may cover only the archive's URL, and the routers' other buckets are not for users. The id keeps
+        // exports from the users of other clusters in the same store.
+        let buckets = format!("{}/buckets/{cluster_id}/{{bucket}}", url.trim_end_matches('/'));
+        let notes =
+            format!("{notes}# Exports and imports use {buckets}: see archive.buckets in router.toml.\n");
+        let mut of_router = section.clone();
+        of_router["buckets"] = json!(buckets);
+        let settings = [("node.toml", section), ("router.toml", of_router)].map(|(file, value)| Setting {
             file,
             name: "archive".to_owned(),
-            value: section.clone(),
+            value,
             source: PathBuf::new(),
-        };
-        Ok(Settings { settings: ["node.toml", "router.toml"].map(setting).into(), notes: notes.to_owned() })
+        });
+        Ok(Settings { settings: settings.into(), notes, ..Settings::default() })
     }
 
     /// Turns on TLS for all admin endpoints that inherit no certificate, if `is_on`.
@@ -113,6 +122,33 @@ impl Settings {
             |file| Setting { file, name: "admin".to_owned(), value: value.clone(), source: PathBuf::new() };
         self.settings.extend(FILES.into_iter().filter(|_| is_on).map(setting));
         self
+    }
+
+    /// Opens admin ports to Prometheus, with TLS and the token, unless they inherit an address or a token.
+    pub fn open_admin_ports(&mut self, directory: &Path) {
+        let source = directory.join(OPERATOR);
+        for (_, file, admin) in SERVICES {
+            let is_inherited = |Setting { file: other, name, value, .. }: &Setting| {
+                *other == file
+                    && name == "admin"
+                    && !(value["listen"].is_null() && value["token_file"].is_null())
+            };
+            if self.settings.iter().any(is_inherited) {
+                continue;
+            }
+            let listen = admin.replace("127.0.0.1", "0.0.0.0");
+            let value = json!({ "listen": listen, "token_file": prometheus::TOKEN_FILE, "tls": admin_tls() });
+            self.settings.push(Setting { file, name: "admin".to_owned(), value, source: source.clone() });
+            if file == "canary.toml" {
+                let value = json!({ "password_file": prometheus::PASSWORD_FILE });
+                self.settings.push(Setting {
+                    file,
+                    name: "alarms".to_owned(),
+                    value,
+                    source: source.clone(),
+                });
+            }
+        }
     }
 
     /// Lets the nodes form a cluster with a single replica.
@@ -188,7 +224,7 @@ impl Settings {
             _ => (encryption::prepare(requested, directory)?, directory.join(OPERATOR)),
         };
         self.notes += "# Back up the root key: without it, neither the disks nor the archive can be read.\n";
-        self.notes += &encryption::update_routers(&value, &source, before)?;
+        self.changed_routers = encryption::update_routers(&value, &source, before)?;
         self.settings.retain(|setting| !is_encryption(setting));
         for file in ["node.toml", "router.toml"] {
             let name = encryption::SECTION.to_owned();
@@ -223,6 +259,13 @@ impl Settings {
                     fs::copy(&from, &to).map_err(file_error(&from))?;
                 }
             }
+        }
+        // The directory is named after the host. At an IPv6 address, a port on all IPv4 addresses is unreachable.
+        let is_ipv6 =
+            path.parent().and_then(Path::file_name).is_some_and(|host| host.to_string_lossy().contains(':'));
+        let port = config["admin"]["listen"].as_str().and_then(|listen| listen.strip_prefix("0.0.0.0:"));
+        if let Some(listen) = port.filter(|_| is_ipv6).map(|port| format!("[::]:{port}")) {
+            config["admin"]["listen"] = json!(listen);
         }
         write(path, keys, &config)
     }

@@ -1,7 +1,7 @@
 //! Deployment steps as a commented script that can be pasted into a shell.
 
-use super::OPERATOR;
 use super::cluster::{Cluster, Machine};
+use super::{OPERATOR, prometheus, references};
 use evenkeel_machines::quoted;
 use evenkeel_process::config::in_url;
 use std::path::Path;
@@ -28,8 +28,14 @@ impl List {
     }
 }
 
-/// The script for the added machines, which in a new cluster is all of them.
-pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool) -> String {
+/// The script for the added machines, which in a new cluster is all of them, and for existing routers whose file has changed.
+pub fn list(
+    cluster: &Cluster,
+    added: &[Machine],
+    changed_routers: &[String],
+    directory: &Path,
+    is_new: bool,
+) -> String {
     let at = quoted(&directory.display().to_string());
     let mut list = List::default();
     list.line(&format!(
@@ -40,7 +46,8 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
     if !cluster.is_replicated() {
         list.line("# The nodes are in fewer than three zones, so there is only ONE REPLICA of all data.");
     }
-    prepare(&mut list, cluster, added, &at);
+    prepare(&mut list, cluster, added, directory);
+    restart_routers(&mut list, cluster, changed_routers, directory);
     let with_node: Vec<&str> =
         added.iter().filter(|machine| machine.node.is_some()).map(|machine| machine.host.as_str()).collect();
     let sync = format!("evenkeel certs sync --dir {at}");
@@ -90,19 +97,25 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
     if is_new {
         describe_applications(&mut list, cluster, &at);
     }
+    if prometheus::is_set_up(directory) {
+        let files = format!("{at}/{OPERATOR}/{}", prometheus::DIRECTORY);
+        list.line(&format!(
+            "\n# Give Prometheus the files in {files}: see docs/observing.md#dashboard-and-alerts."
+        ));
+    }
     list.text
 }
 
 /// The script that adds canaries to a cluster from an earlier version.
 pub fn canaries(hosts: &[&str], directory: &Path) -> String {
-    let (at, mut list) = (quoted(&directory.display().to_string()), List::default());
+    let mut list = List::default();
     if hosts.is_empty() {
         list.line("# Every router has a canary.");
         return list.text;
     }
     list.line("# These machines must run this version: earlier ones have no canaries.");
     list.step("Copy the canary configuration to each machine");
-    hosts.iter().for_each(|host| upload(&mut list, &format!("{at}/{host}/canary.toml"), host));
+    hosts.iter().for_each(|host| upload(&mut list, &with_references(directory, host, "canary.toml"), host));
     start_canaries(&mut list, hosts);
     list.text
 }
@@ -121,8 +134,28 @@ fn upload(list: &mut List, files: &str, host: &str) {
     list.line(&format!("ssh -n root@{host} '{own}'"));
 }
 
+/// The paths of a configuration file and of the files that it refers to, for a shell.
+fn with_references(directory: &Path, host: &str, file: &str) -> String {
+    let config = directory.join(host).join(file);
+    let paths = references::beside(&config).into_iter().chain([config.clone()]);
+    paths.map(|path| quoted(&path.display().to_string())).collect::<Vec<_>>().join(" ")
+}
+
+/// Routers need the root key before the first encrypted node writes to the archive.
+fn restart_routers(list: &mut List, cluster: &Cluster, hosts: &[String], directory: &Path) {
+    let hosts: Vec<&String> = hosts.iter().filter(|host| cluster.has_router(host)).collect();
+    if !hosts.is_empty() {
+        list.step("Give the existing routers the root key, and restart them one at a time");
+    }
+    for host in hosts {
+        upload(list, &with_references(directory, host, "router.toml"), host);
+        list.line(&format!("ssh -n root@{host} systemctl try-restart evenkeel-router"));
+    }
+}
+
 /// Copies each machine's files and runs the preflight checks.
-fn prepare(list: &mut List, cluster: &Cluster, added: &[Machine], at: &str) {
+fn prepare(list: &mut List, cluster: &Cluster, added: &[Machine], directory: &Path) {
+    let at = quoted(&directory.display().to_string());
     list.step("Install Evenkeel on these machines and copy their files");
     for machine in added {
         let host = &machine.host;
@@ -131,7 +164,7 @@ fn prepare(list: &mut List, cluster: &Cluster, added: &[Machine], at: &str) {
             format!("{at}/{host}/*")
         } else {
             // The others may have been changed on the machine.
-            format!("{at}/{host}/ca.pem {at}/{host}/metadata.*")
+            with_references(directory, host, "metadata.toml")
         };
         upload(list, &files, host);
     }
@@ -198,7 +231,7 @@ mod tests {
     #[test]
     fn each_machine_gets_its_files_and_starts_what_it_has() {
         let cluster = cluster(&["a", "b", "c"]);
-        let text = list(&cluster, &cluster.machines, Path::new("my cluster"), true);
+        let text = list(&cluster, &cluster.machines, &[], Path::new("my cluster"), true);
         let commands: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
         let count = |part: &str| commands.iter().filter(|line| line.contains(part)).count();
         assert_eq!(
@@ -214,13 +247,36 @@ mod tests {
     #[test]
     fn added_machines_skip_bootstrap() {
         let cluster = cluster(&["a", "b"]);
-        let text = list(&cluster, &cluster.machines[1..2], Path::new("c"), false);
+        let text = list(&cluster, &cluster.machines[1..2], &[], Path::new("c"), false);
         assert!(text.contains("scp c/db1/* root@db1:") && !text.contains("db0"), "{text}");
         assert!(!text.contains("form =") && !text.contains("--now evenkeel-router"), "{text}");
-        assert!(list(&cluster, &cluster.machines, Path::new("c"), true).contains("ONE REPLICA"));
+        assert!(list(&cluster, &cluster.machines, &[], Path::new("c"), true).contains("ONE REPLICA"));
         let back = Machine { has_router: false, ..cluster.machines[2].clone() };
-        let text = list(&cluster, &[back], Path::new("c"), false);
+        let text = list(&cluster, &[back], &[], Path::new("c"), false);
         assert!(text.contains("root@app systemctl enable --now evenkeel-router"), "{text}");
+    }
+
+    #[test]
+    fn the_manual_deploys_files_as_the_script_does() {
+        let mut list = List::default();
+        upload(&mut list, "evenkeel-cluster/$host/*", "$host");
+        let manual = include_str!("../../../../docs/configuration.md");
+        for line in list.text.lines() {
+            assert!(manual.contains(line), "docs/configuration.md lacks this line:\n{line}");
+        }
+    }
+
+    #[test]
+    fn a_conversion_gives_the_remaining_routers_a_readable_root_key() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().join("cluster");
+        super::super::tests::init(&directory, &["db0", "--router", "app"]).unwrap();
+        super::super::tests::init(&directory, &["db1", "--add", "--encrypt", "--single-replica"]).unwrap();
+        let (cluster, changed) = (cluster(&["a", "b"]), ["app", "gone"].map(str::to_owned));
+        let text = list(&cluster, &cluster.machines[1..2], &changed, &directory, false);
+        let parts = ["app/root.key", "app/router.toml", "root@app 'chown", "try-restart", "evenkeel-node &"];
+        let places = parts.map(|part| text.find(part).unwrap_or_else(|| panic!("{part}: {text}")));
+        assert!(places.is_sorted() && !text.contains("root@gone"), "{text}");
     }
 
     #[test]
@@ -230,13 +286,13 @@ mod tests {
         cluster.add_metadata("m", "a").unwrap();
         let only = |machine: &Machine| Machine { node: None, has_router: false, ..machine.clone() };
         let added = [only(&cluster.machines[1]), only(&cluster.machines[3])];
-        let text = list(&cluster, &added, Path::new("c"), false);
+        let text = list(&cluster, &added, &[], Path::new("c"), false);
         let place = |part: &str| text.find(part).unwrap_or_else(|| panic!("{part}: {text}"));
-        assert!(text.contains("scp c/db1/ca.pem c/db1/metadata.* root@db1:"), "{text}");
+        assert!(text.contains("scp c/db1/metadata.toml root@db1:"), "{text}");
         assert!(place("root@m systemctl enable --now evenkeel-metadata") < place("sed -i"), "{text}");
         let expected = r#"a metadata = [\"db1:7100\", \"m:7100\"]" /etc/evenkeel/node.toml"#;
         assert_eq!(text.matches(expected).count(), 2, "{text}");
-        let text = list(&cluster, &cluster.machines, Path::new("c"), true);
+        let text = list(&cluster, &cluster.machines, &[], Path::new("c"), true);
         assert!(text.contains("evenkeel-metadata") && !text.contains("a metadata ="), "{text}");
     }
 }
