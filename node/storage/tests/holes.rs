@@ -1,4 +1,4 @@
-//! The space of dropped partitions returns to the file system.
+//! The space of dropped partitions and deleted items returns to the file system.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::common::{shard::Shard, *};
@@ -48,6 +48,26 @@ fn space_returns_once_no_snapshot_holds_it_and_also_after_a_crash() {
             assert!(allocated_blocks(shard) <= 20 + OVERHEAD_BLOCKS, "{:?}", shard.engine.pages().used());
             assert_eq!(shard.items(P2).len(), 10);
         }
+    }
+}
+
+#[test]
+fn the_space_of_deleted_items_returns_once_it_has_stayed_unused() {
+    for (deleted, returns) in [(712, true), (150, false)] {
+        let shard = filled(1500);
+        for key in 0..deleted {
+            let slot = shard.engine.end(P1).slot.next();
+            let entry = evenkeel_storage::Entry { chosen: slot, ..delete(slot.0, &format!("{key:05}")) };
+            shard.run(shard.engine.append_next(P1, entry).unwrap()).unwrap();
+            shard.engine.apply_to(P1, slot);
+        }
+        shard.fill(P1, 0);
+        shard.pass(5);
+        assert_eq!(shard.engine.statistics().returned_bytes, 0);
+        shard.pass(10);
+        let allocated = allocated_blocks(&shard);
+        assert_eq!(allocated <= 130 + OVERHEAD_BLOCKS, returns, "{:?}", shard.engine.pages().used());
+        assert_eq!(shard.restarted().items(P1).len(), 750 - deleted);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Returns the space of dropped partitions to the file system, as holes in the page file.
+//! Returns the space of dropped partitions and deleted items to the file system, as holes in the page file.
 //!
 //! Only free blocks become holes, so a crash at any point is harmless. A hole is filled before it is allocated, so a full
 //! disk fails the allocation and never a write. Holes are not recorded: a start asks the file system for them.
@@ -21,7 +21,11 @@ const HOLE_BLOCKS_MIN: u64 = 4;
 const HOLES_PER_STEP: usize = 64;
 /// Free space beyond 1/N of the used space is returned too: flushes of the dropped partitions have left it.
 const SPARE_PART: u64 = 8;
-/// Polling interval while a snapshot pins the pages of a dropped partition.
+/// The space of deleted items is returned once the used space has shrunk by 1/N of its peak. Folds shrink it by less.
+const SHRUNK_PART: u64 = 3;
+/// It must stay that low for this long, or a queue would return and fill the same space all the time.
+const SHRUNK_NS: u64 = 10_000_000_000;
+/// Polling interval meanwhile, and while a snapshot pins the pages of a dropped partition.
 const PINNED_POLL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -30,11 +34,14 @@ pub(super) struct Holes {
     map: FreeMap,
     /// The latest step of the task that returns space, while that runs.
     step: Option<Detached<Option<Duration>>>,
+    /// The most blocks in use since the space of deleted items was last returned.
+    peak_blocks: u64,
+    shrunk_since_ns: Option<u64>,
 }
 
 impl Holes {
     pub(super) fn new() -> Self {
-        Holes { map: FreeMap::new(ExtentSet::new()), step: None }
+        Holes { map: FreeMap::new(ExtentSet::new()), step: None, peak_blocks: 0, shrunk_since_ns: None }
     }
 }
 
@@ -43,6 +50,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
     pub(super) async fn find_holes(&self) -> Result<(), DiskError> {
         let holes = self.inner.disk.holes(FileId::Pages).await?;
         let space = &mut *self.inner.space.borrow_mut();
+        space.holes.peak_blocks = space.extents.used().used_blocks;
         for bytes in holes {
             while let Some(range) =
                 space.extents.return_within(&(bytes.start / BLOCK..bytes.end.div_ceil(BLOCK)))
@@ -68,9 +76,36 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         extents.surplus_blocks = blocks.min(extents.used().free_blocks);
     }
 
-    /// Returns the space of dropped partitions in the background.
+    /// The blocks that deletes have freed since the peak, if they are worth returning.
+    fn shrunk_blocks(&self) -> Option<u64> {
+        let step = self.step_blocks();
+        let space = &mut *self.inner.space.borrow_mut();
+        let used_blocks = space.extents.used().used_blocks;
+        space.holes.peak_blocks = space.holes.peak_blocks.max(used_blocks);
+        let blocks = space.holes.peak_blocks - used_blocks;
+        (blocks > (space.holes.peak_blocks / SHRUNK_PART).max(2 * step)).then_some(blocks)
+    }
+
+    /// Adds the space of deleted items to the surplus, once it has stayed unused. Returns whether that is still awaited.
+    fn collect_shrinkage(&self) -> bool {
+        let (shrunk_blocks, now_ns) = (self.shrunk_blocks(), self.inner.runtime.now_ns());
+        let space = &mut *self.inner.space.borrow_mut();
+        let since_ns = space.holes.shrunk_since_ns.take().unwrap_or(now_ns);
+        let Some(blocks) = shrunk_blocks else { return false };
+        let SpaceUsed { used_blocks, pinned_blocks, .. } = space.extents.used();
+        if now_ns < since_ns + SHRUNK_NS || pinned_blocks > blocks / SPARE_PART {
+            space.holes.shrunk_since_ns = Some(since_ns);
+            return true;
+        }
+        space.extents.surplus_blocks += blocks;
+        space.holes.peak_blocks = used_blocks;
+        false
+    }
+
+    /// Returns the space of dropped partitions and deleted items in the background.
     pub(crate) fn return_space(&self) {
-        if self.unreturned_blocks(&[]) == 0 || self.inner.space.borrow().holes.step.is_some() {
+        let has_work = self.shrunk_blocks().is_some() || self.unreturned_blocks(&[]) > 0;
+        if !has_work || self.inner.space.borrow().holes.step.is_some() {
             return;
         }
         // A sleeping task must not keep the file open.
@@ -121,6 +156,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             inner.evict_freed();
             inner.runtime.yield_if_due().await;
         }
+        let awaits_shrinkage = self.collect_shrinkage();
         let ranges = self.take_surplus();
         let began_ns = inner.runtime.now_ns();
         if !ranges.is_empty() && self.punch(ranges).await {
@@ -129,7 +165,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         }
         let extents = &mut inner.space.borrow_mut().extents;
         extents.surplus_blocks = 0;
-        (extents.dropped_blocks > 0).then_some(PINNED_POLL)
+        (extents.dropped_blocks > 0 || awaits_shrinkage).then_some(PINNED_POLL)
     }
 
     /// Takes the next extents to punch. The margin and at least one growth step stay free, so that checkpoints work on
