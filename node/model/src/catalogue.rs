@@ -33,6 +33,8 @@ mod nodes;
 pub mod pairing;
 mod partition_settings;
 mod permissions;
+#[doc(hidden)]
+pub mod quotas;
 mod reader;
 mod recovery;
 mod security;

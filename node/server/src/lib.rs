@@ -47,6 +47,7 @@ mod sampler;
 mod shard;
 mod stalls;
 mod store;
+mod table_metrics;
 mod transport;
 
 pub use config::{ConfigError, NodeConfig};

@@ -669,6 +669,7 @@ pub fn metrics() -> Vec<Metric> {
     all.extend(crate::global_metrics::definitions());
     all.extend([QUARANTINED, JOBS_FAILING, CLOCK_OFFSET, LEADER_CHANGES, PACED_WRITES]);
     all.extend(latency::METRICS);
+    all.extend(crate::table_metrics::METRICS);
     all.extend(crate::background_io::METRICS);
     all.extend(COUNTERS.iter().chain(GAUGES).map(|(metric, _)| *metric));
     all.extend(map_metrics::metrics());

@@ -15,6 +15,7 @@ use crate::metric_table::{
     Sources, THROTTLED,
 };
 use crate::stalls::report_stalls;
+use crate::table_metrics::TableReporter;
 use evenkeel_control::Overview;
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
@@ -53,6 +54,7 @@ pub struct Reporter {
     /// Partition map metrics; `None` until this shard has kept a map.
     map: Option<MapReporter>,
     global: GlobalReporter,
+    tables: TableReporter,
     own: Vec<Label>,
 }
 
@@ -113,6 +115,7 @@ impl Reporter {
             cluster: None,
             map: None,
             global: GlobalReporter::default(),
+            tables: TableReporter::default(),
             own,
         }
     }
@@ -193,6 +196,7 @@ impl Reporter {
             gauges.set_restorable(&control.last_restorable().unwrap_or_default(), service, &self.own).await;
         }
         self.global.report(service, &self.own).await;
+        self.tables.report(service, &self.own).await;
         let map_updater = service.maps.map_updater();
         if map_updater.is_some() || self.map.is_some() {
             let map = self.map.get_or_insert_with(|| MapReporter::new(&self.own));

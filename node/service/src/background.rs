@@ -12,6 +12,7 @@ use crate::rounds::{METERS_PHASE, METRICS_PHASE, REPORTS_PHASE, until_phase};
 use crate::rpc::WorkerClient;
 use crate::service::Service;
 use crate::split_requests::{check_sizes, request_splits};
+use crate::storage_quotas::follow_quotas;
 use evenkeel_admission::Headroom;
 use evenkeel_changes::RateLimits;
 use evenkeel_control::registration::RegistrationError;
@@ -84,6 +85,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             jobs.push(("departures", Box::pin(self.gateway.report_departures())));
         }
         if self.context.node.directory.is_followed() {
+            jobs.push(("storage_quotas", Box::pin(follow_quotas(&self.context))));
             jobs.push(("audit_delivery", Box::pin(self.auditor.keep_delivering_audit())));
             jobs.push(("audit_upload", Box::pin(self.auditor.keep_archiving_audit())));
         }

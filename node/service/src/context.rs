@@ -148,6 +148,19 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
         self.directory.get()?.tables.get(&table).map(|table| table.name.clone())
     }
 
+    /// Gives each known table its label in metrics. The oldest thousand have their own, on all shards and nodes alike.
+    pub fn table_labels(&self) -> impl Fn(TableId) -> Option<Arc<str>> {
+        const LABELLED_MAX: usize = 1000;
+        let mut ids: Vec<TableId> =
+            self.directory.get().iter().flat_map(|known| known.tables.keys().copied()).collect();
+        let first_other = (ids.len() > LABELLED_MAX).then(|| *ids.select_nth_unstable(LABELLED_MAX).1);
+        let others = Arc::<str>::from("(others)");
+        move |table| match first_other {
+            Some(first) if table >= first => Some(others.clone()),
+            _ => self.table_name(table),
+        }
+    }
+
     pub(crate) fn now_ms(&self) -> u64 {
         self.runtime.wall_ns() / 1_000_000
     }

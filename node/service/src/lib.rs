@@ -51,6 +51,7 @@ mod session;
 mod settings;
 mod slowness;
 mod split_requests;
+mod storage_quotas;
 #[cfg(test)]
 mod testing;
 mod traces;

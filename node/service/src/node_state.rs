@@ -8,9 +8,11 @@ use crate::relay::inbox::Inbox;
 use crate::settings::{LiveSettings, Settings};
 use crate::traces::Traces;
 use evenkeel_control::metadata::LedGroups;
-use evenkeel_model::ShardAddr;
+use evenkeel_model::{ShardAddr, TableId};
 use evenkeel_trust::{Registry, Trust};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::watch;
 
 /// What all shards of a node share. A clone refers to the same state.
 #[derive(Clone)]
@@ -43,6 +45,7 @@ pub struct NodeState {
     pub(crate) led: Arc<LedGroups>,
     pub(crate) inboxes: Arc<[Inbox]>,
     pub(crate) servers: Arc<ConfirmedServers>,
+    pub(crate) tables_over_quota: watch::Sender<BTreeSet<TableId>>,
 }
 
 impl NodeState {
@@ -67,6 +70,7 @@ impl NodeState {
             led: Arc::new(LedGroups::new(incarnation)),
             inboxes: (0..shards).map(|_| Inbox::default()).collect(),
             servers: Arc::default(),
+            tables_over_quota: watch::Sender::default(),
         }
     }
 

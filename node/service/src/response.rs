@@ -180,6 +180,7 @@ impl From<WriteError> for Rejection {
             WriteError::Shortage(shortage) => shortage_cause(*shortage),
             WriteError::Conflict => Cause::TransactionConflict,
             WriteError::CollectionFull => Cause::CollectionFull,
+            WriteError::OverQuota => Cause::StorageQuota,
             WriteError::IndexKey(_) => Cause::InvalidIndexKey,
             WriteError::Behind(_) => Cause::IndexBehind,
             WriteError::QuorumFull => Cause::QuorumFull,

@@ -16,11 +16,12 @@ use crate::api::range::RangeRequest;
 use crate::client::Client;
 use crate::routing::catalogue::catalogue_table;
 use evenkeel_caller::{Error, Target, join_all};
-use evenkeel_model::catalogue::recoveries_prefix;
+use evenkeel_model::catalogue::{SecurityRows, quotas, recoveries_prefix};
 use evenkeel_model::key::successor;
 use evenkeel_model::{NodeId, NodeStatus, ShardId};
 use evenkeel_wire::message::{
-    AskPanic, ClusterState, DescribeHealth, DescribeRestorable, DescribeWaits, LastPanic, NodeState, Waits,
+    AskPanic, ClusterState, DescribeHealth, DescribeRestorable, DescribeWaits, LastPanic, MeasureTables,
+    NodeState, TableSizes, Waits,
 };
 use evenkeel_wire::{Frame, Kind, decode};
 
@@ -40,6 +41,32 @@ pub async fn restorable(client: &Client, is_thorough: bool) -> Result<Restorable
         Err(error) if error.is_node_too_old() => Ok(Restorable::default()),
         result => result,
     }
+}
+
+/// A table's storage quota, and how much of it is used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QuotaUsage {
+    pub table: String,
+    pub bytes_max: u64,
+    /// `None` if the table does not exist, or the catalogue's leader is too old to tell.
+    pub bytes: Option<u64>,
+}
+
+/// The quotas among these settings.
+pub async fn quota_usage(client: &Client, rows: &SecurityRows) -> Result<Vec<QuotaUsage>, Error> {
+    let unmeasured =
+        |(table, bytes_max): (&str, u64)| QuotaUsage { table: table.to_owned(), bytes_max, bytes: None };
+    let mut usage: Vec<QuotaUsage> = quotas::quotas(rows).map(unmeasured).collect();
+    if usage.is_empty() {
+        return Ok(usage);
+    }
+    let request = MeasureTables { names: usage.iter().map(|quota| quota.table.clone()).collect() };
+    let sizes = match client.inner().call(&Control(&request), client.deadline()).await {
+        Err(error) if error.is_node_too_old() => Vec::new(),
+        result => result?.sizes,
+    };
+    usage.iter_mut().zip(sizes).for_each(|(quota, size)| quota.bytes = size.map(|size| size.bytes));
+    Ok(usage)
 }
 
 /// The last panic of each node that has had one, and responds.
@@ -77,6 +104,7 @@ pub async fn has_recovery(client: &Client) -> Result<bool, Error> {
 
 control_requests!(as Read:
     DescribeHealth => ClusterHealth, |frame| decode::<ClusterHealth>(frame).map(ClusterHealth::from);
+    MeasureTables => TableSizes, |frame| decode::<TableSizes>(frame).map(TableSizes::from);
     DescribeRestorable => Restorable, |frame| decode::<Restorable>(frame).map(Restorable::from);
     DescribeWaits => Vec<(Option<WaitCause>, String)>, |frame| decode::<Waits>(frame).map(|waits| {
         waits.lines.iter().map(|line| (WaitCause::from_number(line.0.into()), line.1.to_string())).collect()

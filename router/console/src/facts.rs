@@ -4,7 +4,7 @@ use crate::encryption::EncryptionReport;
 use crate::names::NodeNames;
 use crate::traffic::Traffic;
 use evenkeel_client_core::global_tables::GlobalTableRow;
-use evenkeel_client_core::health::{self, ClusterHealth, Problems, Restorable, WaitCause};
+use evenkeel_client_core::health::{self, ClusterHealth, Problems, QuotaUsage, Restorable, WaitCause};
 use evenkeel_client_core::{Client, ClusterState, CoreArchive, Error, MetadataReport, NodeVersions};
 use evenkeel_model::catalogue::SINGLE_REPLICA;
 use evenkeel_process::system::now_ms;
@@ -27,6 +27,7 @@ pub struct Facts {
     pub restorable: Restorable,
     pub global_tables: Vec<GlobalTableRow>,
     pub traffic: Traffic,
+    pub quotas: Vec<QuotaUsage>,
     pub survey: Arc<Survey>,
     pub accepts_single_replica: bool,
     /// The routers without the archive that point-in-time recovery needs.
@@ -83,6 +84,7 @@ impl FactReader {
             restorable,
             global_tables,
             traffic,
+            quotas: health::quota_usage(client, &security).await?,
             survey,
             accepts_single_replica: security.get(SINGLE_REPLICA).is_some(),
             routers_unable_to_restore,

@@ -77,7 +77,7 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
         archive_faults(facts),
         key_faults(facts),
         region_faults(facts),
-        requests::findings(&facts.traffic),
+        requests::findings(facts),
     ]
     .concat();
     for Finding { summary, evidence, remedy, .. } in &mut findings {

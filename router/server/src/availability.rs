@@ -14,6 +14,7 @@ use evenkeel_availability::{BUCKETS, Tally, Window, Windows};
 use evenkeel_dynamodb::operation::Class;
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
 use evenkeel_model::catalogue::{TableRow, is_hidden};
+use evenkeel_process::{HistogramHandle, HistogramSnapshot};
 use metrics::{Counter, Label};
 use smallvec::SmallVec;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -103,6 +104,8 @@ pub struct TableAvailability {
     tallies: [Cell<Tally>; 2],
     /// Counters of the requests that were done, and of those that failed.
     handles: [OnceCell<[Counter; 2]>; 2],
+    latency: RefCell<HistogramSnapshot>,
+    latency_handle: OnceCell<HistogramHandle>,
 }
 
 impl TableAvailability {
@@ -119,6 +122,9 @@ impl TableAvailability {
     }
 
     fn publish(&self, table: &str, result: &[Tally; 2]) {
+        let register =
+            || HistogramHandle::new(metric::TABLE_DURATION, &[Label::new("table", table.to_owned())]);
+        self.latency_handle.get_or_init(register).publish(*self.latency.borrow());
         for ((access, tally), handles) in ["read", "write"].into_iter().zip(result).zip(&self.handles) {
             if tally.done + tally.failed == 0 {
                 continue;
@@ -230,7 +236,8 @@ impl<'a> InFlight<'a> {
     pub fn end(mut self, result: RequestOutcome, took: Latency) {
         self.is_done = true;
         let result = if self.subject.throttled.get() { RequestOutcome::Throttled } else { result };
-        let is_of_applications = self.count(result);
+        let is_timed = matches!(result, RequestOutcome::Done | RequestOutcome::Failed);
+        let is_of_applications = self.count(result, is_timed.then_some(took));
         let activity = &self.consumption.observed.activity;
         if matches!(result, RequestOutcome::Refused | RequestOutcome::Denied) {
             activity.rejected.update(|count| count + 1);
@@ -239,7 +246,7 @@ impl<'a> InFlight<'a> {
             activity.denied.update(|count| count + 1);
             self.consumption.observed.denied.increment(1);
         }
-        if is_of_applications && matches!(result, RequestOutcome::Done | RequestOutcome::Failed) {
+        if is_of_applications && is_timed {
             let count = &self.consumption.observed.latency[self.access() as usize]
                 [usize::from(took.availability_bucket)];
             count.set(count.get() + 1);
@@ -252,7 +259,7 @@ impl<'a> InFlight<'a> {
     }
 
     /// Counts it once for each of its tables; returns whether one of them is an application's, or may be.
-    fn count(&self, result: RequestOutcome) -> bool {
+    fn count(&self, result: RequestOutcome, took: Option<Latency>) -> bool {
         let one = result.tally(self.attempts);
         let mut is_of_applications = false;
         let mut count = |counts: Option<Rc<TableCounts>>| {
@@ -260,6 +267,7 @@ impl<'a> InFlight<'a> {
             let observed =
                 counts.as_ref().map_or(&self.consumption.observed.unknown, |counts| &counts.observed);
             observed.count(self.access(), one);
+            took.into_iter().for_each(|took| took.add_to(&mut observed.latency.borrow_mut()));
         };
         let (tables, unopened) = (self.subject.tables.borrow(), self.subject.unopened.borrow());
         for (index, table) in tables.iter().enumerate() {
@@ -286,7 +294,7 @@ impl<'a> InFlight<'a> {
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         if !self.is_done && self.is_late(Instant::now()) {
-            self.count(RequestOutcome::Failed);
+            self.count(RequestOutcome::Failed, None);
         }
     }
 }

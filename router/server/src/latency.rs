@@ -50,6 +50,11 @@ impl Latency {
         Latency { ns, ..BOUNDS[BOUNDS.partition_point(|bound| bound.ns < ns)] }
     }
 
+    pub fn add_to(self, histogram: &mut HistogramSnapshot) {
+        histogram.buckets[usize::from(self.prometheus_bucket)] += 1;
+        histogram.sum_ns = histogram.sum_ns.wrapping_add(self.ns);
+    }
+
     fn on_each_scale(ns: u64) -> Latency {
         Latency {
             ns,
@@ -70,9 +75,7 @@ impl Default for Latencies {
 
 impl Latencies {
     pub fn record(&self, operation: Option<Operation>, latency: Latency) {
-        let mut histogram = self.0[operation.map_or(UNKNOWN, |operation| operation as usize)].borrow_mut();
-        histogram.buckets[usize::from(latency.prometheus_bucket)] += 1;
-        histogram.sum_ns = histogram.sum_ns.wrapping_add(latency.ns);
+        latency.add_to(&mut self.0[operation.map_or(UNKNOWN, |operation| operation as usize)].borrow_mut());
     }
 }
 

@@ -56,6 +56,10 @@ pub const MEMORY: Metric = Metric::gauge(
     "Memory reserved for large requests and responses, by pool: bodies, decompressed, responses or work.",
 );
 
+pub const TABLE_DURATION: Metric = Metric::histogram(
+    "evenkeel_router_table_request_duration_seconds",
+    "Latency of item requests that were served or failed, by table.",
+);
 pub const STREAM_LAG: Metric = Metric::gauge(
     "evenkeel_router_stream_lag_seconds",
     "Age of the oldest record that a reader of the table's stream was handed in the last minute or two.",
@@ -115,7 +119,7 @@ pub const REPEATED: Metric = Metric::counter(
 );
 pub const LOST: Metric = Metric::counter(
     "evenkeel_router_requests_lost_total",
-    "Item requests that failed on the SDK's last attempt: the errors that applications see.",
+    "Item requests that failed, and were the SDK's last attempt or got no retry within 20 s: the errors that applications see.",
 );
 /// The counters of a worker's native client, in the order of `evenkeel_client_core::ClientStatistics`.
 pub const CLIENT: [Metric; 17] = [
@@ -187,6 +191,7 @@ pub fn metrics() -> Vec<Metric> {
         REPEATED,
         LOST,
         DENIED,
+        TABLE_DURATION,
         STREAM_LAG,
     ];
     own.into_iter().chain(CONSUMED).chain(PROVISIONED).chain(THROTTLE_EVENTS).chain(CLIENT).collect()

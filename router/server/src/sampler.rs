@@ -1,13 +1,16 @@
 //! Takes a router's monitoring samples for the console, and sends them to nodes.
 
+mod missing_retries;
 mod stream_lags;
 
 use crate::archive::Archive;
 use crate::frontend::Frontend;
 use crate::latency::Latency;
+use crate::metric_table::LOST;
 use evenkeel_availability::{Tally, is_own};
 use evenkeel_client_core::health::SampleWriter;
 use evenkeel_process::samples::{Detail, INTERVAL, LATENCY_BUCKETS, Rates, Sample, Source, Summary};
+use missing_retries::MissingRetries;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -94,6 +97,14 @@ fn keep_greatest(lags_ms: &mut BTreeMap<String, u64>, table: &str, lag_ms: u64) 
 }
 
 impl Activity {
+    /// The requests of applications to all tables.
+    fn total(&self) -> Tally {
+        let mut total = Tally::default();
+        let tables = self.tables.iter().filter(|(table, _)| !table.as_deref().is_some_and(is_own));
+        tables.flat_map(|(_, tallies)| tallies).for_each(|tally| total.add(*tally));
+        total
+    }
+
     fn into_figures(self, span: Duration) -> (Summary, Detail) {
         let rate = |count: u64| count as f32 / span.as_secs_f32();
         let all = |tally: Tally| rate(tally.done + tally.failed + tally.throttled);
@@ -155,11 +166,13 @@ pub async fn run(front: Rc<Frontend>, name: String, activity: Arc<Mutex<Activity
     let (mut sampled_at, mut stream_lags) = (Instant::now() + PHASE, StreamLags::default());
     let mut ticks = interval_at((sampled_at + INTERVAL).into(), INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let (mut missing_retries, lost) = (MissingRetries::default(), LOST.register_counter(Vec::new()));
     for sequence in 0.. {
         ticks.tick().await;
         let span = sampled_at.elapsed();
         sampled_at += span;
         let counted = std::mem::take(&mut *activity.lock().unwrap_or_else(PoisonError::into_inner));
+        lost.increment(missing_retries.update(counted.total()));
         let (summary, mut detail) = counted.into_figures(span);
         detail.stream_lag_ms = stream_lags.update(detail.stream_lag_ms, sampled_at);
         detail.jobs = front.archive.as_ref().map(Archive::running_jobs).unwrap_or_default();

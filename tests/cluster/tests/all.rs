@@ -67,6 +67,7 @@ mod small_failures;
 mod stale_disk;
 mod stalls;
 mod startup_wait;
+mod storage_quotas;
 mod stored;
 mod streams;
 mod test_double;

@@ -67,3 +67,14 @@ async fn the_loss_of_the_only_router_is_a_finding_until_it_is_back() {
     drop(down);
     until!(evidence(&dev).is_empty());
 }
+
+#[tokio::test]
+async fn denied_requests_are_a_finding_and_a_metric() {
+    let dev = Dev::temporary(&["--authentication", "enforce"]);
+    let (mut http, put) = (dev.http().await, json!({"TableName": "ships", "Item": {"k": {"S": "a"}}}));
+    until!({
+        assert_eq!(http.try_call("PutItem", &put).await.unwrap().status, 400);
+        evidence(&dev).contains("requests were denied")
+    });
+    assert!(!dev.admin("/metrics").await.text().contains("evenkeel_router_requests_denied_total 0"));
+}

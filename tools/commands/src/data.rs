@@ -8,6 +8,7 @@ mod export;
 mod features;
 mod hot;
 mod keys;
+mod quota;
 mod read;
 mod recovery;
 pub mod table;

@@ -140,6 +140,12 @@ requests! {
     /// If this member does not lead the catalogue.
     health.describe_health() -> ClusterHealth;
 
+    /// The sizes of tables, at most a few heartbeats old.
+    ///
+    /// # Errors
+    /// If this member does not lead the catalogue.
+    health.measure_tables(request: &'a evenkeel_wire::message::MeasureTables) -> evenkeel_wire::message::TableSizes;
+
     /// Blocked work and its causes.
     ///
     /// # Errors

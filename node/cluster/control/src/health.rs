@@ -8,6 +8,7 @@ mod delay;
 mod lag;
 mod monitor;
 mod rebuild;
+mod sizes;
 
 pub use monitor::{Monitor, Sample};
 

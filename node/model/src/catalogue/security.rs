@@ -5,6 +5,7 @@
 //! | `user/NAME/…` | a user; deleted with it |
 //! | `table/ID/…` | a table; deleted with it |
 //! | `region/…` | [pairings](super::pairing) |
+//! | `quota/TABLE` | a [table's name](super::quotas) |
 //! | any other | the cluster |
 
 use super::pairing::{Pairings, STRETCHED_SETTING, declared_regions};

@@ -192,6 +192,8 @@ causes! {
     Panicked = 152, Unsupported;
     /// The operation has crashed the node repeatedly on this table, and is rejected until an operator releases it.
     OperationQuarantined = 153, Unsupported;
+    /// The table has reached its storage quota. Writes that do not grow it are still accepted.
+    StorageQuota = 154, Invalid;
 }
 
 impl Cause {

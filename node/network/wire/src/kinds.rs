@@ -244,6 +244,7 @@ kinds! {
         DescribeWaits = 0x02C1, Monitor;
         ReadSteps = 0x02E0, RouterOnly;
         RecordStep = 0x02E1, RouterOnly;
+        MeasureTables = 0x03B1, Monitor;
     }
     /// Runs or monitors the cluster. It needs no user's permission, and only its denial is audited.
     requests Cluster(ClusterKind) {
@@ -386,6 +387,7 @@ kinds! {
         Restorable = 0x8381;
         WriteBatchResponse = 0x8390;
         LastPanic = 0x83A0;
+        TableSizes = 0x83B1;
         Redirect = 0xFFFE;
         Refusal = 0xFFFF;
     }

@@ -6,7 +6,9 @@ use crate::index_lag::SlowestIndex;
 use crate::rate_limit::PagePermits;
 use crate::routes::Routes;
 use evenkeel_host::RateLimiter;
-use std::cell::Cell;
+use evenkeel_model::PartitionId;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -64,6 +66,8 @@ pub struct Counts {
     /// Bytes of changes retained for lagging indexes.
     pub unsent_bytes: Cell<u64>,
     pub expired: Cell<u64>,
+    /// When the next item of each partition that is swept here is due for deletion, in Unix milliseconds.
+    pub expiries_due_ms: RefCell<BTreeMap<PartitionId, u64>>,
     /// Items read by index backfills.
     pub refilled: Cell<u64>,
     /// Abandoned transactions recovered.

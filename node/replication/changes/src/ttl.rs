@@ -61,6 +61,12 @@ fn transaction_in(row: &[u8]) -> Option<u128> {
     }
 }
 
+impl<D: Disk, R: Runtime, W> Drop for TtlSweeper<'_, D, R, W> {
+    fn drop(&mut self) {
+        self.shared.counts.expiries_due_ms.borrow_mut().remove(&self.partition.row().id);
+    }
+}
+
 impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
     pub fn new(partition: &'a Partition<D, R>, tenure: u64, shared: &'a Shared<R, W>) -> Self {
         let clock = partition.health().retry(Job::Ttl, partition.row().id);
@@ -74,6 +80,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
             let applied = self.partition.applied();
             // Nothing expires before the epoch, so this only reads.
             let first = self.partition.ttl().sweep(self.tenure, &ExpiredRow::default(), 0, 1).await;
+            first.iter().for_each(|first| self.report_next(first));
             let swept = match first {
                 Ok(SweepResult { next: Some(next), .. }) if self.remaining_ms(next.at_ms) == 0 => {
                     self.sweep(&mut pause).await
@@ -121,6 +128,13 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
         }
     }
 
+    /// Publishes when the next row is due, from which the metrics derive the backlog.
+    fn report_next(&self, swept: &SweepResult) {
+        let delay_ms = (self.shared.limits.expiry_delay)().as_millis() as u64;
+        let due_ms = swept.next.as_ref().map_or(u64::MAX, |next| next.at_ms.saturating_add(delay_ms));
+        self.shared.counts.expiries_due_ms.borrow_mut().insert(self.partition.row().id, due_ms);
+    }
+
     /// Milliseconds until a row that expires at `at_ms` is deleted, by the local clock.
     fn remaining_ms(&self, at_ms: u64) -> u64 {
         remaining_ms(at_ms, (self.shared.limits.expiry_delay)(), self.shared.runtime.wall_ns())
@@ -154,6 +168,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
                 swept => swept?,
             };
             pause.end();
+            self.report_next(&swept);
             // Rows that were long overdue at the start, as when TTL is enabled, do not show that the rate is too low.
             let elapsed_ms = (self.shared.runtime.now_ns() - began_ns) / 1_000_000;
             let overdue_ms = swept.next.as_ref().map_or(0, |next| now_ms.saturating_sub(next.at_ms));

@@ -112,6 +112,9 @@ pub enum WriteError {
     /// The item collection would exceed its limit; nothing was done.
     #[error("an item collection in a table with local indexes is limited to {COLLECTION_BYTES_MAX} bytes")]
     CollectionFull,
+    /// The write would grow a table that has reached its quota; nothing was done.
+    #[error("the table has reached its storage quota; delete items, or ask the operator to raise the quota")]
+    OverQuota,
     /// The item is invalid for an index of its table; nothing was done.
     #[error("{0}")]
     IndexKey(Box<WriteFault>),

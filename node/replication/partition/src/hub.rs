@@ -66,6 +66,8 @@ pub(crate) struct Hub<R> {
     /// Locally led groups with background work.
     pub work_queue: WorkQueue,
     pub absent_keys: RefCell<AbsentKeys>,
+    /// The tables that must not grow.
+    pub tables_over_quota: RefCell<BTreeSet<evenkeel_model::TableId>>,
     /// The number of item requests to all partitions.
     pub requests: Cell<u64>,
     /// When the core proposed its latest entry.
@@ -96,6 +98,7 @@ impl<R: Runtime> Hub<R> {
             peers: Peers::new(runtime.clone(), config.clone(), shared, (incarnation, unclean), witness),
             timers,
             parked: ParkedBytes::default(),
+            tables_over_quota: RefCell::default(),
             transfers: Transfers::default(),
             scrub: ScrubResults::default(),
             pacer: TransferPacer::default(),

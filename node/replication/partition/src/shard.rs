@@ -348,6 +348,11 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.led().iter().filter(|partition| partition.hand_over()).count()
     }
 
+    /// Sets the tables whose leaders reject the writes that would grow them.
+    pub fn set_tables_over_quota(&self, tables: &BTreeSet<evenkeel_model::TableId>) {
+        self.core.hub.tables_over_quota.borrow_mut().clone_from(tables);
+    }
+
     /// Whether a peer node has stopped sending heartbeats, because it is down or its WAL is stuck.
     pub fn is_silent(&self, node: NodeId) -> bool {
         self.core.hub.peers.is_silent(node)

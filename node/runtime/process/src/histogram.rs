@@ -54,6 +54,11 @@ pub struct HistogramHandle {
     published: Cell<HistogramSnapshot>,
 }
 
+/// Removes the series about tables that have no handle, because tables come and go.
+fn prune(family: &mut BTreeMap<String, Arc<Series>>) {
+    family.retain(|labels, series| !labels.starts_with("table=") || Arc::strong_count(series) > 1);
+}
+
 impl HistogramHandle {
     /// Registers the series of `metric` with these labels.
     ///
@@ -64,6 +69,7 @@ impl HistogramHandle {
         let labels = labels.iter().map(render_label).collect();
         let mut families = FAMILIES.lock().unwrap_or_else(PoisonError::into_inner);
         let (_, family) = families.entry(metric.name).or_insert((metric, BTreeMap::new()));
+        prune(family);
         HistogramHandle { series: family.entry(labels).or_default().clone(), published: Cell::default() }
     }
 
@@ -87,7 +93,11 @@ fn bucket_bounds() -> impl Iterator<Item = String> {
 
 /// Renders all histograms of this process as Prometheus text.
 pub fn render_histograms() -> String {
-    let families = FAMILIES.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let families = {
+        let mut families = FAMILIES.lock().unwrap_or_else(PoisonError::into_inner);
+        families.values_mut().for_each(|(_, family)| prune(family));
+        families.clone()
+    };
     let mut text = String::new();
     for (name, (metric, family)) in families {
         text.push_str(&metric.header());

@@ -34,6 +34,7 @@ pub(super) fn monitors(kind: Kind) -> bool {
             | Kind::DescribeRestorable
             | Kind::DescribeWaits
             | Kind::FindTrace
+            | Kind::MeasureTables
             | Kind::PartitionState
             | Kind::ReadSamples
     )

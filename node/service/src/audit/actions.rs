@@ -378,6 +378,8 @@ fn setting(name: &str) -> ([&'static str; 2], &'static str, &str) {
         (["PutIssuerKeys", "DeleteIssuerKeys"], "issuer", issuer)
     } else if let Some(node) = name.strip_prefix(evenkeel_wire::drain::ARCHIVE_GAP_PREFIX) {
         (["AcceptArchiveGap", "RejectArchiveGap"], "node", node)
+    } else if let Some(table) = name.strip_prefix(evenkeel_model::catalogue::quotas::QUOTA_PREFIX) {
+        (["PutStorageQuota", "DeleteStorageQuota"], "table", table)
     } else if name == ENFORCEMENT {
         (["EnableEnforcement", "DisableEnforcement"], "setting", name)
     } else {

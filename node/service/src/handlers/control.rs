@@ -27,6 +27,9 @@ pub(super) async fn serve(control: Plane, session: &Session, kind: ControlKind, 
             only_from(session, request.node)?;
             reply(header, &control?.rebuild_state(&request).await?)
         }
+        ControlKind::MeasureTables => {
+            reply(header, &control?.measure_tables(&decode::<wire::MeasureTables>(frame)?.into()).await?)
+        }
         ControlKind::DescribeHealth => reply(header, &control?.describe_health().await?),
         ControlKind::DescribeWaits => reply(header, &control?.describe_waits().await?),
         ControlKind::DescribeCluster => reply(header, &control?.describe_cluster().await?),

@@ -1,8 +1,10 @@
 //! Findings about what applications get. None of them blocks a restart, which may be their remedy.
 
 use super::{Finding, SILENT_MS};
+use crate::facts::Facts;
 use crate::traffic::{Subject, Traffic};
-use evenkeel_model::text::duration::span;
+use evenkeel_client_core::health::QuotaUsage;
+use evenkeel_model::text::{duration::span, size::size};
 use evenkeel_process::samples::Rates;
 
 /// Fewer requests than this are chance. It lies below 3, because counts are rounded.
@@ -13,10 +15,12 @@ const THROTTLED_SHARE_MIN: f32 = 0.05;
 /// A stream keeps its records for a day.
 const STREAM_LAG_WARNING_MS: u64 = 3_600_000;
 const STREAM_LAG_CRITICAL_MS: u64 = 12 * 3_600_000;
+/// The last 1/N of a quota is a finding.
+const QUOTA_WARNING_PART: u64 = 10;
 const SUBJECTS_NAMED_MAX: usize = 5;
 
-pub(super) fn findings(traffic: &Traffic) -> Vec<Finding> {
-    let mut findings = Vec::new();
+pub(super) fn findings(Facts { traffic, quotas, .. }: &Facts) -> Vec<Finding> {
+    let mut findings: Vec<Finding> = quotas.iter().filter_map(quota_finding).collect();
     if let Some(silent_ms @ SILENT_MS..) = traffic.router_silent_ms {
         let evidence = format!("no router has reported for {}", span(silent_ms));
         let remedy = "start the routers, or check their network";
@@ -46,6 +50,19 @@ pub(super) fn findings(traffic: &Traffic) -> Vec<Finding> {
         findings.push(finding.critical_if(lag_ms >= STREAM_LAG_CRITICAL_MS));
     }
     findings.into_iter().map(|finding| Finding { blocks_restart: false, ..finding }).collect()
+}
+
+fn quota_finding(QuotaUsage { table, bytes_max, bytes }: &QuotaUsage) -> Option<Finding> {
+    let bytes = bytes.filter(|bytes| *bytes >= bytes_max - bytes_max / QUOTA_WARNING_PART)?;
+    let is_reached = bytes >= *bytes_max;
+    let summary = if is_reached {
+        "A table has reached its storage quota."
+    } else {
+        "A table is near its storage quota."
+    };
+    let evidence = format!("table {table} stores {}, and its quota is {}", size(bytes), size(*bytes_max));
+    let remedy = "delete items, or raise it with `evenkeel table quota`";
+    Some(Finding::new("quota", summary, &evidence, remedy).critical_if(is_reached))
 }
 
 /// Lists the subjects with at least this share of affected requests, the most affected first.

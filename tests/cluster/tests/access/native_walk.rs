@@ -33,7 +33,7 @@ const BY_ROLE: [(&str, &str); 11] = [
     (
         "admin router node metadata console",
         "AskPeerTrust PartitionState DescribeCluster DescribeHealth AskArchive AskHeat AskVersions FindTrace AskSlowest \
-         ReadSamples AskEncryption AskMembership DescribeWaits DescribeRestorable AskPanic",
+         ReadSamples AskEncryption AskMembership DescribeWaits DescribeRestorable AskPanic MeasureTables",
     ),
     ("admin router node metadata", "PingRegion CompareMaps AskLed AskSettings AskClock AppendAudit AskRuns"),
     ("admin router", "RestoreTable CreateTableWithPolicy WithIndexSettings"),

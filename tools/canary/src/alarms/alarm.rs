@@ -62,6 +62,8 @@ pub enum TimeRange {
     Rate { minutes: u32 },
     /// The total increase.
     Increase { minutes: u32 },
+    /// The value in a day, if its trend of the last hour continues.
+    Forecast,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

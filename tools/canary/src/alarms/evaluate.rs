@@ -219,6 +219,7 @@ fn terms(alarm: &'static Alarm) -> impl Iterator<Item = &'static Term> {
 fn span_s(over: TimeRange) -> u64 {
     match over {
         TimeRange::Now => 0,
+        TimeRange::Forecast => 3600,
         TimeRange::Rate { minutes } | TimeRange::Increase { minutes } => 60 * u64::from(minutes),
     }
 }
@@ -317,7 +318,19 @@ impl Series {
             TimeRange::Now => self.points.back().filter(|(at_s, _)| *at_s == now_s).map(|(_, value)| *value),
             TimeRange::Rate { .. } => self.increase(from_s).map(|increase| increase / span_s(over) as f64),
             TimeRange::Increase { .. } => self.increase(from_s),
+            TimeRange::Forecast => self.forecast(from_s, now_s + DAY_S),
         }
+    }
+
+    /// The value at `at_s` on the least-squares line through the samples since `from_s`; needs two.
+    fn forecast(&self, from_s: u64, at_s: u64) -> Option<f64> {
+        let recent = self.points.iter().filter(|(time_s, _)| *time_s >= from_s);
+        let points: Vec<(f64, f64)> =
+            recent.map(|&(time_s, value)| (time_s as f64 - at_s as f64, value)).collect();
+        let mean = |of: &dyn Fn(&(f64, f64)) -> f64| points.iter().map(of).sum::<f64>() / points.len() as f64;
+        let (mean_x, mean_y) = (mean(&|(x, _)| *x), mean(&|(_, y)| *y));
+        let slope = mean(&|(x, y)| (x - mean_x) * (y - mean_y)) / mean(&|(x, _)| (x - mean_x).powi(2));
+        (points.len() > 1).then_some(mean_y - slope * mean_x)
     }
 
     /// A counter's increase since `from_s`; needs two samples. A reset counts from 0.
@@ -355,6 +368,24 @@ mod tests {
 
     fn value(how: Aggregation, by: &'static [&'static str], terms: &'static [Term]) -> Value {
         Value { how, by, terms }
+    }
+
+    #[test]
+    fn a_disk_that_will_be_full_within_a_day_raises_an_alarm() {
+        let fires = |hours_left: f64| {
+            let mut evaluator = Evaluator::new(ALARMS);
+            (0..=130).any(|poll| {
+                let (now_s, mut samples) = (1_800_000_000 + 30 * poll, Samples::default());
+                samples.add(
+                    "evenkeel_disk_available_bytes",
+                    &[("node", "1")],
+                    1e9 * (hours_left - poll as f64 / 120.0),
+                );
+                evaluator.take(now_s, samples, false);
+                evaluator.poll(now_s).iter().any(|firing| firing.alarm.name == "EvenkeelDiskFullWithinADay")
+            })
+        };
+        assert_eq!([23.0, 26.0].map(fires), [true, false]);
     }
 
     #[test]

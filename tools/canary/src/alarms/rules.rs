@@ -75,6 +75,7 @@ fn series(term: &Term) -> String {
         TimeRange::Now => found,
         TimeRange::Rate { minutes } => format!("rate({found}[{minutes}m])"),
         TimeRange::Increase { minutes } => format!("increase({found}[{minutes}m])"),
+        TimeRange::Forecast => format!("predict_linear({found}[1h], 86400)"),
     }
 }
 
@@ -243,6 +244,22 @@ mod tests {
                 "max by (table) (evenkeel_router_stream_lag_seconds) > 3600",
                 "5m",
             ),
+            (
+                "EvenkeelForwarderBehind",
+                "max by (instance, table) (evenkeel_forwarder_lag_seconds) > 3600",
+                "0m",
+            ),
+            (
+                "EvenkeelForwarderFails",
+                "sum by (instance, table) (rate(evenkeel_forwarder_failures_total[5m])) > 0",
+                "15m",
+            ),
+            (
+                "EvenkeelDiskFullWithinADay",
+                "sum by (instance, node) (predict_linear(evenkeel_disk_available_bytes[1h], 86400)) < 0",
+                "1h",
+            ),
+            ("EvenkeelNodesDown", "max(evenkeel_cluster_nodes{life=\"down\"}) > 0", "5m"),
             ("EvenkeelIndexBehind", "max by (instance, node) (evenkeel_index_lag_seconds) > 60", "5m"),
             (
                 "EvenkeelSlow",

@@ -2,7 +2,7 @@
 
 use super::discard_stream::{self, DiscardArguments};
 use super::features::{self, IndexCommand};
-use super::{hot, recovery};
+use super::{hot, quota, recovery};
 use crate::cluster::ClusterArguments;
 use crate::error::CommandError;
 use crate::import::key_attribute;
@@ -93,6 +93,10 @@ pub enum TableCommand {
         #[command(flatten)]
         cluster: ClusterArguments,
     },
+    /// Set, show or remove storage quotas.
+    ///
+    /// A table that has reached its quota rejects the writes that would grow it. Reads and deletes still work.
+    Quota(quota::QuotaArguments),
     /// Enable or disable point-in-time recovery.
     Recovery {
         /// Table name.
@@ -203,6 +207,7 @@ pub fn run(command: &TableCommand) -> Result<(), CommandError> {
         TableCommand::Stream { name, stream, cluster } => cluster.ask(async |client| {
             print_one(&features::stream(client, name, *stream).await?, None, cluster.output)
         }),
+        TableCommand::Quota(arguments) => quota::run(arguments),
         TableCommand::DiscardStream(arguments) => discard_stream::run(arguments),
         TableCommand::LeaderZone { name, zone, off, cluster } => cluster.ask(async |client| {
             let row = if zone.is_some() || *off {

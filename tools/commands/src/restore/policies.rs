@@ -5,6 +5,7 @@ use evenkeel_audit::SELECTION_PREFIX;
 use evenkeel_client_core::encryption::{self, ALIAS_PREFIX};
 use evenkeel_client_core::sessions::{self, DELETED_USER_PREFIX};
 use evenkeel_client_core::{Client, Error};
+use evenkeel_model::catalogue::quotas::QUOTA_PREFIX;
 use evenkeel_model::catalogue::streams::{split_stream_security_name, stream_security_name};
 use evenkeel_model::catalogue::{SecurityRow, TableRow, table_security_name, user_security_name};
 use evenkeel_policy::{
@@ -22,6 +23,7 @@ pub async fn restore_cluster_settings(client: &Client, lost: &Catalogue) -> Resu
         DELETED_USER_PREFIX,
         HOME_SETTING,
         ALIAS_PREFIX,
+        QUOTA_PREFIX,
         ROLE_PREFIX,
         SELECTION_PREFIX,
     ] {

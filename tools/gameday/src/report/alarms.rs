@@ -86,7 +86,7 @@ pub fn check(injected: &[InjectedFault], fired: &[Fired], alarms: &[Alarm]) -> V
 /// threshold after half its window.
 fn fires_after(alarm: &Alarm) -> Duration {
     let minutes = alarm.value.terms.iter().map(|term| match term.over {
-        TimeRange::Now => 0,
+        TimeRange::Now | TimeRange::Forecast => 0,
         TimeRange::Rate { minutes } | TimeRange::Increase { minutes } => minutes,
     });
     let counted_s = minutes.max().unwrap_or(0) * 60 / 2;

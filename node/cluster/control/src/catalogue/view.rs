@@ -57,6 +57,10 @@ impl CatalogueView {
         self.tables.get(&id)
     }
 
+    pub fn table_named(&self, name: &str) -> Option<&TableRow> {
+        self.table(*self.table_ids.get(&table_key(name))?)
+    }
+
     /// The status of a table. The catalogue's own has no row, and is always active.
     pub fn status(&self, id: TableId) -> Option<TableStatus> {
         if id == TableId::CATALOGUE { Some(TableStatus::Active) } else { Some(self.table(id)?.status) }
@@ -64,8 +68,7 @@ impl CatalogueView {
 
     /// The leader zone of a table, a `usable` one if it has a choice. A global index has that of its base table.
     pub fn leader_zone(&self, id: TableId, usable: impl Fn(&str) -> bool) -> Option<&str> {
-        let base = self.table_ids.get(&table_key(table_of(&self.table(id)?.name)))?;
-        self.table(*base)?.preferred_zone(usable)
+        self.table_named(table_of(&self.table(id)?.name))?.preferred_zone(usable)
     }
 
     /// The leader zone of a partition of the ledger, whose keys are divided evenly among the tables' leader zones.

@@ -3,10 +3,10 @@
 use super::tally::{Inputs, Tallies, Totals};
 use crate::catalogue::Tenure;
 use crate::catalogue::view::{CatalogueView, Subset};
-use evenkeel_model::PartitionId;
+use evenkeel_model::{PartitionId, TableId};
 use evenkeel_wire::message::{EndangeredPartition, HealingState, Problems};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use tokio::sync::Mutex;
 
@@ -21,6 +21,9 @@ pub(crate) struct CachedCensus {
     pub census: RefCell<Option<(Tenure, Rc<Census>)>>,
     pub progress: Cell<Progress>,
     pub counter: Mutex<Counter>,
+    /// The bytes of the tables that were measured in one round of heartbeats.
+    pub sizes: RefCell<BTreeMap<TableId, u64>>,
+    pub sizes_round: Cell<u64>,
 }
 
 /// The running counts, and what must be recounted. A cancelled census leaves its remaining work here.

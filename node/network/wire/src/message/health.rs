@@ -1,7 +1,7 @@
 //! Health reports: out-of-sync replicas, background jobs that keep failing, and old transactions.
 
 use super::{ClusterState, ShardReport, ShardReportAck};
-use evenkeel_model::{NodeId, PartitionId, ShardAddr};
+use evenkeel_model::{NodeId, PartitionId, ShardAddr, TableId};
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// Why a replica does not count as in sync, the most serious reason first.
@@ -145,6 +145,28 @@ pub struct PanicReport {
 }
 
 evenkeel_model::from_archived!(ArchivedLastPanic as LastPanic);
+
+/// Requests the sizes of tables, as their leaders have last reported them.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct MeasureTables {
+    pub names: Vec<String>,
+}
+
+/// The response to [`MeasureTables`].
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct TableSizes {
+    /// In the order of the names; `None` if there is no such table.
+    pub sizes: Vec<Option<TableSize>>,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
+pub struct TableSize {
+    pub table: TableId,
+    /// One replica of its items and of its indexes.
+    pub bytes: u64,
+}
+
+evenkeel_model::from_archived!(ArchivedMeasureTables as MeasureTables, ArchivedTableSizes as TableSizes);
 
 /// Requests the state of the cluster and its problems.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]

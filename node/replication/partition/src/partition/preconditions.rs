@@ -20,20 +20,32 @@ pub(super) enum Precondition {
     Unlocked,
     /// The table's features allow the write without measuring its item collection.
     FeaturesAllow,
+    /// The table is below its storage quota.
+    WithinQuota,
 }
 
 impl Precondition {
     /// Only the leader of the key's partition can look up the write's token.
     pub const BEFORE_TOKEN: &[Self] = &[Self::ValidKey, Self::Leader];
     /// These follow the token, because they must not reject a write that another attempt has applied.
-    pub const AFTER_TOKEN: &[Self] = &[Self::Admitted, Self::Unlocked, Self::FeaturesAllow];
+    pub const AFTER_TOKEN: &[Self] =
+        &[Self::Admitted, Self::Unlocked, Self::FeaturesAllow, Self::WithinQuota];
 }
 
-/// The limits under which a write may proceed.
-#[derive(Default)]
-pub(super) struct WriteLimits {
-    /// The item must not grow.
-    pub is_collection_full: bool,
+/// Why a write must not grow its item.
+#[derive(Clone, Copy)]
+pub(crate) enum SizeLimit {
+    Collection,
+    Quota,
+}
+
+impl From<SizeLimit> for WriteError {
+    fn from(limit: SizeLimit) -> WriteError {
+        match limit {
+            SizeLimit::Collection => WriteError::CollectionFull,
+            SizeLimit::Quota => WriteError::OverQuota,
+        }
+    }
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
@@ -51,31 +63,37 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         options.token.is_none_or(|token| self.is_fresh(token, options.attempt))
     }
 
-    /// Waits for each of these preconditions in turn, or rejects the write.
+    /// Waits for each of these preconditions in turn, or rejects the write. Returns the limit that it has reached, if any.
     pub(super) async fn await_preconditions(
         &self,
         preconditions: &[Precondition],
         key: &[u8],
         options: &WriteOptions<'_>,
-    ) -> Result<WriteLimits, WriteError> {
-        let mut limits = WriteLimits::default();
+    ) -> Result<Option<SizeLimit>, WriteError> {
+        let mut limit = None;
         for &precondition in preconditions {
             match precondition {
                 // Runs even if it is met, because it also keeps a replica of a global table that is not serving from
                 // reporting a failed condition. An inline write never reports one.
                 Precondition::FeaturesAllow => {
-                    limits.is_collection_full =
-                        self.features.is_any() && self.changelog().is_full_for(key).await?;
+                    let is_full = self.features.is_any() && self.changelog().is_full_for(key).await?;
+                    limit = is_full.then_some(SizeLimit::Collection);
                 }
                 _ if self.is_met(precondition, key, options) => {}
                 Precondition::ValidKey => self.check_key(key)?,
                 Precondition::Leader => self.lead().await?,
+                Precondition::WithinQuota => limit = Some(SizeLimit::Quota),
                 // These two are boxed, because few writes need them.
                 Precondition::Admitted => Box::pin(self.pass_gate()).await?,
                 Precondition::Unlocked => Box::pin(self.transactions().until_unlocked(key)).await?,
             }
         }
-        Ok(limits)
+        Ok(limit)
+    }
+
+    #[inline]
+    pub(crate) fn is_over_quota(&self) -> bool {
+        self.hub.tables_over_quota.borrow().contains(&self.row.table)
     }
 
     // Inlined so that the constant lists can be unrolled into plain checks.
@@ -92,6 +110,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 options.is_admitted || matches!(admit(self.internal_demand()), Admission::Go)
             }
             Precondition::Unlocked => !self.locks.holds(key),
+            Precondition::WithinQuota => !self.is_over_quota(),
             Precondition::FeaturesAllow => {
                 !self.features.is_any() || matches!(self.changelog().check_write(key), Ok(false))
             }

@@ -30,6 +30,8 @@ enum FinalError {
     Invalid = 0,
     Conflict = 1,
     CollectionFull = 2,
+    /// Release 0.4.0 takes it for a forgotten outcome.
+    OverQuota = 3,
 }
 
 impl FinalError {
@@ -38,6 +40,7 @@ impl FinalError {
         match error {
             WriteError::Conflict => Some(FinalError::Conflict),
             WriteError::CollectionFull => Some(FinalError::CollectionFull),
+            WriteError::OverQuota => Some(FinalError::OverQuota),
             WriteError::KeyBytes(_)
             | WriteError::Item(_)
             | WriteError::Update(_)
@@ -138,6 +141,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         match stored_item_bytes(header) {
             number if number == FinalError::Conflict as u64 => WriteError::Conflict,
             number if number == FinalError::CollectionFull as u64 => WriteError::CollectionFull,
+            number if number == FinalError::OverQuota as u64 => WriteError::OverQuota,
             // The error of an invalid update is not stored, but it recurs unless the item has changed.
             _ => match self.newest(key).await {
                 Ok(newest) => apply_change(change, newest.image.as_ref(), self.item_format())
@@ -248,9 +252,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.await_preconditions(Precondition::BEFORE_TOKEN, key, &options).await?;
         match self.conclude_retry(&Rc::from(key), Change::Delete, &options, Err(WriteError::Conflict)).await {
             Ok(Outcome::Written(written)) => Ok(Some(written)),
-            Ok(Outcome::ConditionFailed { .. }) | Err(WriteError::Conflict | WriteError::CollectionFull) => {
-                Ok(None)
-            }
+            Ok(Outcome::ConditionFailed { .. })
+            | Err(WriteError::Conflict | WriteError::CollectionFull | WriteError::OverQuota) => Ok(None),
             Err(error) => Err(error),
         }
     }

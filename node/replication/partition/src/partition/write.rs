@@ -5,7 +5,7 @@
 
 use super::encoding::{Change, apply_change};
 use super::entry_size::check_item;
-use super::preconditions::Precondition;
+use super::preconditions::{Precondition, SizeLimit};
 use super::{Image, Partition};
 use crate::changelog::derived_rows::DerivedRows;
 use crate::error::{NotReady, ReadError, WriteError};
@@ -41,8 +41,8 @@ pub(crate) enum PreviousItem<'a> {
     Unread,
     /// The newest image, if there is one, and the write's versioning in a global table.
     Read(Option<&'a Image>, Option<&'a Versioning>),
-    /// The same, and the item collection has no space for a larger item.
-    Full(Option<&'a Image>, Option<&'a Versioning>),
+    /// The same, and there is no space for a larger item.
+    Full(Option<&'a Image>, Option<&'a Versioning>, SizeLimit),
 }
 
 impl Change<'_> {
@@ -51,7 +51,8 @@ impl Change<'_> {
     pub fn is_rejected_for_item(self, error: &WriteError) -> bool {
         let is_invalid =
             matches!(error, WriteError::Update(_) | WriteError::Item(_) | WriteError::IndexKey(_));
-        matches!(error, WriteError::CollectionFull) || is_invalid && matches!(self, Change::Update { .. })
+        matches!(error, WriteError::CollectionFull | WriteError::OverQuota)
+            || is_invalid && matches!(self, Change::Update { .. })
     }
 }
 
@@ -212,8 +213,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ) -> Result<Outcome, WriteError> {
         // The waits at the gate and for a lock precede the latch. A transaction needs that latch to release its
         // lock, so waiting for the lock while holding it would always time out.
-        let limits = self.await_preconditions(Precondition::AFTER_TOKEN, key, &options).await?;
-        let reads = self.reads_old(change, &options);
+        let limit = self.await_preconditions(Precondition::AFTER_TOKEN, key, &options).await?;
+        let reads = self.reads_old(change, &options) || limit.is_some() && !matches!(change, Change::Delete);
         // A write that reads the item or has a token holds the latch until it is proposed. A blind write only waits for
         // the holder.
         let (old, new, proposal) = if reads || options.token.is_some() {
@@ -248,8 +249,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 self.global().versioning(key, old.as_ref(), matches!(change, Change::Delete)).await?;
             let known = if !reads {
                 PreviousItem::Unread
-            } else if limits.is_collection_full {
-                PreviousItem::Full(old.as_ref(), versioning.as_ref())
+            } else if let Some(limit) = limit {
+                PreviousItem::Full(old.as_ref(), versioning.as_ref(), limit)
             } else {
                 PreviousItem::Read(old.as_ref(), versioning.as_ref())
             };
@@ -396,15 +397,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ) -> Result<(Option<Image>, Proposal), WriteError> {
         let old = match before {
             PreviousItem::Unread => None,
-            PreviousItem::Read(image, _) | PreviousItem::Full(image, _) => image,
+            PreviousItem::Read(image, _) | PreviousItem::Full(image, ..) => image,
         };
         let encoded = apply_change(change, old, self.item_format())?;
         let item = encoded.as_ref().map(|(item, header)| (&item[..], *header));
         item.map_or(Ok(()), |(item, _)| check_item(item))?;
-        if let (PreviousItem::Full(..), Some((_, header))) = (before, item)
+        if let (PreviousItem::Full(.., limit), Some((_, header))) = (before, item)
             && u64::from(header.item_bytes) > old.map_or(0, |old| stored_item_bytes(old))
         {
-            return Err(WriteError::CollectionFull);
+            return Err(limit.into());
         }
         // If the response has the old item, so does the entry. Any later leader can then give a retry that response.
         let old = options.token.and_then(|_| returned(old.cloned(), options.return_old));
@@ -441,7 +442,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let derived = match (self.features.newest(), before) {
             (Some(plan), _) if plan.is_deleted => return Err(WriteError::NotOwned(self.row.id)),
             (Some(plan), _) if plan.is_index() => return Err(WriteError::NotForClients),
-            (Some(plan), PreviousItem::Read(old, read) | PreviousItem::Full(old, read)) => {
+            (Some(plan), PreviousItem::Read(old, read) | PreviousItem::Full(old, read, _)) => {
                 versioning = read.copied();
                 // The ledger's rows were admitted when they were created. Locks are held until their decisions are written.
                 if plan.table.features.role == Role::Ledger && old.is_some() {

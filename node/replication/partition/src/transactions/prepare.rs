@@ -250,6 +250,8 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let is_locked = self.locks.holds(key);
         let is_mistyped =
             !is_locked && !is_update && index_fault.as_ref().is_some_and(WriteFault::precedes_condition);
+        let size = |image: Option<&[u8]>| image.map_or(0, stored_item_bytes);
+        let old_bytes = size(before.map(|image| &image[..]));
         let fault = match (index_fault, &encoded) {
             // A prepare never waits for a lock, so transactions cannot deadlock.
             _ if is_locked => FaultKind::Conflict,
@@ -262,11 +264,13 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             ) => FaultKind::EmptyIndexKey(fault.to_string()),
             (Some(fault), _) => FaultKind::Invalid(fault.to_string()),
             _ if is_full => FaultKind::CollectionFull,
+            (_, Ok(item)) if self.partition.is_over_quota() && size(item.as_deref()) > old_bytes => {
+                FaultKind::Invalid(WriteError::OverQuota.to_string())
+            }
             _ => FaultKind::None,
         };
         let item = encoded.unwrap_or_default();
-        let size = |image: Option<&[u8]>| image.map_or(0, stored_item_bytes);
-        let bytes = size(before.map(|image| &image[..])).max(size(item.as_deref()));
+        let bytes = old_bytes.max(size(item.as_deref()));
         Ok(EvaluatedAction { fault, is_mistyped, before: newest.image, item, bytes, versioning, commit })
     }
 
