@@ -250,7 +250,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A router or client cannot reach node {{ $labels.node }}"
+          summary: "A router, client or node cannot reach node {{ $labels.node }}"
           description: "Its requests pass through another node. `evenkeel status` shows its address; check firewalls and routes."
           manual: "docs/health.md#a-broken-path"
       - alert: EvenkeelVectorMemoryIsFull
@@ -325,6 +325,60 @@ groups:
           summary: "Table {{ $labels.table }} is throttled"
           description: "Requests exceed its throughput. Raise it with UpdateTable, or spread the load: `evenkeel table hot` lists the hottest keys."
           manual: "docs/observing.md#throughput-of-tables"
+      - alert: EvenkeelRequestsDenied
+        expr: "sum by (cluster) (rate(evenkeel_router_requests_denied_total[2m])) > 0"
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Routers deny {{ $value }} requests per second"
+          description: "A key or a policy is wrong, or has expired. `evenkeel audit show` names the callers."
+          manual: "docs/health.md#findings"
+      - alert: EvenkeelStreamConsumerBehind
+        expr: "max by (cluster, table) (evenkeel_router_stream_lag_seconds) > 3600"
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A reader of the stream of table {{ $labels.table }} is {{ $value }} seconds behind"
+          description: "Records expire after 24 hours. Repair the consumer, or speed it up."
+          manual: "docs/health.md#findings"
+      - alert: EvenkeelForwarderBehind
+        expr: "max by (cluster, instance, table) (evenkeel_forwarder_lag_seconds) > 3600"
+        for: 0m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The forwarder {{ $labels.instance }} is {{ $value }} seconds behind on table {{ $labels.table }}"
+          description: "Records expire after 24 hours. Its log has the errors of its handler."
+          manual: "docs/streams.md#forward-changes"
+      - alert: EvenkeelForwarderFails
+        expr: "sum by (cluster, instance, table) (rate(evenkeel_forwarder_failures_total[5m])) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The forwarder {{ $labels.instance }} keeps failing to deliver the changes of table {{ $labels.table }}"
+          description: "A failing record blocks its shard. The forwarder's log has the errors of its handler."
+          manual: "docs/streams.md#forward-changes"
+      - alert: EvenkeelDiskFullWithinADay
+        expr: "sum by (cluster, instance, node) (predict_linear(evenkeel_disk_available_bytes[1h], 86400)) < 0"
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "At the rate of the last hour, node {{ $labels.node }} will be full within a day"
+          description: "`evenkeel_table_stored_bytes` shows which table grows. Give it a quota, or add nodes or larger disks."
+          manual: "docs/sizing.md#storage-quotas"
+      - alert: EvenkeelNodesDown
+        expr: "max by (cluster) (evenkeel_cluster_nodes{life=\"down\"}) > 0"
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} nodes send no heartbeats"
+          description: "They may still respond on their admin port. `evenkeel status` names them."
+          manual: "docs/operations.md#what-to-watch"
       - alert: EvenkeelIndexBehind
         expr: "max by (cluster, instance, node) (evenkeel_index_lag_seconds) > 60"
         for: 5m
