@@ -19,8 +19,9 @@ fn evidence(dev: &Dev) -> String {
 #[tokio::test]
 async fn throttled_and_failing_requests_are_named_everywhere_and_do_not_fail_the_check() {
     let directory = data_directory();
-    let faults = ["--inject", "throttle=75%,Scan", "--inject", "500=100%,ExecuteStatement"];
-    let dev = Dev::start_with(directory.path(), &faults);
+    let flags =
+        ["--console-port", "0", "--inject", "throttle=75%,Scan", "--inject", "500=100%,ExecuteStatement"];
+    let dev = Dev::start_with(directory.path(), &flags);
     let (console, mut http) = (Console::of(&dev).await, dev.http().await);
     http.create_table("ships", &[("k", "S")]).await;
     let file = directory.path().join("canary.toml");
@@ -58,7 +59,7 @@ async fn throttled_and_failing_requests_are_named_everywhere_and_do_not_fail_the
 #[tokio::test]
 async fn the_loss_of_the_only_router_is_a_finding_until_it_is_back() {
     let directory = data_directory();
-    let dev = Dev::start_with(directory.path(), &["--processes"]);
+    let dev = Dev::start_with(directory.path(), &["--processes", "--console-port", "0"]);
     let console = Console::of(&dev).await;
     until!(console.get("/data/live?minutes=1").await["routers"][0].is_object());
     let down = KeptDown::new(directory.path(), &["router"]);

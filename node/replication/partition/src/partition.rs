@@ -301,6 +301,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         may_lead
     }
 
+    /// Whether a member reports a slow drive. Its election would take several of its writes.
+    pub fn has_slow_drive(&self, member: MemberId) -> bool {
+        let core = self.group.borrow().addresses.core(member);
+        core.is_some_and(|core| self.hub.peers.slow_drives.borrow().is_slow(core, self.hub.now()))
+    }
+
     /// Stands for election.
     pub fn campaign(&self) {
         self.replication().handle_input(Input::Campaign);

@@ -698,7 +698,7 @@ impl Replica {
 
     fn steps_down<F: Environment>(&mut self, step: &Step<'_, F>) -> bool {
         let supported = self.holds_lease(step);
-        let wait_ns = step.env.settings().quorum_wait_ns;
+        let wait_ns = step.quorum_wait_ns();
         let Role::Leading(leading) = &mut self.role else { return false };
         if supported {
             leading.isolated_at = None;

@@ -159,6 +159,11 @@ impl<F: Environment> Step<'_, F> {
         self.env.settings().election_round_ns + 2 * self.env.round_trip_ns()
     }
 
+    /// A member's first answer to a new leader may follow two of its writes.
+    pub fn quorum_wait_ns(&self) -> u64 {
+        self.env.settings().quorum_wait_ns + 2 * self.write_latency_ns()
+    }
+
     /// The latency of a slow drive, up to the limit by which it may extend elections.
     pub fn write_latency_ns(&self) -> u64 {
         const LATENCY_NS_MAX: u64 = 4_000_000_000;

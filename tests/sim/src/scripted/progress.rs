@@ -46,7 +46,7 @@ pub enum Impairment {
     SlowDrive,
     /// They take 300 ms, which is longer than an election round.
     FailingDrive,
-    /// They take 1.3 s, as on a throttled cloud volume, which is longer than a lease.
+    /// They take 1.6 s, as on a throttled cloud volume. A lease that is not renewed meanwhile ends.
     ThrottledDrive,
     /// Its drive completes nothing.
     HungDrive,
@@ -261,7 +261,7 @@ impl Scene {
             Impairment::SlowReads => world.slot_mut(core).read_interval_ns = 100_000_000,
             Impairment::SlowDrive => world.slot_mut(core).slow_until = u64::MAX,
             Impairment::FailingDrive => world.slot_mut(core).added_latency_ns = 300_000_000,
-            Impairment::ThrottledDrive => world.slot_mut(core).added_latency_ns = 1_300_000_000,
+            Impairment::ThrottledDrive => world.slot_mut(core).added_latency_ns = 1_600_000_000,
             Impairment::HungDrive => world.degrade_disk(core, true, 3_600_000_000_000),
             Impairment::ReadErrors => {
                 world

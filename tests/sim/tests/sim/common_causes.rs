@@ -32,7 +32,7 @@ fn among_slow_drives_a_leader_is_replaced_if_its_node_is_lost_or_its_drive_hangs
         let mut scene = with_throttled_drives(node as u64, &[]).0;
         let before = scene.leaders();
         scene.impair(node, fault);
-        scene.run(20);
+        scene.run(25);
         let (period, after) = (scene.run(40), scene.leaders());
         println!("seed={node} {fault:?}: leaders {before:?}, then {after:?}: {period:?}");
         assert!(before[node] > 0 && after[node] == 0 && period.failed == 0 && period.succeeded > 1600);

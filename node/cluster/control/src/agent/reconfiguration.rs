@@ -220,7 +220,9 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     /// [`ReconfigureError::Failed`] if that member cannot lead now; otherwise as for other commands.
     pub fn pass_lead(&self, order: &PassLead) -> Result<(), ReconfigureError> {
         let partition = self.led(order.partition, order.generation)?;
-        if partition.member() == order.to || partition.pass_lead(order.to) {
+        if partition.member() == order.to
+            || !partition.has_slow_drive(order.to) && partition.pass_lead(order.to)
+        {
             Ok(())
         } else {
             Err(ReconfigureError::Failed(format!("replica {} cannot become leader now", order.to)))

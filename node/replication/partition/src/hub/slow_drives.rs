@@ -42,6 +42,10 @@ impl SlowDrives {
         self.reports.insert(core, Report { latency_ns, until: now.after(REPORT_NS) });
     }
 
+    pub fn is_slow(&self, core: usize, now: Time) -> bool {
+        self.reports.get(&core).is_some_and(|report| now < report.until)
+    }
+
     /// How long this core's WAL can stand still before most of its peers are better off.
     pub fn tolerated_ns(&mut self, peer_count: usize, now: Time) -> u64 {
         self.reports.retain(|_, report| now < report.until);
