@@ -1,3 +1,5 @@
+//! Which states are findings, and which of those block a restart.
+
 use super::*;
 use crate::facts::Survey;
 use crate::facts::tests::{node, state};
