@@ -51,7 +51,8 @@ const STREAMS_MAX: u32 = 200;
 const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
 /// The response to a connection over the limit.
 const OVER_LIMIT: &[u8] =
-    b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\nretry-after: 1\r\nconnection: close\r\n\r\n";
+    b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\nretry-after: 1\r\nx-amz-retry-after: 1000\r\n\
+      connection: close\r\n\r\n";
 
 /// The connection limit and timeouts, shared by all workers.
 #[derive(Clone)]
@@ -139,6 +140,11 @@ pub async fn serve<A: Handler>(
     _drained: tokio::sync::mpsc::Sender<()>,
 ) {
     let Some(_place) = slots.take() else {
+        static WARNING: std::sync::Once = std::sync::Once::new();
+        WARNING.call_once(|| {
+            let max = slots.max.load(Ordering::Relaxed);
+            tracing::warn!("rejecting connections beyond {max}; raise http.connections_max or `ulimit -n`, whichever limits them");
+        });
         answerer.counts().ended(CloseReason::TooMany);
         if https.is_none() {
             // The text fits into the socket's buffer; if not, it is not worth waiting for.

@@ -66,6 +66,7 @@ async fn idle_connections_leave_storage_its_descriptors() {
     drop((idle, http));
     signal("TERM", dev.id());
     assert!(dev.until_exit().success() && !dev.logged().contains("full"), "{}", dev.logged());
+    assert_eq!(dev.logged().matches("`ulimit -n`").count(), 1, "{}", dev.logged());
 }
 
 #[tokio::test]

@@ -12,6 +12,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
@@ -20,9 +21,9 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
-/// Maximum concurrent connections; more wait in the accept queue.
+/// Maximum concurrent connections. A further one replaces the oldest, so that idle ones cannot fail a liveness probe.
 const CONNECTIONS_MAX: usize = 64;
 /// Pause after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
@@ -117,16 +118,23 @@ struct GuardedSite<S> {
 }
 
 async fn serve<S: Site>(listener: TcpListener, shown: Arc<GuardedSite<S>>, https: Option<Https>) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut connections: VecDeque<tokio::task::JoinHandle<()>> = VecDeque::new();
     loop {
-        let place = room.clone().acquire_owned().await.expect("nobody closes it");
         let Ok((stream, from)) = listener.accept().await else {
             // For example, too many open files. The connection stays queued, so an immediate retry would spin.
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
+        connections.retain(|connection| !connection.is_finished());
+        if connections.len() == CONNECTIONS_MAX
+            && let Some(oldest) = connections.pop_front()
+        {
+            oldest.abort();
+            // Its descriptor is free once it has ended.
+            drop(oldest.await);
+        }
         let (shown, https) = (shown.clone(), https.clone());
-        tokio::spawn(async move {
+        connections.push_back(tokio::spawn(async move {
             match https {
                 None => serve_connection(stream, from, shown).await,
                 Some(https) => {
@@ -136,8 +144,7 @@ async fn serve<S: Site>(listener: TcpListener, shown: Arc<GuardedSite<S>>, https
                     }
                 }
             }
-            drop(place);
-        });
+        }));
     }
 }
 
@@ -223,6 +230,21 @@ mod tests {
         assert_eq!(fetch("/metrics", None).await.0, 401);
         let (status, body) = fetch("/readyz", None).await;
         assert_eq!((status, &body[..]), (503, &b"Service Unavailable\n"[..]));
+    }
+
+    #[test]
+    fn idle_connections_do_not_keep_a_probe_waiting() {
+        use std::io::{Read, Write};
+        let any_port = "127.0.0.1:0".parse().unwrap();
+        let server = WebServer::open("test", any_port, Secret, None, None, Duration::from_secs(600)).unwrap();
+        let connect = || std::net::TcpStream::connect(server.address()).unwrap();
+        let mut idle: Vec<_> = (0..CONNECTIONS_MAX).map(|_| connect()).collect();
+        let (mut probe, mut response) = (connect(), String::new());
+        probe.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        probe.write_all(b"GET /readyz HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
+        probe.read_to_string(&mut response).unwrap();
+        assert!(response.ends_with("is away"), "{response}");
+        assert_eq!(idle[0].read(&mut [0]).unwrap(), 0, "the oldest is closed");
     }
 
     #[tokio::test]
