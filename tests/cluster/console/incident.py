@@ -21,6 +21,7 @@ from browser import Browser
 Key = tuple[str, ...]
 TRAFFIC_WITHIN_S = 10
 TIMEOUT_S = 60
+STREAM_OPERATIONS = ("DescribeStream", "GetShardIterator", "GetRecords")
 TABLE = {
     "TableName": "orders",
     "BillingMode": "PAY_PER_REQUEST",
@@ -52,11 +53,12 @@ SIZE = positive("#tables [data-name=Size]")
 def call(api: str, key: Key, operation: str, body: object) -> dict[str, Any]:
     """Sends a request signed with SigV4."""
     data, now = json.dumps(body).encode(), time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+    service = "DynamoDBStreams" if operation in STREAM_OPERATIONS else "DynamoDB"
     headers = {
         "content-type": "application/x-amz-json-1.0",
         "host": api.removeprefix("http://"),
         "x-amz-date": now,
-        "x-amz-target": f"DynamoDB_20120810.{operation}",
+        "x-amz-target": f"{service}_20120810.{operation}",
     }
     names, scope = ";".join(headers), f"{now[:8]}/us-east-1/dynamodb/aws4_request"
     lines = ["POST", "/", "", *map(":".join, headers.items()), "", names, hashlib.sha256(data).hexdigest()]
@@ -76,12 +78,15 @@ class Scenario(contextlib.ExitStack):
         super().__init__()
         self.evenkeel, self.browser, self.check = evenkeel, browser, check
         self.data = Path(self.enter_context(tempfile.TemporaryDirectory(dir=parent))) / "data"
+        # The processes in the order of their start, each with its log.
+        self.started: list[tuple[subprocess.Popen[bytes], Path]] = []
 
     def start(self, pattern: str, *arguments: str | Path, **variables: str) -> tuple[str, ...]:
         """Starts a command, waits until its output matches, and returns the groups."""
-        log = self.data.parent / f"{arguments[0]}.log"
+        log = self.data.parent / f"{arguments[0]}-{len(self.started)}.log"
         with log.open("w") as output:
             process = subprocess.Popen([self.evenkeel, *arguments], stdout=output, stderr=output, env=os.environ | variables)
+        self.started.append((process, log))
         self.callback(process.wait, TIMEOUT_S)
         self.callback(process.terminate)
         deadline = time.monotonic() + TIMEOUT_S

@@ -19,6 +19,7 @@ import urllib.request
 
 import incident
 import table_browser
+import verdicts
 from browser import Browser
 
 SCREENS = [(1280, 800, "light"), (1280, 800, "dark"), (390, 844, "light"), (390, 844, "dark")]
@@ -204,6 +205,7 @@ def main():
         finally:
             ended.set()
             browser.close()
+    verdicts.run(evenkeel, check, data.parent)
     print(f"{passed} passed, {failed} failed")
     sys.exit(1 if failed else 0)
 

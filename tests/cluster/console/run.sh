@@ -5,6 +5,8 @@
 #
 # EVENKEEL is the binary to test, also taken from EVENKEEL_BINARY. Chromium is installed if it is missing, which takes
 # root. Pictures of each screen are left in target/console: look at them, no test knows what looks good.
+# The checks of verdicts.py need root, for a network namespace. They install nftables, iproute2 and libfaketime likewise;
+# EVENKEEL_FAKETIME names another libfaketimeMT.so.1.
 # EVENKEEL_MINUTES: take the pictures of docs/images instead, after that much load. They need fonts-inter.
 # The last line is `N passed, M failed`. What cannot run says NOT RUN and exits 1.
 set -Eeuo pipefail
@@ -22,6 +24,12 @@ command -v python3 >/dev/null || not_run "python3 is missing"
 if ! command -v chromium >/dev/null; then
     [ "$(id -u)" = 0 ] || not_run "chromium is missing; on Debian: apt-get install chromium (as root)"
     install_packages chromium
+fi
+export EVENKEEL_FAKETIME=${EVENKEEL_FAKETIME:-/usr/lib/$(uname -m)-linux-gnu/faketime/libfaketimeMT.so.1}
+if [ -z "${EVENKEEL_MINUTES:-}" ] && [ "$(id -u)" = 0 ]; then
+    command -v nft >/dev/null || install_packages nftables
+    command -v ip >/dev/null || install_packages iproute2
+    [ -f "$EVENKEEL_FAKETIME" ] || install_packages libfaketime
 fi
 
 mkdir -p "$target"
