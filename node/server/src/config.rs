@@ -575,6 +575,7 @@ mod tests {
         config.regions = Some(RegionsSection::default());
         let mut new = config.clone();
         assert_eq!(config.apply_reload(&new).unwrap(), Changes::default());
+        new.log_level = Some(LogLevel::Debug);
         new.cluster.replace_after_seconds = 900;
         new.cluster.remove_after_seconds = Some(3600);
         new.cluster.metadata = vec!["m1:7100".to_owned()];

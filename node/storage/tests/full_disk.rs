@@ -203,9 +203,9 @@ impl Table {
         self.shard.engine.pages().write_counts().bytes
     }
 
-    /// On a full file system.
+    /// On a file system that is full, apart from what the shard has returned to it.
     fn available_bytes(&self) -> u64 {
-        self.shard.engine.available_bytes(0)
+        self.shard.engine.available_bytes(self.shard.engine.pages().used().returned_blocks * 4096)
     }
 
     fn restart(&mut self) {

@@ -61,13 +61,14 @@ fn the_space_of_deleted_items_returns_once_it_has_stayed_unused() {
             shard.run(shard.engine.append_next(P1, entry).unwrap()).unwrap();
             shard.engine.apply_to(P1, slot);
         }
-        shard.fill(P1, 0);
-        shard.pass(5);
+        shard.start_flushing();
+        shard.pass(9);
         assert_eq!(shard.engine.statistics().returned_bytes, 0);
-        shard.pass(10);
+        shard.pass(60);
         let allocated = allocated_blocks(&shard);
         assert_eq!(allocated <= 130 + OVERHEAD_BLOCKS, returns, "{:?}", shard.engine.pages().used());
         assert_eq!(shard.restarted().items(P1).len(), 750 - deleted);
+        shard.runtime.stop();
     }
 }
 

@@ -55,23 +55,26 @@ pub struct Written {
 }
 
 impl<T: Transport> Caller<'_, T> {
-    pub async fn get(
+    pub fn get(
         self,
         mut get: GetItem<'_>,
         options: Options<'_, T>,
-    ) -> Result<Option<StoredItem>, Error> {
+    ) -> impl Future<Output = Result<Option<StoredItem>, Error>> {
+        // Outside the future, which would hold the options twice.
         let mut plan = self.plan_read(get.consistency, options);
-        loop {
-            get.consistency = plan.consistency;
-            let result = match &self.0.state().hedging {
-                // Boxed to keep the futures of other gets small.
-                Some(hedging) if get.is_eventual() => {
-                    Box::pin(self.call_hedged(hedging, &get, plan.options)).await
+        async move {
+            loop {
+                get.consistency = plan.consistency;
+                let result = match &self.0.state().hedging {
+                    // Boxed to keep the futures of other gets small.
+                    Some(hedging) if get.is_eventual() => {
+                        Box::pin(self.call_hedged(hedging, &get, plan.options)).await
+                    }
+                    _ => self.call(&get, plan.options).await,
+                };
+                if !result.as_ref().is_err_and(|error| self.fall_back(&mut plan, error)) {
+                    return result;
                 }
-                _ => self.call(&get, plan.options).await,
-            };
-            if !result.as_ref().is_err_and(|error| self.fall_back(&mut plan, error)) {
-                return result;
             }
         }
     }

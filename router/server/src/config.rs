@@ -415,6 +415,7 @@ mod tests {
     fn only_reloadable_keys_are_applied() {
         let mut config = load(GOOD).unwrap();
         let mut new = config.clone();
+        new.log_level = Some(LogLevel::Debug);
         new.http.connections_max += 1;
         new.http.shutdown_delay_seconds = Some(1);
         new.http.accept_without_effect = true;

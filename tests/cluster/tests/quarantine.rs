@@ -49,9 +49,11 @@ async fn crash(dev: &Dev, id: &str, panics: usize) {
 
 async fn until_quarantined(dev: &Dev, replicas: usize) {
     let is_named = |line: &&str| [TABLE, "quarantined", "panicked at"].iter().all(|word| line.contains(word));
+    // One line lists all partitions with the same cause.
+    let partitions = |line: &str| line.split(" of table ").next().unwrap().split(", ").count();
     until!(
         status = String::from_utf8(dev.run(&["status"]).stdout).unwrap(),
-        !status.is_empty() && status.lines().filter(is_named).count() == replicas
+        !status.is_empty() && status.lines().filter(is_named).map(partitions).sum::<usize>() == replicas
     );
 }
 

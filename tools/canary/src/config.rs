@@ -322,6 +322,7 @@ mod tests {
     fn only_reloadable_keys_are_applied() {
         let mut config = load(GOOD).unwrap();
         let mut new = config.clone();
+        new.log_level = Some(LogLevel::Debug);
         new.canary.per_second = Some(10);
         new.canary.name = Some("other".to_owned());
         new.alarms = AlarmsSection {

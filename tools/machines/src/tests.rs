@@ -95,10 +95,10 @@ fn the_file_lists_all_commands_and_preserves_edits() {
     let line = |fleet: &Fleet| fleet.line(&machines[0], "true", None).unwrap();
     assert_eq!(line(&default), line(&fleet("", &machines)));
     assert!(line(&default).contains("-oConnectTimeout="), "a machine that is away would be waited for");
-    let changed = text.replace("reach = [\"ssh\"", "reach = [\"my-ssh\"") + "\n[commands.more]\n";
+    let changed = text.replace("reach = [\"ssh\"", "reach = [\"my-ssh\"") + "\n# my note\n";
     let again = written("/data", &machines, Some(&changed)).unwrap();
     assert_eq!((again.matches("[[machines]]").count(), again.matches("my-ssh").count()), (2, 1), "{again}");
-    assert!(again.contains("[commands.more]") && again.contains("\"/data\""), "{again}");
+    assert!(again.contains("# my note") && again.contains("\"/data\""), "{again}");
 }
 
 #[test]

@@ -10,6 +10,7 @@
 
 use super::checkpoint::TreeWriter;
 use super::checkpoint::error::CheckpointError;
+use super::checkpoint::schedule::deletes_much;
 use super::defragment::Defragmenter;
 use super::fold_advisor::FoldAdvisor;
 use super::margin::Margin;
@@ -28,6 +29,8 @@ use std::{collections::BTreeMap, rc::Rc};
 const BUDGET_PART: u64 = 8;
 /// Even if space is not short, runs are folded once they delete 1/N of their base. The space is then reported as available.
 const DELETED_PART: u64 = 16;
+/// While the file can grow, memtables are searched for deletes at every Nth poll.
+const POLLS_PER_SEARCH: u64 = 5;
 /// A step that runs out of space is repeated with half the budget, up to this many times.
 const HALVINGS_MAX: u32 = 8;
 
@@ -137,7 +140,7 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
             let runtime = self.trees.state.runtime.clone();
             self.trees.state.runtime.spawn(async move {
                 runtime.set_task_name("flush");
-                loop {
+                for poll in 1u64.. {
                     runtime.sleep(SPACE_POLL_INTERVAL).await;
                     let Some(this) = weak.upgrade().filter(|this| !this.trees.schedule.is_closed()) else {
                         return;
@@ -148,6 +151,8 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
                     }
                     if this.trees.state.update_margin().is_capped() {
                         this.poll_space().await;
+                    } else if poll.is_multiple_of(POLLS_PER_SEARCH) {
+                        this.flush_deletes().await;
                     }
                     this.retry_failed_flush();
                     this.request_step().await;
@@ -199,17 +204,32 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
 
     /// Whether the memtables delete enough of the trees' items that a fold would follow their flush.
     async fn has_many_deletes(&self) -> bool {
+        let (deleted_bytes, _) = self.unflushed_deletes().await;
+        deleted_bytes > self.trees.state.partitions.borrow().tree_counts().bytes / DELETED_PART
+    }
+
+    /// Flushes deletes that free more than a growth step. Until they are flushed and folded, their items keep their space.
+    async fn flush_deletes(&self) {
+        let (deleted_bytes, ids) = self.unflushed_deletes().await;
+        if deleted_bytes > self.trees.state.pages.step_blocks() * BLOCK_BYTES as u64 && !ids.is_empty() {
+            self.trees.schedule.request_flush_of_deletes(ids);
+        }
+    }
+
+    /// The bytes of the trees' items that the memtables delete, and the partitions that lose much by that.
+    async fn unflushed_deletes(&self) -> (u64, Vec<PartitionId>) {
         let state = &self.trees.state;
         let slicer = state.pages.slicer();
         let mut last = None;
-        let mut deleted_bytes = 0;
+        let (mut deleted_bytes, mut ids) = (0, Vec::new());
         loop {
             slicer.yield_if_due().await;
             let partitions = state.partitions.borrow();
             last = partitions.tree_after(last);
             let Some(partition) = last.and_then(|id| partitions.get(id)) else {
-                return deleted_bytes > partitions.tree_counts().bytes / DELETED_PART;
+                return (deleted_bytes, ids);
             };
+            ids.extend(last.filter(|_| deletes_much(partition)));
             let tree = partition.content.tree_counts();
             let deleted_items = tree.items.saturating_sub(partition.content.counts().items);
             deleted_bytes += deleted_items * (tree.bytes / tree.items.max(1));

@@ -145,6 +145,12 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
         self.wake_owner();
     }
 
+    /// Requests a flush of partitions whose memtable [deletes much](deletes_much).
+    pub(crate) fn request_flush_of_deletes(&self, ids: Vec<PartitionId>) {
+        self.requested.borrow_mut().extend(ids);
+        self.wake_owner();
+    }
+
     /// Records that a read has skipped tombstones, and requests a flush of the partition once that pays off.
     pub(crate) fn count_skips(&self, id: PartitionId, partition: &Partition, count: u64) {
         if count == 0 || partition.content.is_flushing() {
@@ -226,8 +232,9 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
             |id, test: &dyn Fn(&Partition) -> bool| self.state.partitions.borrow().get(id).is_some_and(test);
         // Each request is reported once. If the flush does not happen, later reads request it again.
         let requested = self.requested.take().into_iter();
-        let requested =
-            requested.filter(|&id| is(id, &|partition| partition.content.memtable().slows_reads()));
+        let is_worthwhile =
+            |partition: &Partition| partition.content.memtable().slows_reads() || deletes_much(partition);
+        let requested = requested.filter(|&id| is(id, &is_worthwhile));
         self.with_pending_point
             .borrow_mut()
             .retain(|&id| is(id, &|partition| partition.content.has_pending_point()));
@@ -323,6 +330,11 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
             waker.wake();
         }
     }
+}
+
+/// Whether a partition's memtable deletes more than a quarter of its tree's items.
+pub(crate) fn deletes_much(partition: &Partition) -> bool {
+    4 * partition.content.counts().items < 3 * partition.content.tree_counts().items
 }
 
 pub(super) fn may_flush(partition: &Partition, now_ns: u64) -> bool {
