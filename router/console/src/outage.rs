@@ -1,5 +1,6 @@
 //! What `evenkeel status` and the console show when the catalogue's leader does not respond.
 
+use crate::findings::Finding;
 use evenkeel_client_core::health::ProbedNode;
 use serde_json::{Value, json};
 
@@ -47,6 +48,12 @@ impl Outage {
             (format!("no leader responds, with {count}"), [wait, check])
         };
         Outage { nodes, has_quorum: up >= needed, summary, steps }
+    }
+
+    pub fn finding(&self) -> Finding {
+        let title =
+            if self.has_quorum { "The catalogue has no leader." } else { "The catalogue has no quorum." };
+        Finding::new("quorum", title, &self.summary, self.steps[0]).critical_if(true)
     }
 
     pub fn as_json(&self) -> Value {

@@ -39,7 +39,11 @@ impl Traffic {
         let samples = details.iter().filter_map(|json| serde_json::from_str::<Sample<Detail>>(json).ok());
         let distinct: BTreeMap<_, _> =
             samples.map(|sample| ((sample.source.clone(), sample.sequence), sample)).collect();
-        let mut traffic = Traffic::default();
+        // Only the last sample of each source counts for this.
+        let silences: BTreeMap<_, _> =
+            distinct.iter().map(|((source, _), sample)| (source, sample.figures.router_silent_ms)).collect();
+        let mut traffic =
+            Traffic { router_silent_ms: silences.into_values().flatten().min(), ..Traffic::default() };
         distinct.into_values().for_each(|sample| traffic.add(sample));
         traffic
     }
@@ -51,7 +55,6 @@ impl Traffic {
         self.denied += detail.denied * seconds;
         let Source::Router(router, _) = source else {
             count(Subject::NativeClients, detail.others);
-            self.router_silent_ms = self.router_silent_ms.into_iter().chain(detail.router_silent_ms).min();
             return;
         };
         count(Subject::UnknownTable, detail.others);

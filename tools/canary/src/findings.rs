@@ -2,13 +2,15 @@
 
 use crate::canary::Canary;
 use crate::metric_table::FINDINGS;
+use evenkeel_client_core::health::probe;
 use evenkeel_console::facts::FactReader;
 use evenkeel_console::findings::{Finding, findings};
+use evenkeel_console::outage::Outage;
 use metrics::Label;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const INTERVAL: Duration = Duration::from_secs(8);
+const INTERVAL: Duration = Duration::from_secs(5);
 
 impl Canary {
     /// Only the elected canary reads the findings, which are the same for all.
@@ -18,16 +20,28 @@ impl Canary {
             tokio::time::sleep(INTERVAL).await;
             let client = self.client().filter(|_| self.state.is_elected.get());
             let current = match client {
-                // An alarm reports a catalogue that does not respond. The findings are unknown meanwhile, not resolved.
                 Some(client) => match reader.read(&client, false).await {
                     Ok(facts) => findings(&facts),
-                    Err(_) => continue,
+                    Err(_) => self.with_outage(&known).await,
                 },
                 None => Vec::new(),
             };
             publish(&known, &current);
             known = current;
         }
+    }
+
+    /// The findings while the catalogue does not respond. The earlier ones are unknown meanwhile, not resolved.
+    async fn with_outage(&self, known: &[Finding]) -> Vec<Finding> {
+        let mut findings = known.to_vec();
+        if let Ok(config) = self.client_config()
+            && let Ok(nodes) = probe(&config).await
+        {
+            let outage = Outage::new(nodes).finding();
+            findings.retain(|finding| finding.summary != outage.summary);
+            findings.push(outage);
+        }
+        findings
     }
 }
 

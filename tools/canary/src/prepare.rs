@@ -43,14 +43,16 @@ impl Canary {
         Ok(())
     }
 
+    pub(crate) fn client_config(&self) -> Result<ClientConfig, Box<dyn Error>> {
+        let settings = self.settings.borrow();
+        let mut config = ClientConfig::new(settings.cluster.seeds.clone(), self.tls.clone());
+        config.cluster = settings.cluster_id()?;
+        Ok(config.for_operator())
+    }
+
     async fn connect(&self) -> Result<Client, Box<dyn Error>> {
-        let config = {
-            let settings = self.settings.borrow();
-            let mut config = ClientConfig::new(settings.cluster.seeds.clone(), self.tls.clone());
-            config.cluster = settings.cluster_id()?;
-            config
-        };
-        let client = Client::connect(config.for_operator()).await?;
+        let config = self.client_config()?;
+        let client = Client::connect(config).await?;
         *self.state.client.borrow_mut() = Some(client.clone());
         Ok(client)
     }

@@ -122,7 +122,7 @@ mod tests {
         assert_eq!(spans, ["0 s", "119 s", "2 min", "119 min", "2 h", "2 d"]);
         assert_eq!(
             [0, 3 << 20, 1536 << 20, u64::MAX].map(size),
-            ["0.0 MiB", "3.0 MiB", "1.5 GiB", "16384.0 PiB"]
+            ["0 B", "3.0 MiB", "1.5 GiB", "16384.0 PiB"]
         );
     }
 

@@ -2,8 +2,11 @@
 
 /// A number of bytes in a unit that keeps it short.
 pub fn size(bytes: u64) -> String {
-    let mut size = bytes as f64 / 1_048_576.0;
-    for unit in ["MiB", "GiB", "TiB"] {
+    if bytes < 1024 {
+        return format!("{bytes} B");
+    }
+    let mut size = bytes as f64 / 1024.0;
+    for unit in ["KiB", "MiB", "GiB", "TiB"] {
         if size < 1024.0 {
             return format!("{size:.1} {unit}");
         }
