@@ -153,7 +153,7 @@ pub fn reject_foreign(data: &Path) -> Result<(), LocalError> {
     }
     // Files that a crash may leave before the file with the directory's settings is written, and the key file of a
     // cluster that is to be restored here.
-    let ours = [LOCK_FILE, CERTIFICATES, SETTINGS_TEMP_FILE, KEY_FILE, ROOT_KEY_FILE];
+    let ours = [LOCK_FILE, CERTIFICATES, SETTINGS_TEMP_FILE, KEY_FILE, ROOT_KEY_FILE, crate::LOST_AND_FOUND];
     let mut entries = fs::read_dir(data).map_err(unusable)?;
     if entries.any(|entry| entry.is_ok_and(|entry| !ours.iter().any(|ours| entry.file_name() == *ours))) {
         return Err(LocalError::Foreign { data: data.to_owned() });

@@ -73,6 +73,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use threads::Threads;
 
+/// What a new ext4 volume holds. A data directory with only this counts as empty.
+pub const LOST_AND_FOUND: &str = "lost+found";
+
 #[derive(Clone)]
 pub struct LocalConfig {
     /// The cluster directory, created if missing.

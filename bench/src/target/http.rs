@@ -1,7 +1,7 @@
 //! DynamoDB's API over HTTP/1.1: a router, or any other implementation.
 
 use super::access::{AccessArguments, CREATE_TIMEOUT, part_of};
-use super::items::{self, Template, Templates};
+use super::items::{self, MISSING, Template, Templates};
 use super::ownership::{self, Page, TAG};
 use super::{Address, Slowest};
 use crate::error::BenchError;
@@ -356,7 +356,7 @@ impl Session for HttpSession {
                 let request = self.requests.batch_get.with(keys);
                 let answer = self.ask("BatchGetItem", request).await?;
                 check_batch(&answer)?;
-                items.first().map_or(Ok(()), |first| self.check(*first, &answer))
+                self.check_all(items, &answer)
             }
             Operation::BatchPut { ref items, version, bytes } => {
                 let put = &self.requests.batch_item;
@@ -398,15 +398,28 @@ impl HttpSession {
         self.ask("PutItem", request).await.map(drop)
     }
 
-    /// Checks that a response contains an item. Only searches for an attribute name, because parsing the JSON would
-    /// cost more than the request.
-    fn check(&self, item: u64, answer: &[u8]) -> Result<(), Fault> {
+    /// The items in a response. Only searches for an attribute name, because parsing the JSON would cost more than the
+    /// request.
+    fn items_in(&self, answer: &[u8]) -> impl Iterator<Item = ()> {
         let name = self.requests.item_marker.as_bytes();
-        if answer.windows(name.len()).any(|window| window[0] == name[0] && window == name) {
-            Ok(())
-        } else {
-            items::missing(&self.dataset, item)
+        answer.windows(name.len()).filter(move |window| window[0] == name[0] && *window == name).map(drop)
+    }
+
+    /// Checks that a response contains an item.
+    fn check(&self, item: u64, answer: &[u8]) -> Result<(), Fault> {
+        self.items_in(answer).next().map_or_else(|| items::missing(&self.dataset, item), Ok)
+    }
+
+    /// Checks that a response has as many items as were asked for, apart from those whose insert may be in flight.
+    fn check_all(&self, items: &[u64], answer: &[u8]) -> Result<(), Fault> {
+        let expected = items.iter().filter(|item| **item < self.dataset.items).count();
+        let found = self.items_in(answer).take(expected).count();
+        if found == expected {
+            return Ok(());
         }
+        let message =
+            format!("{} has only {found} of a batch's {expected} items; was it filled?", self.dataset.table);
+        Err(Fault { kind: FaultKind::Refused, code: MISSING.to_owned(), message })
     }
 }
 

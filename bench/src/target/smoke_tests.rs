@@ -63,6 +63,8 @@ async fn execute_each(target: &impl Target, dataset: &Dataset) {
         let missing = session.execute(early).await.expect_err("nothing is there yet");
         assert_eq!(missing.code, MISSING, "{early:?}: {missing}");
     }
+    session.execute(&operations[2]).await.unwrap();
+    assert_eq!(session.execute(&operations[1]).await.expect_err("it lacks all items but one").code, MISSING);
     for operation in &operations {
         let executed = session.execute(operation).await;
         assert_eq!(executed, Ok(()), "{operation:?}");

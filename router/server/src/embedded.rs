@@ -3,6 +3,8 @@
 //!
 //! Nodes authorize, throttle and audit these requests by the client's certificate, as for any native client.
 
+use crate::RouterConfig;
+use crate::archive::Archive;
 use crate::availability::RequestTarget;
 use crate::consumption::LabelledTables;
 use crate::operations::{self, Call};
@@ -27,7 +29,7 @@ thread_local! {
     static THROUGHPUT: Rc<Throughput> = Rc::new(Throughput::new(Arc::default(), LabelledTables::default()));
 }
 
-/// A request of the DynamoDB API. Operations that need the archive fail.
+/// A request of the DynamoDB API. Operations that need the archive fail, unless they are run with one.
 pub struct Request {
     operation: Operation,
     body: Bytes,
@@ -58,6 +60,23 @@ impl Request {
     /// # Errors
     /// Those of the operation.
     pub async fn run(&self, client: Client) -> Result<Bytes, Failure> {
+        self.execute(client, None).await
+    }
+
+    /// Like [`Request::run`], with the archive of a router's configuration.
+    ///
+    /// # Errors
+    /// Those of the operation, or the archive cannot be opened.
+    pub async fn run_with_archive(&self, client: Client, config: &RouterConfig) -> Result<Bytes, Failure> {
+        let (_running, stop) = tokio::sync::watch::channel(false);
+        let archive = crate::process::archive(config, stop).map_err(|error| Failure {
+            error: Box::new(ApiError::new(ErrorKind::ContinuousBackupsUnavailable, error.to_string())),
+            is_read_only: true,
+        })?;
+        self.execute(client, archive.as_ref()).await
+    }
+
+    async fn execute(&self, client: Client, archive: Option<&Archive>) -> Result<Bytes, Failure> {
         let (throughput, forbidden) = (THROUGHPUT.with(Rc::clone), Cell::new(0));
         // Item requests return no ARNs, and must not wait for the catalogue. The others report its outage themselves.
         let scope = match self.operation.class() {
@@ -83,7 +102,7 @@ impl Request {
             consistent_index_reads: self.consistent_index_reads,
             is_embedded: true,
             subject: &RequestTarget::default(),
-            archive: None,
+            archive,
         };
         let mut scratch = Scratch::default();
         match operations::run(&call, &mut scratch).await {

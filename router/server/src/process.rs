@@ -202,7 +202,10 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
     Ok(handle)
 }
 
-fn archive(config: &RouterConfig, stop: watch::Receiver<bool>) -> Result<Option<Archive>, StartError> {
+pub(crate) fn archive(
+    config: &RouterConfig,
+    stop: watch::Receiver<bool>,
+) -> Result<Option<Archive>, StartError> {
     let Some(section) = config.archive.clone() else { return Ok(None) };
     let archive = Archive::open(config.cluster_id()?, section, config.root_key(), stop)?;
     archive.watch_keys()?;

@@ -19,6 +19,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
@@ -31,6 +32,12 @@ pub enum Source {
     Partition(PathBuf, Vec<(String, String)>),
     /// A file in a folder that must be neither loaded nor skipped. Opening it fails with this reason.
     Rejected(PathBuf, String),
+    /// A JSON array that begins on this line of a file with other content.
+    Embedded {
+        path: PathBuf,
+        line: u64,
+        list: Arc<[u8]>,
+    },
 }
 
 impl Source {
@@ -84,7 +91,8 @@ impl Source {
             Source::File(path)
             | Source::Exported(path, _)
             | Source::Partition(path, _)
-            | Source::Rejected(path, _) => Some(path),
+            | Source::Rejected(path, _)
+            | Source::Embedded { path, .. } => Some(path),
         }
     }
 
@@ -114,6 +122,12 @@ impl Source {
             Source::StandardInput => Box::new(io::stdin()),
             Source::File(path) | Source::Exported(path, _) | Source::Partition(path, _) => {
                 Box::new(File::open(path)?)
+            }
+            Source::Embedded { line, list, .. } => {
+                // Line breaks after the bracket give the items the line numbers that they have in the file.
+                let mut items = io::Cursor::new(list.clone());
+                items.set_position(1);
+                Box::new(b"[".chain(io::repeat(b'\n').take(line - 1)).chain(items))
             }
             Source::Rejected(path, reason) => {
                 // Its type, such as a workbook, says more than its name.

@@ -87,3 +87,19 @@ async fn the_command_and_the_api_choose_and_check_files_alike() {
         assert_eq!([keys(http, &by_command).await, loaded], *expected, "{files:?}");
     }
 }
+
+#[tokio::test]
+async fn the_command_stops_if_its_first_ten_thousand_records_are_bad() {
+    let directory = data_directory();
+    let dev = Dev::start_with(directory.path(), &["--nodes", "1"]);
+    let (http, file) = (&mut dev.http().await, directory.path().join("rows.json"));
+    http.create_table("rows", &[("p", "S")]).await;
+    for (bad, loaded, message) in
+        [(10_000, "", "the first 10000 records are all bad"), (9_999, "a", "9999 bad lines")]
+    {
+        std::fs::write(&file, "{}\n".repeat(bad) + A).unwrap();
+        let output = dev.run(&["import", "--table", "rows", file.to_str().unwrap()]);
+        assert!(String::from_utf8_lossy(&output.stderr).contains(message), "{output:?}");
+        assert_eq!((output.status.code(), keys(http, "rows").await.as_str()), (Some(1), loaded));
+    }
+}

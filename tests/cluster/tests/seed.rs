@@ -43,7 +43,8 @@ async fn a_seed_is_complete_when_dev_is_ready_and_a_restart_keeps_changes() {
     let seed = data_directory();
     let mut users = create_table("users", &[("id", "S")]);
     users["TimeToLiveSpecification"] = json!({ "AttributeName": "until", "Enabled": true });
-    write(seed.path(), "tables.json", json!([orders(), users]));
+    users["data"] = json!([{ "id": "bob" }]);
+    write(seed.path(), "tables.json", json!({ "tables": [orders(), users] }));
     write(seed.path(), "users.csv", "id,until\nann,4000000000\n");
     let rows: String = (0..ITEMS).map(|number| format!("o{number},{number}\r\n")).collect();
     write(seed.path(), "orders.csv", format!("\u{feff}id,total\r\n{rows}"));
@@ -57,7 +58,7 @@ async fn a_seed_is_complete_when_dev_is_ready_and_a_restart_keeps_changes() {
     let mut http = dev.http().await;
     let indexed = http.call("Scan", json!({ "TableName": "orders", "IndexName": "byTotal" })).await;
     assert_eq!(indexed["Count"], ITEMS);
-    assert_eq!([http.count("orders").await, http.count("users").await], [ITEMS + 1, 1]);
+    assert_eq!([http.count("orders").await, http.count("users").await], [ITEMS + 1, 2]);
     assert_eq!(http.get("users", key("ann")).await["until"], json!({ "N": "4000000000" }));
     let ttl = http.call("DescribeTimeToLive", json!({ "TableName": "users" })).await;
     assert_eq!(ttl["TimeToLiveDescription"]["AttributeName"], "until");
@@ -118,4 +119,34 @@ async fn a_bad_seed_stops_dev_and_the_next_start_completes_it() {
     dev.printed_after("did not finish seeding table orders").await;
     let mut http = dev.http().await;
     assert_eq!([http.count("orders").await, http.count("users").await], [1, 0]);
+}
+
+#[tokio::test]
+async fn a_template_is_seeded_with_its_later_settings_on_a_new_volume() {
+    let (seed, data) = (data_directory(), data_directory());
+    fs::create_dir(data.path().join("lost+found")).unwrap();
+    let template = "
+Resources:
+  Carts:
+    Type: AWS::Serverless::SimpleTable
+    Properties:
+      TableName: !Sub ${AWS::StackName}-carts
+      Tags: {team: shop}
+      PointInTimeRecoverySpecification: {PointInTimeRecoveryEnabled: true, RecoveryPeriodInDays: 9}
+";
+    write(seed.path(), "template.yaml", template);
+    write(seed.path(), "Carts.json", key("a"));
+    let dev = Dev::start_with(data.path(), &["--nodes", "1", "--seed", seed.path().to_str().unwrap()]);
+    dev.printed_after("Carts is table Carts").await;
+    let (mut http, table) = (dev.http().await, json!({ "TableName": "Carts" }));
+    assert_eq!(http.count("Carts").await, 1);
+    let arn = http.call("DescribeTable", table.clone()).await["Table"]["TableArn"].take();
+    let tags = http.call("ListTagsOfResource", json!({ "ResourceArn": arn })).await;
+    assert_eq!(tags["Tags"], json!([{ "Key": "team", "Value": "shop" }]));
+    let backups = http.call("DescribeContinuousBackups", table).await;
+    let recovery = &backups["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"];
+    assert!(
+        recovery["RecoveryPeriodInDays"] == 9 && recovery["LatestRestorableDateTime"].is_number(),
+        "{backups}"
+    );
 }

@@ -33,7 +33,7 @@ use evenkeel_router::config::AuthenticationMode;
 use evenkeel_router::injection::{InjectionRule, Injector};
 use listen::{ListenArguments, connectable};
 use regions::RegionArguments;
-use seed::Seed;
+use seed::{Seed, SeedOptions};
 use sidecars::{SidecarArguments, Sidecars};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -61,8 +61,9 @@ pub struct DevArguments {
     #[arg(long, conflicts_with = "data")]
     ephemeral: bool,
     /// Create tables and load items before serving, once per table and data directory; may be repeated. PATH is a file
-    /// or directory with CreateTable requests or DescribeTable output, and with items as `import` reads them. Name an
-    /// item file or its folder after the table, as in orders.csv, or give TABLE=PATH.
+    /// or directory with CloudFormation, SAM or serverless templates, NoSQL Workbench models, CreateTable requests or
+    /// DescribeTable output, and with items as `import` reads them. Name an item file or its folder after the table, as
+    /// in orders.csv, or give TABLE=PATH, which also names a template's table.
     #[arg(long, value_name = "[TABLE=]PATH", conflicts_with = "demo")]
     seed: Vec<PathBuf>,
     /// With --seed: keep the last of several items with the same key. Otherwise it is an error if they differ.
@@ -251,9 +252,13 @@ pub fn run(arguments: &DevArguments) -> Result<(), CommandError> {
     let seed = Seed::read(
         &arguments.seed,
         arguments.data.as_deref().unwrap_or(DATA_DEFAULT.as_ref()),
-        arguments.last_wins,
+        SeedOptions {
+            last_wins: arguments.last_wins,
+            accepts_protections: config.accept_without_effect || config.encryption.is_some(),
+        },
     )?;
     if !is_supervised {
+        seed.notes().for_each(eprint);
         seed.warnings.iter().for_each(|text| eprint(format_args!("warning: {text}")));
         crate::build_info::warn_if_unoptimised();
         arguments.addresses.warning(authentication).into_iter().for_each(eprint);

@@ -211,13 +211,15 @@ pub async fn supervise(
 fn lock(data: &Path, regions: &[String]) -> Result<File, CommandError> {
     let unusable = |source| LocalError::Directory { data: data.to_owned(), source };
     evenkeel_driver::create_dir(data).map_err(unusable)?;
-    let is_region = |entry: fs::DirEntry| regions.iter().any(|name| entry.file_name() == name.as_str());
+    let is_region = |entry: &fs::DirEntry| regions.iter().any(|name| entry.file_name() == name.as_str());
+    let is_expected =
+        |entry: fs::DirEntry| is_region(&entry) || entry.file_name() == evenkeel_local::LOST_AND_FOUND;
     if fs::read_to_string(data.join("local.toml")).is_ok_and(|settings| settings.contains("\nregions = ")) {
         return Err(
             LocalError::Regions { data: data.to_owned(), flags: "with --stretched".to_owned() }.into()
         );
     }
-    if !data.join(LOCK_FILE).exists() && !fs::read_dir(data).map_err(unusable)?.flatten().all(is_region) {
+    if !data.join(LOCK_FILE).exists() && !fs::read_dir(data).map_err(unusable)?.flatten().all(is_expected) {
         return Err(failure!(
             "{} is not empty and was not created with --regions; choose another directory with --data. To \
              use an existing cluster as a region, move its directory to DIR/REGION",

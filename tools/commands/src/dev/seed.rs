@@ -5,7 +5,10 @@
 
 mod definitions;
 mod files;
+mod formats;
 mod load;
+mod template;
+mod workbench;
 
 use crate::error::{CommandError, Context, SETUP, failure};
 use definitions::Definition;
@@ -19,6 +22,7 @@ use evenkeel_transfer::records::batch_tables;
 use evenkeel_transfer::{Feed, Origin, READER_STACK_BYTES, Sink};
 use files::{Folder, SeedFile};
 use flate2::Crc;
+use formats::{Options, unread_format};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -41,7 +45,8 @@ struct ItemFile {
     source: Source,
     /// Whether it is input of `batch-write-item`, which may be for several tables.
     is_batch: bool,
-    folder: Folder,
+    /// `None` for items in the table's definition.
+    folder: Option<Folder>,
 }
 
 impl Table {
@@ -57,21 +62,34 @@ impl Table {
     }
 }
 
+/// The options of `dev` that concern a seed.
+#[derive(Clone, Copy, Default)]
+pub struct SeedOptions {
+    pub last_wins: bool,
+    /// Whether the cluster takes encryption settings.
+    pub accepts_protections: bool,
+}
+
 impl Seed {
     /// Reads the values of `--seed`, for a cluster in the directory `data`.
     ///
     /// # Errors
     /// The first bad file, with the line and the reason.
-    pub fn read(arguments: &[PathBuf], data: &Path, last_wins: bool) -> Result<Seed, CommandError> {
+    pub fn read(arguments: &[PathBuf], data: &Path, options: SeedOptions) -> Result<Seed, CommandError> {
         if arguments.is_empty() {
             return Ok(Seed::default());
         }
         std::thread::scope(|scope| {
-            let read = || Seed::read_files(arguments, data, last_wins).map_err(|error| error.to_string());
+            let read = || Seed::read_files(arguments, data, options).map_err(|error| error.to_string());
             let reader = std::thread::Builder::new().stack_size(READER_STACK_BYTES);
             let seed = reader.spawn_scoped(scope, read).context(SETUP)?.join();
             seed.expect("reading does not panic").context("--seed")
         })
+    }
+
+    /// The names that the tables of templates have got.
+    pub fn notes(&self) -> impl Iterator<Item = &str> {
+        self.tables.values().filter_map(|table| table.definition.note.as_deref())
     }
 
     /// Loads the seed during the cluster's startup. The routers open their ports afterwards, so no client or health check
@@ -82,12 +100,14 @@ impl Seed {
         config.before_routers = Arc::new(move || earlier().and_then(|()| load::run(&self, &cluster)));
     }
 
-    fn read_files(arguments: &[PathBuf], data: &Path, last_wins: bool) -> Result<Seed, CommandError> {
+    fn read_files(arguments: &[PathBuf], data: &Path, options: SeedOptions) -> Result<Seed, CommandError> {
         let mut seed = Seed::default();
         let mut item_files = Vec::new();
         let (files, doubts) = files::list(arguments, data, &mut seed.warnings)?;
         for file in files {
-            match definitions::read(&file.source, &mut seed.warnings)? {
+            let given_table = file.given_table.as_deref();
+            let of_file = Options { given_table, accepts_protections: options.accepts_protections };
+            match formats::read(&file.source, of_file, &mut seed.warnings)? {
                 Some(definitions) => definitions.into_iter().try_for_each(|one| seed.define(one))?,
                 None => item_files.push(file),
             }
@@ -96,10 +116,13 @@ impl Seed {
             doubt.check(|name| seed.tables.contains_key(name))?;
         }
         for file in item_files {
-            seed.assign(file)?;
+            seed.assign(&file).map_err(|error| unread_format(&file.source).unwrap_or(error))?;
+        }
+        if seed.tables.is_empty() {
+            return Err(failure!("{}", seed.warnings.join("; ")));
         }
         for table in seed.tables.values_mut() {
-            table.checksum = check_items(table, last_wins, &mut seed.warnings)?;
+            table.checksum = check_items(table, options.last_wins, &mut seed.warnings)?;
         }
         Ok(seed)
     }
@@ -110,12 +133,14 @@ impl Seed {
             let first = &first.definition.place;
             return Err(failure!("{}: table {name} is already defined at {first}", definition.place));
         }
-        self.tables.insert(name, Table { definition, files: Vec::new(), checksum: 0 });
+        let embedded = |source: &Source| ItemFile { source: source.clone(), is_batch: false, folder: None };
+        let files = definition.items.iter().map(embedded).collect();
+        self.tables.insert(name, Table { definition, files, checksum: 0 });
         Ok(())
     }
 
     /// Adds an item file to the tables that it is for.
-    fn assign(&mut self, file: SeedFile) -> Result<(), CommandError> {
+    fn assign(&mut self, file: &SeedFile) -> Result<(), CommandError> {
         let path = file.source.name();
         let mut names = file.source.text().and_then(batch_tables).context(&path)?;
         // `TABLE=PATH` loads a batch into a table of another name, as `import` does.
@@ -132,7 +157,9 @@ impl Seed {
             let undefined = || failure!("{path}: its items are for table {name}, which no file defines");
             let table = self.tables.get_mut(&name).ok_or_else(undefined)?;
             let folder = file.folder(&name);
-            let is_elsewhere = |other: &&ItemFile| !other.is_batch && other.folder.conflicts_with(&folder);
+            let is_elsewhere = |other: &&ItemFile| {
+                !other.is_batch && other.folder.as_ref().is_some_and(|other| other.conflicts_with(&folder))
+            };
             if let Some(other) = table.files.iter().find(is_elsewhere).filter(|_| !is_batch) {
                 return Err(failure!(
                     "{path}: table {name} also has items in another folder, in {}, so one of them may be a backup; \
@@ -140,7 +167,7 @@ impl Seed {
                     other.source.name()
                 ));
             }
-            table.files.push(ItemFile { source: file.source.clone(), is_batch, folder });
+            table.files.push(ItemFile { source: file.source.clone(), is_batch, folder: Some(folder) });
         }
         Ok(())
     }
@@ -151,6 +178,7 @@ fn check_items(table: &Table, last_wins: bool, warnings: &mut Vec<String>) -> Re
     let row = &table.definition.row;
     let mut checksum = Crc::new();
     checksum.update(&table.definition.request);
+    checksum.update(table.definition.recovery.as_deref().unwrap_or_default());
     checksum.update(row.features.expiry.as_ref().map_or(&[], |expiry| expiry.attribute.as_bytes()));
     let feed = table.feed(row, last_wins);
     let mut check = ItemCheck {
@@ -237,5 +265,7 @@ impl Sink for ItemCheck<'_> {
     }
 }
 
+#[cfg(test)]
+mod format_tests;
 #[cfg(test)]
 mod tests;

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 
 const EVENTS_MAX: usize = 1024;
+/// If this many records are all bad, the input is not meant for the table, or needs other options.
+const BAD_START_MAX: u64 = 10_000;
 
 /// An event about one record or the entire import.
 #[derive(Debug)]
@@ -48,6 +50,10 @@ pub enum Stop {
     /// The reader or a lane has died.
     #[error(transparent)]
     Worker(#[from] WorkerDied),
+    #[error(
+        "the first {BAD_START_MAX} records are all bad, so the rest was not read; check the format and the table's keys"
+    )]
+    AllBad,
     #[error("cannot write the list of {what} lines: {source}")]
     List { what: &'static str, source: io::Error },
 }
@@ -80,7 +86,7 @@ pub fn start(
 ) -> io::Result<mpsc::Receiver<Event>> {
     let (events, received) = mpsc::channel(EVENTS_MAX);
     let lanes: Lanes<PendingRecord> = Lanes::start(client, Arc::new(table), lanes, events.clone());
-    let mut dispatcher = Dispatcher { lanes, events, records: 0 };
+    let mut dispatcher = Dispatcher { lanes, events, records: 0, has_good_record: false };
     let read = move || {
         let last = match feed.read(move |bytes| bar.inc(bytes), &mut dispatcher) {
             Ok(ControlFlow::Continue(())) => Event::EndOfInput(dispatcher.records),
@@ -99,6 +105,7 @@ struct Dispatcher {
     lanes: Lanes<PendingRecord>,
     events: mpsc::Sender<Event>,
     records: u64,
+    has_good_record: bool,
 }
 
 impl Dispatcher {
@@ -110,7 +117,12 @@ impl Dispatcher {
 
 impl Sink for Dispatcher {
     fn record(&mut self, origin: Origin, change: Result<Change, String>) -> ControlFlow<()> {
+        if self.records == BAD_START_MAX && !self.has_good_record {
+            self.send(Event::Stopped(Stop::AllBad));
+            return ControlFlow::Break(());
+        }
         self.records += 1;
+        self.has_good_record |= change.is_ok();
         let is_taken = match change {
             Ok(Change { key, item, .. }) => {
                 let item_bytes = item.as_ref().map(|item| item.size_bytes() as u64);

@@ -1,25 +1,22 @@
-//! Reads table definitions from JSON files: CreateTable requests, and descriptions such as DescribeTable's output.
+//! Checks table definitions: CreateTable requests with later settings, and descriptions such as DescribeTable's output.
+//! The other formats are converted to those.
 //!
 //! The API ignores unknown members. In a file, such a member is a mistake that would silently lose an index or a stream,
 //! so it is an error in a request. In a description it gets a warning, because DynamoDB keeps adding members.
 
-use super::with_advice;
 use crate::error::{CommandError, failure};
-use evenkeel_dynamodb::request::CreateTable;
+use evenkeel_dynamodb::request::{CreateTable, UpdateContinuousBackups};
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::features::{Expiry, IndexStatus};
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_transfer::input::Source;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use serde_json::{Deserializer, Value};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::io;
 
-/// How much of a file is searched for the members of a definition.
-const SEARCHED_BYTES_MAX: usize = 256 * 1024;
 /// Every definition has both. One is enough to recognize a definition that lacks the other.
-const REQUIRED: [&str; 2] = ["KeySchema", "AttributeDefinitions"];
+pub const REQUIRED: [&str; 2] = ["KeySchema", "AttributeDefinitions"];
 /// What holds the description in the output of DescribeTable, and of CreateTable.
 const WRAPPERS: [&str; 2] = ["Table", "TableDescription"];
 /// What SDKs add beside it.
@@ -37,66 +34,57 @@ pub struct Definition {
     pub request: Vec<u8>,
     /// The name, keys, indexes and TTL that the table will have, against which items are checked.
     pub row: TableRow,
+    /// The body of UpdateContinuousBackups, if it enables point-in-time recovery.
+    pub recovery: Option<Vec<u8>>,
+    /// The lists of items in the definition's own file.
+    pub items: Vec<Source>,
+    /// Which name a template's resource has got.
+    pub note: Option<String>,
 }
 
 /// CreateTable cannot enable TTL, so a definition may have this member of UpdateTimeToLive, as in CloudFormation.
 const TTL_MEMBER: &str = "TimeToLiveSpecification";
+/// The same for UpdateContinuousBackups.
+const RECOVERY_MEMBER: &str = "PointInTimeRecoverySpecification";
+/// The items of a table in jest-dynalite's configuration.
+const ITEMS_MEMBER: &str = "data";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 struct TtlSpecification {
-    attribute_name: String,
+    attribute_name: Option<String>,
     enabled: bool,
 }
 
 /// A file's name and content.
-struct File<'a> {
-    name: String,
-    text: &'a str,
+pub struct File<'a> {
+    pub name: String,
+    pub text: &'a str,
 }
 
-/// The definitions in a file, one after another or in an array; `None` if it holds something else.
-pub fn read(source: &Source, warnings: &mut Vec<String>) -> Result<Option<Vec<Definition>>, CommandError> {
-    let name = source.name();
-    let bytes =
-        read_candidate(source).map_err(|error| failure!("{name}: {}", with_advice(error.to_string())))?;
-    let Some(bytes) = bytes else { return Ok(None) };
-    let text = str::from_utf8(&bytes).map_err(|error| {
-        let line = 1 + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
-        failure!("{name}:{line}: this is not UTF-8; save the file as UTF-8")
-    })?;
-    let file = File { name, text };
-    let mut definitions = Vec::new();
-    for value in Deserializer::from_str(text).into_iter::<&RawValue>() {
-        let value = value.map_err(|error| file.json_error(text, &error))?;
-        let elements = serde_json::from_str(value.get()).unwrap_or_else(|_| vec![value]);
-        for element in elements {
-            match file.definition(element.get(), warnings)? {
-                Some(definition) => definitions.push(definition),
-                None if definitions.is_empty() => return Ok(None),
-                None => {
-                    let place = file.place(element.get(), 1);
-                    return Err(failure!(
-                        "{place}: this is not a table definition; items need a file of their own"
-                    ));
-                }
-            }
-        }
-    }
-    Ok(Some(definitions))
+/// The texts of a member's elements in a JSON object; none if it is no list.
+pub fn list_in<'a>(object: &'a str, member: &str) -> Vec<&'a str> {
+    let list =
+        members(object).get(member).and_then(|list| serde_json::from_str::<Vec<&RawValue>>(list.get()).ok());
+    list.into_iter().flatten().map(RawValue::get).collect()
 }
 
-/// The whole text, if it may hold definitions. Item files can be large.
-fn read_candidate(source: &Source) -> io::Result<Option<Vec<u8>>> {
-    let mut text = source.text()?;
-    let start = String::from_utf8_lossy(text.fill(SEARCHED_BYTES_MAX)?);
-    // Any line counts, so that a comment above a definition is reported as malformed JSON.
-    let is_json = start.lines().any(|line| line.trim_start().starts_with(['{', '[']));
-    if !is_json || !REQUIRED.iter().any(|member| start.contains(&format!("\"{member}\""))) {
-        return Ok(None);
+/// A list's elements, or a single value that stands for a list.
+pub fn elements(value: &Value) -> &[Value] {
+    match value {
+        Value::Null => &[],
+        Value::Array(list) => list,
+        single => std::slice::from_ref(single),
     }
-    while text.grow()? {}
-    Ok(Some(text.buffered().to_vec()))
+}
+
+/// JSON or YAML from the first key of this name on, or all of it. This only serves the line numbers of messages.
+pub fn from_key<'a>(text: &'a str, key: &str) -> &'a str {
+    let is_key = |at: &usize| {
+        !text[..*at].ends_with(|before: char| before.is_alphanumeric() || before == ':')
+            && text[at + key.len()..].trim_start_matches(['"', '\'', ' ']).starts_with(':')
+    };
+    &text[text.match_indices(key).map(|(at, _)| at).find(is_key).unwrap_or(0)..]
 }
 
 fn members(text: &str) -> BTreeMap<String, &RawValue> {
@@ -104,13 +92,30 @@ fn members(text: &str) -> BTreeMap<String, &RawValue> {
 }
 
 impl File<'_> {
-    /// `FILE:LINE` for a line of `part`, which is a slice of the text.
-    fn place(&self, part: &str, line: usize) -> String {
-        let offset = part.as_ptr().addr() - self.text.as_ptr().addr();
-        format!("{}:{}", self.name, self.text[..offset].matches('\n').count() + line)
+    /// The line on which `part` begins, which is a slice of the text.
+    fn line(&self, part: &str) -> usize {
+        1 + self.text[..part.as_ptr().addr() - self.text.as_ptr().addr()].matches('\n').count()
     }
 
-    fn json_error(&self, part: &str, error: &serde_json::Error) -> CommandError {
+    /// `FILE:LINE` for a line of `part`.
+    pub fn place(&self, part: &str, line: usize) -> String {
+        format!("{}:{}", self.name, self.line(part) - 1 + line)
+    }
+
+    /// The items that a member of a JSON object lists, if any.
+    pub fn items_in(&self, object: &str, member: &str) -> Result<Option<Source>, CommandError> {
+        let Some(list) = members(object).get(member).map(|list| list.get()) else { return Ok(None) };
+        let items: Option<Vec<&RawValue>> = serde_json::from_str(list)
+            .map_err(|_| failure!("{}: {member} must be a list of items", self.place(list, 1)))?;
+        let source = || Source::Embedded {
+            path: self.name.clone().into(),
+            line: self.line(list) as u64,
+            list: list.as_bytes().into(),
+        };
+        Ok(items.is_some_and(|items| !items.is_empty()).then(source))
+    }
+
+    pub fn json_error(&self, part: &str, error: &serde_json::Error) -> CommandError {
         let text = error.to_string();
         let reason = text.rsplit_once(" at line ").map_or(text.as_str(), |(reason, _)| reason);
         failure!("{}: malformed table definition: {reason}", self.place(part, error.line()))
@@ -118,11 +123,11 @@ impl File<'_> {
 
     /// The place of a member's first mention in `part`.
     fn place_of(&self, part: &str, member: &str) -> String {
-        self.place(&part[part.find(&format!("\"{member}\"")).unwrap_or(0)..], 1)
+        self.place(from_key(part, member), 1)
     }
 
     /// Reads one JSON value of the file; `None` if it is no definition.
-    fn definition(
+    pub fn definition(
         &self,
         outer: &str,
         warnings: &mut Vec<String>,
@@ -145,29 +150,70 @@ impl File<'_> {
         }
         CreateTable::check_types(text).map_err(|error| self.json_error(text, &error))?;
         let mut table: Value = serde_json::from_str(text).map_err(|error| self.json_error(text, &error))?;
-        let is_description = wrapper.is_some() || own.keys().any(|name| is_state(name));
+        table[ITEMS_MEMBER] = Value::Null;
+        let definition = self.define_described(outer, table, wrapper.is_some(), warnings)?;
+        Ok(Some(Definition { items: self.items_in(text, ITEMS_MEMBER)?.into_iter().collect(), ..definition }))
+    }
+
+    /// Like [`File::define`], for what is known to be a description, or has the state of one.
+    pub fn define_described(
+        &self,
+        part: &str,
+        mut table: Value,
+        is_description: bool,
+        warnings: &mut Vec<String>,
+    ) -> Result<Definition, CommandError> {
+        let is_description = is_description || STATE.split(' ').any(|member| table.get(member).is_some());
         if is_description {
             convert_description(&mut table);
         }
-        let ttl = table.as_object_mut().and_then(|members| members.remove(TTL_MEMBER)).unwrap_or_default();
-        let ttl: Option<TtlSpecification> = serde_json::from_value(ttl)
-            .map_err(|error| failure!("{}: {TTL_MEMBER}: {error}", self.place_of(text, TTL_MEMBER)))?;
+        self.define(part, table, is_description, warnings)
+    }
+
+    /// Checks an object with the members of a request, which the file has at the beginning of `part`.
+    pub fn define(
+        &self,
+        part: &str,
+        mut table: Value,
+        tolerates_unknown: bool,
+        warnings: &mut Vec<String>,
+    ) -> Result<Definition, CommandError> {
+        let invalid =
+            |member: &str, reason: &str| failure!("{}: {member}: {reason}", self.place_of(part, member));
+        let expiry = match serde_json::from_value(table[TTL_MEMBER].take()) {
+            Ok(Some(TtlSpecification { enabled: true, attribute_name })) => {
+                let attribute = attribute_name.filter(|name| !name.is_empty());
+                Some(Expiry {
+                    attribute: attribute.ok_or_else(|| invalid(TTL_MEMBER, "AttributeName is missing"))?,
+                })
+            }
+            Ok(_) => None,
+            Err(error) => return Err(invalid(TTL_MEMBER, &error.to_string())),
+        };
         let mut unknown = Vec::new();
         remove_unknown(&mut table, "", &mut unknown);
         for member in unknown {
-            let place = self.place_of(text, &member);
-            if !is_description {
+            let place = self.place_of(part, &member);
+            if !tolerates_unknown {
                 return Err(failure!("{place}: {member} is not a supported member of CreateTable here"));
             }
             warnings.push(format!("{place}: {member} is not applied to the seeded table"));
         }
-        let place = self.place(outer, 1);
+        let recovery = table.as_object_mut().and_then(|members| members.remove(RECOVERY_MEMBER));
+        let place = self.place(part, 1);
         let request = table.to_string().into_bytes();
         let parsed = CreateTable::parse(&request).map_err(|error| failure!("{place}: {}", error.message))?;
         let mut row = planned_row(parsed);
-        row.features.expiry =
-            ttl.filter(|ttl| ttl.enabled).map(|ttl| Expiry { attribute: ttl.attribute_name });
-        Ok(Some(Definition { place, request, row }))
+        row.features.expiry = expiry;
+        let recovery =
+            recovery.filter(|settings| settings["PointInTimeRecoveryEnabled"] != false).map(|settings| {
+                json!({ "TableName": row.name, RECOVERY_MEMBER: settings }).to_string().into_bytes()
+            });
+        if let Some(request) = &recovery {
+            UpdateContinuousBackups::parse(request)
+                .map_err(|error| invalid(RECOVERY_MEMBER, &error.message))?;
+        }
+        Ok(Definition { place, request, row, recovery, items: Vec::new(), note: None })
     }
 }
 
@@ -181,7 +227,8 @@ fn members_of(parent: &str) -> &'static str {
         "" => {
             "TableName AttributeDefinitions KeySchema BillingMode ProvisionedThroughput OnDemandThroughput \
              WarmThroughput LocalSecondaryIndexes GlobalSecondaryIndexes VectorIndexes StreamSpecification \
-             SSESpecification TableClass Tags ResourcePolicy DeletionProtectionEnabled"
+             SSESpecification TableClass Tags ResourcePolicy DeletionProtectionEnabled \
+             PointInTimeRecoverySpecification"
         }
         "AttributeDefinitions" => "AttributeName AttributeType",
         "KeySchema" => "AttributeName KeyType",
@@ -199,6 +246,7 @@ fn members_of(parent: &str) -> &'static str {
         "StreamSpecification" => "StreamEnabled StreamViewType",
         "SSESpecification" => "Enabled SSEType KMSMasterKeyId",
         "Tags" => "Key Value",
+        RECOVERY_MEMBER => "PointInTimeRecoveryEnabled RecoveryPeriodInDays",
         _ => "",
     }
 }

@@ -4,6 +4,7 @@
 //! Kubernetes ConfigMap, whose files are reached through their links. Unlike an import, a seed has subfolders for its
 //! tables, but the files of one table must share a folder too.
 
+use super::formats::{DEFINITION_BYTES_MAX, unread_format};
 use crate::error::{CommandError, Context, failure};
 use evenkeel_transfer::input::Source;
 use evenkeel_transfer::input::names::{Siblings, Verdict, judge_folder, stem};
@@ -25,7 +26,8 @@ impl Doubt {
         if is_table(stem(&path.file_name().unwrap_or_default().to_string_lossy())) {
             return Ok(());
         }
-        Err(failure!("{}: {reason}; move it away, or rename it", path.display()))
+        let doubtful = || failure!("{}: {reason}; move it away, or rename it", path.display());
+        Err(unread_format(&Source::File(path.clone())).unwrap_or_else(doubtful))
     }
 }
 
@@ -115,7 +117,7 @@ impl Walk<'_> {
         for entry in &entries {
             let name = entry.to_string_lossy();
             is_export |= marks_export(&name) && !path.join(entry).is_dir();
-            siblings.add(&name);
+            siblings.add(&as_json(&name));
         }
         if is_export {
             let sources = Source::named(&path.to_string_lossy(), &mut |text| self.warnings.push(text))?;
@@ -128,7 +130,7 @@ impl Walk<'_> {
             if self.data.is_some_and(|data| entry.canonicalize().is_ok_and(|entry| entry == data)) {
                 continue;
             }
-            match if entry.is_dir() { judge_folder(&name) } else { siblings.judge(&name) } {
+            match if entry.is_dir() { judge_folder(&name) } else { siblings.judge(&as_json(&name)) } {
                 Verdict::Metadata | Verdict::Hidden => {}
                 Verdict::Backup => self.warnings.push(format!("skipped {}: it is a backup", entry.display())),
                 Verdict::Data => self.visit(&entry)?,
@@ -140,6 +142,16 @@ impl Walk<'_> {
         }
         Ok(())
     }
+}
+
+/// A template's name with the extension of JSON, so that the rule for names covers it and its backups.
+fn as_json(name: &str) -> String {
+    let extension = |part| match part {
+        _ if ["yaml", "yml", "template"].iter().any(|known| known.eq_ignore_ascii_case(part)) => "json",
+        other => other,
+    };
+    let mut parts = name.split('.');
+    Vec::from_iter(parts.next().into_iter().chain(parts.map(extension))).join(".")
 }
 
 impl SeedFile {
@@ -169,8 +181,9 @@ impl SeedFile {
         match Vec::from_iter(named)[..] {
             [table] => Ok(table),
             [] => Err(format!(
-                "it is neither a CreateTable request or DescribeTable output in JSON, nor named after a defined \
+                "it is neither a table definition, model or template of at most {} MiB, nor named after a defined \
                  table ({}); name items as in TABLE.json or TABLE/1.json, or pass --seed TABLE=PATH",
+                DEFINITION_BYTES_MAX >> 20,
                 if defined.is_empty() { "there is none".to_owned() } else { defined.join(", ") }
             )),
             ref several => Err(format!(

@@ -86,7 +86,8 @@ pub fn run(seed: &Seed, cluster: &LocalConfig) -> Result<(), LocalError> {
 }
 
 async fn load(pending: Vec<&Table>, mut journal: Journal, cluster: &LocalConfig) -> Result<(), CommandError> {
-    let client = connect(&cluster.data).await?;
+    let router = RouterConfig::load(&router_file(&cluster.data, 1))?;
+    let client = connect(&router).await?;
     for name in std::mem::take(&mut journal.loading) {
         eprint(format_args!(
             "an earlier start did not finish seeding table {name}; discarding what it loaded"
@@ -108,10 +109,13 @@ async fn load(pending: Vec<&Table>, mut journal: Journal, cluster: &LocalConfig)
     for table in &tables {
         create(&client, table, cluster.accept_without_effect).await.context(&table.definition.place)?;
     }
-    for table in tables {
+    for table in &tables {
         fill(&client, table).await?;
         journal.loaded.insert(table.definition.row.name.clone(), table.checksum);
     }
+    // Each waits for its table's first upload.
+    let enabled = tables.iter().map(|table| enable_recovery(&client, table, &router));
+    evenkeel_host::join::all(enabled).await.into_iter().collect::<Result<(), _>>()?;
     journal.loading.clear();
     journal.write(&cluster.data)?;
     client.close().await;
@@ -119,10 +123,10 @@ async fn load(pending: Vec<&Table>, mut journal: Journal, cluster: &LocalConfig)
 }
 
 /// Connects with the router's certificate, because nodes would charge any other client to the tables' throughput.
-async fn connect(data: &Path) -> Result<Client, CommandError> {
-    let router = RouterConfig::load(&router_file(data, 1))?;
+async fn connect(router: &RouterConfig) -> Result<Client, CommandError> {
     let Pem { ca, certificate, key } = router.tls.read()?;
-    let mut config = ClientConfig::new(router.cluster.seeds, tls::client_config(&ca, &certificate, &key)?);
+    let mut config =
+        ClientConfig::new(router.cluster.seeds.clone(), tls::client_config(&ca, &certificate, &key)?);
     // Resource policies are checked against settings that come with the users.
     config.follow_users = true;
     retry(async || Client::connect(config.clone()).await).await
@@ -186,6 +190,22 @@ async fn create(client: &Client, table: &Table, accept_without_effect: bool) -> 
         Err(error) => Ok(Some(Err(error.message))),
     };
     Ok(poll("the table to be created", step).await??)
+}
+
+/// Runs the router's own UpdateContinuousBackups, which also starts the archive.
+async fn enable_recovery(client: &Client, table: &Table, router: &RouterConfig) -> Result<(), CommandError> {
+    let Some(body) = &table.definition.recovery else { return Ok(()) };
+    let request = embedded::Request::new(Operation::UpdateContinuousBackups, body.clone(), false);
+    let step = async || match request
+        .run_with_archive(client.clone(), router)
+        .await
+        .map_err(|failure| failure.error)
+    {
+        Ok(_) => Ok(Some(Ok(()))),
+        Err(error) if error.status() >= 500 => Err(Error::unavailable(error.message)),
+        Err(error) => Ok(Some(Err(error.message))),
+    };
+    poll("point-in-time recovery", step).await?.context(&table.definition.place)
 }
 
 /// Enables a table's TTL, writes its items, and waits until its indexes have them.

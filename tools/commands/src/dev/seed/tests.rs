@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 const ITEM: &str = r#"{"id": "a"}"#;
 
-fn request(name: &str) -> Value {
+pub(super) fn request(name: &str) -> Value {
     json!({
         "TableName": name,
         "AttributeDefinitions": [
@@ -25,7 +25,7 @@ fn request(name: &str) -> Value {
 }
 
 /// A directory with these files, and `tables.json` unless they include it.
-fn directory(files: &[(&str, &str)]) -> TempDir {
+pub(super) fn directory(files: &[(&str, &str)]) -> TempDir {
     let root = tempfile::tempdir().unwrap();
     let tables = json!(["orders", "orders.old", "users"].map(request)).to_string();
     for (name, text) in [("tables.json", tables.as_str())].iter().chain(files) {
@@ -36,9 +36,9 @@ fn directory(files: &[(&str, &str)]) -> TempDir {
     root
 }
 
-fn read(root: &TempDir) -> Result<Seed, String> {
+pub(super) fn read(root: &TempDir) -> Result<Seed, String> {
     let prefix = format!("{}/", root.path().display());
-    Seed::read(&[root.path().to_owned()], &root.path().join("evenkeel-data"), false)
+    Seed::read(&[root.path().to_owned()], &root.path().join("evenkeel-data"), SeedOptions::default())
         .map_err(|error| error.to_string().replace(&prefix, ""))
 }
 
@@ -83,8 +83,12 @@ fn an_item_file_belongs_to_the_table_that_its_path_or_its_batch_names() {
     }
     let root = directory(&[("any.json", ITEM)]);
     let given = format!("users={}", root.path().join("any.json").display());
-    let seed =
-        Seed::read(&[given.into(), root.path().join("tables.json")], Path::new("none"), false).unwrap();
+    let seed = Seed::read(
+        &[given.into(), root.path().join("tables.json")],
+        Path::new("none"),
+        SeedOptions::default(),
+    )
+    .unwrap();
     assert_eq!(seed.tables["users"].files.len(), 1);
 }
 
@@ -103,7 +107,7 @@ fn a_bad_file_is_reported_with_its_place_and_the_reason() {
     let pretty = format!("{:#}", request("other"));
     let changed = |from, to| pretty.replacen(from, to, 1);
     for (file, text, expected) in [
-        ("tables.yaml", "Seeds".to_owned(), "tables.yaml: this may be a backup: its name does not end"),
+        ("tables.yaml", "Seeds".to_owned(), "tables.yaml: it is neither a table definition"),
         ("orders.csv", "id,price (N)\na,1".to_owned(), "orders.csv:1: the header is ambiguous"),
         (
             "orders.json",
@@ -193,7 +197,11 @@ fn a_second_file_of_a_table_must_be_neither_a_copy_nor_elsewhere_nor_in_conflict
         let root = directory(&[("orders.json", ITEM), (file, text)]);
         let error = read(&root).err().unwrap_or_default();
         assert!(error.contains(expected) && error.is_empty() == expected.is_empty(), "{file}: {error}");
-        let with_last_wins = Seed::read(&[root.path().to_owned()], Path::new("none"), true);
+        let with_last_wins = Seed::read(
+            &[root.path().to_owned()],
+            Path::new("none"),
+            SeedOptions { last_wins: true, ..SeedOptions::default() },
+        );
         assert_eq!(with_last_wins.is_ok(), expected.is_empty() || expected.contains("same key"), "{file}");
     }
 }
