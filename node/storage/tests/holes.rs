@@ -54,7 +54,11 @@ fn space_returns_once_no_snapshot_holds_it_and_also_after_a_crash() {
 #[test]
 fn the_space_of_deleted_items_returns_once_it_has_stayed_unused() {
     for (deleted, returns) in [(712, true), (150, false)] {
-        let shard = filled(1500);
+        let mut config = config();
+        // A shard watches its space once it has a quarter of its limit.
+        (config.wal.wal_bytes_max, config.pages.bytes_max) = (16 << 20, 20 << 20);
+        let shard = Shard::new(config);
+        shard.fill(P1, 1500);
         for key in 0..deleted {
             let slot = shard.engine.end(P1).slot.next();
             let entry = evenkeel_storage::Entry { chosen: slot, ..delete(slot.0, &format!("{key:05}")) };
@@ -66,7 +70,7 @@ fn the_space_of_deleted_items_returns_once_it_has_stayed_unused() {
         assert_eq!(shard.engine.statistics().returned_bytes, 0);
         shard.pass(60);
         let allocated = allocated_blocks(&shard);
-        assert_eq!(allocated <= 130 + OVERHEAD_BLOCKS, returns, "{:?}", shard.engine.pages().used());
+        assert_eq!(allocated <= 110 + OVERHEAD_BLOCKS, returns, "{:?}", shard.engine.pages().used());
         assert_eq!(shard.restarted().items(P1).len(), 750 - deleted);
         shard.runtime.stop();
     }

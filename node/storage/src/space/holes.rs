@@ -23,6 +23,8 @@ const HOLES_PER_STEP: usize = 64;
 const SPARE_PART: u64 = 8;
 /// The space of deleted items is returned once the used space has shrunk by 1/N of its peak. Folds shrink it by less.
 const SHRUNK_PART: u64 = 3;
+/// On a full file system, WALs and other shards would take the space. It is then kept unless only 1/N is still used.
+const USED_PART_IF_FULL: u64 = 4;
 /// It must stay that low for this long, or a queue would return and fill the same space all the time.
 const SHRUNK_NS: u64 = 10_000_000_000;
 /// Polling interval meanwhile, and while a snapshot pins the pages of a dropped partition.
@@ -83,7 +85,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         let used_blocks = space.extents.used().used_blocks;
         space.holes.peak_blocks = space.holes.peak_blocks.max(used_blocks);
         let blocks = space.holes.peak_blocks - used_blocks;
-        (blocks > (space.holes.peak_blocks / SHRUNK_PART).max(2 * step)).then_some(blocks)
+        let is_kept = space.is_file_system_full && used_blocks > space.holes.peak_blocks / USED_PART_IF_FULL;
+        (!is_kept && blocks > (space.holes.peak_blocks / SHRUNK_PART).max(2 * step)).then_some(blocks)
     }
 
     /// Adds the space of deleted items to the surplus, once it has stayed unused. Returns whether that is still awaited.
