@@ -221,6 +221,11 @@ fn is_state(member: &str) -> bool {
     STATE.split(' ').any(|name| name == member)
 }
 
+/// Whether a definition may have this member.
+pub fn is_setting(member: &str) -> bool {
+    member == TTL_MEMBER || members_of("").split_whitespace().any(|known| known == member)
+}
+
 /// The members that CreateTable has within this one.
 fn members_of(parent: &str) -> &'static str {
     match parent {

@@ -124,8 +124,13 @@ impl Walk<'_> {
             self.found.extend(sources.into_iter().map(|source| (path.to_owned(), source)));
             return Ok(());
         }
+        // The output of `cdk synth` also has manifests and assets.
+        let is_assembly = path.join("cdk.out").is_file();
         for entry in entries {
             let name = entry.to_string_lossy();
+            if is_assembly && !name.ends_with(".template.json") {
+                continue;
+            }
             let entry = path.join(&entry);
             if self.data.is_some_and(|data| entry.canonicalize().is_ok_and(|entry| entry == data)) {
                 continue;

@@ -135,6 +135,28 @@ fn the_command_line_names_the_one_table_whose_name_is_computed() {
 }
 
 #[test]
+fn included_resources_extensions_and_the_folder_of_cdk_synth_are_read() {
+    let resource =
+        "Type: AWS::Serverless::SimpleTable\nProperties: {TableName: '{{resolve:ssm:name}}'}\n---\n";
+    let serverless = "service: shop\nresources:\n  Resources:\n    Own: {Type: AWS::Serverless::SimpleTable}\n  \
+        extensions:\n    Own: {Properties: {TableName: extended}}\n";
+    let stack = json!({ "Resources": { "Stacked": { "Type": "AWS::Serverless::SimpleTable" } } }).to_string();
+    let root = directory(&[
+        ("included.yml", resource),
+        ("serverless.yml", serverless),
+        ("cdk.out/cdk.out", "{}"),
+        ("cdk.out/manifest.json", "{}"),
+        ("cdk.out/Shop.template.json", &stack),
+    ]);
+    let seed = read(&root).unwrap();
+    assert!(
+        ["included", "extended", "Stacked"].iter().all(|name| seed.tables.contains_key(*name)),
+        "{:?}",
+        seed.tables.keys()
+    );
+}
+
+#[test]
 fn a_json_template_may_have_the_long_forms_of_functions() {
     let mut properties = request("any");
     properties["TableName"] = json!({ "Fn::Join": ["-", ["a", "b"]] });
@@ -196,6 +218,7 @@ fn what_is_not_read_is_named() {
         ("t.yaml", changed("StreamSpecification", "Stream"), "t.yaml:20: Stream is not a supported member"),
         ("t.yaml", changed("      TableClass", "\tTableClass"), "t.yaml:24: cannot read this YAML"),
         ("t.yaml", changed("\"9\"", "99"), "t.yaml:22: PointInTimeRecoverySpecification: "),
+        ("t.yaml", changed("      Tags: [", "    Tags: ["), "t.yaml:25: Carts: Tags belongs in Properties"),
         ("t.yaml.old", TEMPLATE.to_owned(), "t.yaml.old: this may be a backup"),
         ("main.tf", "resource \"aws_dynamodb_table\" \"a\" {}".to_owned(), "main.tf: Terraform is not read"),
         ("stack.py", "from aws_cdk import Stack".to_owned(), "run `cdk synth`"),

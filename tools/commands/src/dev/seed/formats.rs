@@ -128,17 +128,27 @@ fn read_yaml(
         strict_booleans: true,
         leading_zero_numbers_as_strings: true,
         allow_numeric_underscores: false,
+        non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::AsString,
         with_snippet: false,
         // The budget also counts what aliases expand to.
         budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
     };
-    let root: Value = serde_saphyr::from_str_with_options(file.text, parsing).map_err(|error| {
-        let line = error.location().map_or(1, |location| location.line());
-        failure!("{}:{line}: cannot read this YAML: {error}", file.name)
-    })?;
+    let documents: Vec<Value> =
+        serde_saphyr::from_str_multiple_with_options(file.text, parsing).map_err(|error| {
+            let line = error.location().map_or(1, |location| location.line());
+            let reason = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
+            failure!("{}:{line}: cannot read this YAML: {reason}", file.name)
+        })?;
+    let [root] = &documents[..] else {
+        return Err(failure!(
+            "{}: it has {} YAML documents; a file must have one",
+            file.name,
+            documents.len()
+        ));
+    };
     // What `aws --cli-input-yaml` reads, or `aws --output yaml` prints.
     let wrapped = root.get("Table").or(root.get("TableDescription"));
-    let table = wrapped.unwrap_or(&root);
+    let table = wrapped.unwrap_or(root);
     if REQUIRED.iter().any(|member| table[member].is_array()) {
         return Ok(Some(vec![file.define_described(
             file.text,
@@ -147,7 +157,7 @@ fn read_yaml(
             warnings,
         )?]));
     }
-    template::read(file, &root, options, warnings)
+    template::read(file, root, options, warnings)
 }
 
 /// If a file that cannot be used is a program that defines tables: how to obtain a definition from it.

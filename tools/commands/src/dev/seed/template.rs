@@ -3,10 +3,12 @@
 //! Nothing is evaluated but a reference to a parameter with a default. A guess at any other computed property would give
 //! the application another table than the one that it is deployed with.
 
-use super::definitions::{Definition, File, elements, from_key};
+use super::definitions::{Definition, File, elements, from_key, is_setting};
 use super::formats::Options;
 use crate::error::{CommandError, Context, failure};
 use serde_json::{Map, Value, json};
+use std::ffi::OsStr;
+use std::path::Path;
 
 const TABLE: &str = "AWS::DynamoDB::Table";
 const GLOBAL_TABLE: &str = "AWS::DynamoDB::GlobalTable";
@@ -34,11 +36,15 @@ pub fn read(
     options: Options<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<Option<Vec<Definition>>, CommandError> {
-    let resources = resources(root);
+    let own_name = Path::new(&file.name).file_stem().and_then(OsStr::to_str).unwrap_or_default();
+    // `serverless.yml` may include a file that is one resource.
+    let is_resource = root.get("Type").is_some() && root.get("Properties").is_some();
+    let resources = if is_resource { vec![(own_name, root)] } else { resources(root) };
     let has_aws_type = |(_, resource): &(&str, &Value)| {
         resource["Type"].as_str().is_some_and(|name| name.starts_with("AWS::"))
     };
-    let is_serverless = root.get("service").is_some() && root.get("provider").is_some();
+    let is_serverless =
+        root.get("service").is_some() && root.get("provider").or(root.get("resources")).is_some();
     if !is_serverless && root.get("AWSTemplateFormatVersion").is_none() && !resources.iter().any(has_aws_type)
     {
         return Ok(None);
@@ -51,11 +57,27 @@ pub fn read(
                 "{}: {id} is computed, so its tables are not created; pass an included file as a --seed of its own",
                 file.place(part, 1)
             ));
-        } else if let Some(kind @ (TABLE | GLOBAL_TABLE | SIMPLE_TABLE)) = resource["Type"].as_str() {
+        } else if let Some(kind) = table_type(resource) {
+            if let Some(member) =
+                resource.as_object().into_iter().flatten().map(|(name, _)| name).find(|name| is_setting(name))
+            {
+                return Err(failure!(
+                    "{}: {id}: {member} belongs in Properties",
+                    file.place(from_key(part, member), 1)
+                ));
+            }
             let globals = root["Globals"]["SimpleTable"].as_object().filter(|_| kind == SIMPLE_TABLE);
             let own = resource["Properties"].as_object();
+            let extended = sections(root)
+                .iter()
+                .filter_map(|section| section["extensions"][id]["Properties"].as_object());
             let mut properties = Value::from_iter(
-                globals.into_iter().chain(own).flatten().map(|(name, value)| (name, value.clone())),
+                globals
+                    .into_iter()
+                    .chain(own)
+                    .chain(extended)
+                    .flatten()
+                    .map(|(name, value)| (name, value.clone())),
             );
             if resource["Properties"].is_string() || is_function(&resource["Properties"]) {
                 return Err(failure!("{}: {id}: {}", file.place(part, 1), is_computed("Properties")));
@@ -75,25 +97,28 @@ pub fn read(
     tables.into_iter().map(|table| table.define(file, options, warnings).map(Some)).collect()
 }
 
-/// The resources by logical id. `serverless.yml` may list several sections, and include one that is only resources.
+fn table_type(resource: &Value) -> Option<&'static str> {
+    let name = resource["Type"].as_str()?;
+    [TABLE, GLOBAL_TABLE, SIMPLE_TABLE].into_iter().find(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// `serverless.yml` may list several sections with resources.
+fn sections(root: &Value) -> &[Value] {
+    root.get("resources").map_or(std::slice::from_ref(root), elements)
+}
+
+/// The resources by logical id. An included file may have them without `Resources` around them.
 fn resources(root: &Value) -> Vec<(&str, &Value)> {
-    let sections = root.get("resources").map_or(std::slice::from_ref(root), elements);
     let mut found = Vec::new();
-    for section in sections {
-        let resources = section.get("Resources").unwrap_or(section);
-        match resources.as_object() {
-            _ if is_function(resources) => found.push(("resources", resources)),
-            Some(members) if section.get("Resources").is_some() => {
-                found.extend(members.iter().map(|(id, value)| (id.as_str(), value)))
-            }
-            Some(members) => found.extend(
-                members
-                    .iter()
-                    .filter(|(_, value)| value.get("Type").is_some())
-                    .map(|(id, value)| (id.as_str(), value)),
-            ),
-            None => {}
+    for section in sections(root) {
+        let listed = section.get("Resources").unwrap_or(section);
+        if is_function(listed) {
+            found.push(("resources", listed));
+            continue;
         }
+        let bare = section.as_object().into_iter().flatten().filter(|(_, value)| value.get("Type").is_some());
+        let members = section["Resources"].as_object().into_iter().flatten().chain(bare);
+        found.extend(members.map(|(id, value)| (id.as_str(), value)));
     }
     found
 }
@@ -118,7 +143,7 @@ fn rename(tables: &mut [Resource<'_>], given: &str) -> Result<(), String> {
 }
 
 /// Substitutes parameters' defaults, and gives scalars the types that the API expects for the `member`.
-fn resolve(value: &mut Value, member: &str, parameters: &Value) {
+pub fn resolve(value: &mut Value, member: &str, parameters: &Value) {
     if let Some(name) = value["Ref"].as_str() {
         // Other types of parameters have defaults that must be looked up or split.
         let is_plain = matches!(parameters[name]["Type"].as_str(), Some("String" | "Number"));
@@ -145,20 +170,22 @@ fn resolve(value: &mut Value, member: &str, parameters: &Value) {
             let is_number = ["Units", "Capacity", "PerSecond", "Days", "Dimensions"]
                 .iter()
                 .any(|end| member.ends_with(end));
-            *scalar = match (text.parse::<i64>(), text.to_lowercase().as_str()) {
-                (Ok(number), _) if is_number => number.into(),
-                (_, "true" | "yes" | "on") if member.ends_with("Enabled") => true.into(),
-                (_, "false" | "no" | "off") if member.ends_with("Enabled") => false.into(),
-                _ => text.into(),
-            };
+            *scalar =
+                match (text.strip_suffix(".0").unwrap_or(&text).parse::<i64>(), text.to_lowercase().as_str())
+                {
+                    (Ok(number), _) if is_number => number.into(),
+                    (_, "true" | "yes" | "on") if member.ends_with("Enabled") => true.into(),
+                    (_, "false" | "no" | "off") if member.ends_with("Enabled") => false.into(),
+                    _ => text.into(),
+                };
         }
     }
 }
 
-/// Whether this is a call of an intrinsic function, or has a variable of the Serverless Framework.
+/// Whether this is a call of an intrinsic function, or has a dynamic reference or a variable of the Serverless Framework.
 fn is_function(value: &Value) -> bool {
     match value {
-        Value::String(text) => text.contains("${"),
+        Value::String(text) => text.contains("${") || text.contains("{{resolve:"),
         Value::Object(members) => {
             members.len() == 1
                 && members.keys().any(|name| name.starts_with("Fn::") || is_in(FUNCTIONS, name))
@@ -243,8 +270,8 @@ impl Resource<'_> {
             self.left_out.push("only the first of its Replicas is created".to_owned());
         }
         let merge = |target: &mut Value, source: &Value| {
-            let is_setting = |name: &str| !is_in("Region GlobalSecondaryIndexes SSESpecification", name);
-            for (name, value) in source.as_object().into_iter().flatten().filter(|(name, _)| is_setting(name))
+            let is_merged = |name: &str| !is_in("Region GlobalSecondaryIndexes SSESpecification", name);
+            for (name, value) in source.as_object().into_iter().flatten().filter(|(name, _)| is_merged(name))
             {
                 target[name] = value.clone();
             }

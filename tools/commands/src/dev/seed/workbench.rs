@@ -67,4 +67,6 @@ fn convert_capacity(table_or_index: &mut Value, inherited: &Value) {
         table_or_index["ProvisionedThroughput"] =
             settings.get("ProvisionedThroughput").unwrap_or(inherited).clone();
     }
+    // Workbench may quote numbers.
+    super::template::resolve(&mut table_or_index["ProvisionedThroughput"], "", &Value::Null);
 }
