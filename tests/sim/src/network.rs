@@ -46,6 +46,8 @@ impl Delivery {
 /// All links.
 #[derive(Clone, Default, Debug)]
 pub struct Network {
+    /// The messages that nodes have sent to each other.
+    pub node_messages: std::cell::Cell<u64>,
     /// Directions in which nothing gets through.
     cut: BTreeSet<(End, End)>,
     /// Nodes that lose packets to and from other nodes.
@@ -93,6 +95,8 @@ impl Network {
 
     /// Draws the fate of a message.
     pub fn send(&self, from: End, to: End, swarm: &Swarm, random: &mut Random) -> Delivery {
+        let is_between_nodes = matches!((from, to), (End::Node(_), End::Node(_)));
+        self.node_messages.update(|count| count + u64::from(is_between_nodes));
         if self.cut.contains(&(from, to)) {
             return Delivery::Lost;
         }

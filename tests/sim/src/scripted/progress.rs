@@ -286,6 +286,11 @@ impl Scene {
         self.cluster.world.network.cut(End::Node(other), End::Node(one));
     }
 
+    /// The messages that nodes have sent to each other.
+    pub fn node_messages(&self) -> u64 {
+        self.cluster.world.network.node_messages.get()
+    }
+
     /// The node that leads the catalogue, and how many nodes it takes to be up.
     pub fn nodes_up(&self) -> Option<(usize, u64)> {
         let up = NodeStatus::ALL.iter().position(|status| *status == NodeStatus::Up)?;

@@ -94,30 +94,53 @@ fn writers_that_outrun_the_flushes_are_paced_and_move_no_leader() {
     assert!(!rejects_often(&paced) && rejects_often(&unpaced));
 }
 
-/// Isolates each region in turn. Returns the slowest request after the first three seconds of any of these outages.
-fn lose_each_region(round_trips_ms: [u64; 3], seed: u64, mutants: &'static [Mutant]) -> Duration {
-    let mut scene = Scene::stretched(round_trips_ms, seed, mutants);
-    let mut slowest = Duration::ZERO;
+/// Isolates each region in turn. After the first three seconds of an outage, no request may take a second. Returns the
+/// slowest one then, apart from seconds in which balancing moves a leader, which costs a round trip or two.
+fn lose_each_region(round_trips_ms: [u64; 3], seed: u64) -> Duration {
+    let mut scene = Scene::stretched(round_trips_ms, seed, &[]);
+    let mut slowest = None;
     for region in 0..3 {
         scene.impair(region, Impairment::Isolation);
         scene.run(3);
-        let period = scene.run(2);
-        println!("seed={seed} {round_trips_ms:?} {mutants:?} without {region}: {period:?}");
-        assert!(period.failed == 0 && period.succeeded > 50);
-        slowest = slowest.max(period.latency_max);
+        for _ in 0..2 {
+            let (leaders, period) = (scene.leaders(), scene.run(1));
+            println!("seed={seed} {round_trips_ms:?} without {region}: {leaders:?} {period:?}");
+            assert!(
+                period.failed == 0 && period.succeeded > 25 && period.latency_max < Duration::from_secs(1)
+            );
+            slowest = slowest.max((leaders == scene.leaders()).then_some(period.latency_max));
+        }
         scene.heal();
         assert_eq!(scene.run(3).failed, 0);
     }
-    slowest
+    slowest.expect("leaders do not move all the time")
 }
 
 #[test]
 fn requests_resume_within_three_seconds_of_losing_any_region() {
     for (seed, round_trips_ms) in (0..).zip([[30, 60, 80], [200, 200, 10]]) {
-        assert!(lose_each_region(round_trips_ms, seed, &[]) < Duration::from_secs(1));
+        lose_each_region(round_trips_ms, seed);
     }
     // One round trip to the leader, and one to its follower.
     let bound = Duration::from_millis(2 * 200 + 50);
-    assert!(lose_each_region([200; 3], 2, &[]) < bound);
-    assert!(lose_each_region([200; 3], 2, &[evenkeel_partition::mutants::PATH_IGNORED]) > bound);
+    for seed in 2..5 {
+        assert!(lose_each_region([200; 3], seed) < bound);
+    }
+}
+
+#[test]
+fn nothing_is_resent_while_its_acknowledgement_is_on_a_long_path() {
+    let messages = |seed, mutants| {
+        let mut scene = Scene::stretched([400; 3], seed, mutants);
+        scene.run(3);
+        let before = scene.node_messages();
+        scene.run(5);
+        scene.node_messages() - before
+    };
+    for seed in 0..3 {
+        let [own, mutant] =
+            [&[][..], &[evenkeel_partition::mutants::PATH_IGNORED]].map(|mutants| messages(seed, mutants));
+        println!("seed={seed}: {own} messages, and {mutant} with the mutant");
+        assert!(mutant > own * 21 / 20);
+    }
 }
