@@ -166,7 +166,7 @@ mod tests {
         let shown = text([(TableId(3), Some("ships".to_owned()), &summary)].into_iter());
         let cells: Vec<&str> = shown.lines().nth(1).unwrap().split_whitespace().collect();
         let (from, to) = ("1970-01-01T00:00:45Z", "1970-01-01T00:01:10Z");
-        assert_eq!(cells, ["ships", "3", "2", from, to, "0.0", "MiB", "1"]);
+        assert_eq!(cells, ["ships", "3", "2", from, to, "60", "B", "1"]);
         assert_eq!(as_json((TableId(3), None, &summary))["objects"], 8);
     }
 
