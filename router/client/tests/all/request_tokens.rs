@@ -126,7 +126,7 @@ async fn a_token_costs_one_more_write() {
         let before = seen();
         assert_eq!(transaction.await.is_err(), matches!(case, "mismatch" | "cancelled"), "{case}");
         // The next spare row is opened in the background.
-        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        tokio::time::sleep(Duration::from_millis(200)).await;
         assert_eq!([0, 1, 2, 3].map(|at| seen()[at] - before[at]), expected, "{case}");
     }
 }
