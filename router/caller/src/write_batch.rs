@@ -88,18 +88,18 @@ impl<T: Transport> Caller<'_, T> {
         progress: &Progress<'_, T>,
     ) -> Group<'a> {
         let route = &progress.resolved.route;
-        let frame_bytes = |index: usize| FRAME_OVERHEAD_BYTES + writes[index].bytes(<[u8]>::len);
         let mut indexes = vec![rest.remove(0)];
-        let mut bytes = frame_bytes(indexes[0]);
+        let mut bytes = frame_bytes(&writes[indexes[0]]);
         let leader = self.next_replica(&progress.hint, &route.replicas);
         if can_share(&writes[indexes[0]]) && progress.options.trace.is_none() && self.0.reads_batches(leader)
         {
             rest.retain(|&index| {
-                let fits = indexes.len() < WRITES_MAX && bytes + frame_bytes(index) <= BODY_BYTES_MAX;
-                let joins = fits && can_share(&writes[index]) && writes[index].destination().is_at(route);
+                let write = &writes[index];
+                let fits = indexes.len() < WRITES_MAX && bytes + frame_bytes(write) <= BODY_BYTES_MAX;
+                let joins = fits && can_share(write) && write.destination().is_at(route);
                 if joins {
                     indexes.push(index);
-                    bytes += frame_bytes(index);
+                    bytes += frame_bytes(write);
                 }
                 !joins
             });
@@ -166,6 +166,11 @@ impl<T: Transport> Caller<'_, T> {
     }
 }
 
+/// An upper bound of the size of a write's frame.
+fn frame_bytes(write: &WriteItem<'_>) -> usize {
+    FRAME_OVERHEAD_BYTES + write.bytes(<[u8]>::len)
+}
+
 /// Whether it is a put or delete whose response is small.
 fn can_share(WriteItem { change, options, .. }: &WriteItem<'_>) -> bool {
     let returns_item = options.return_old_on_failure
@@ -216,6 +221,7 @@ impl Request for Group<'_> {
     }
 
     fn encode(&self, route: &Route, RequestWriter { buffer, request_id, timeout_us }: RequestWriter<'_>) {
+        buffer.reserve(self.writes.iter().map(frame_bytes).sum());
         write_batch::encode::<WriteBatch>(buffer, request_id, timeout_us, |buffer| {
             for (request_id, write) in (0..).zip(&self.writes) {
                 write.encode(route, RequestWriter { buffer, request_id, timeout_us });
