@@ -33,6 +33,11 @@ pub mod inside {
     pub use super::data::{CLUSTER, Data, Partition, RequestCounts};
     pub use super::nodes::IncomingRequest;
     pub use quinn::Endpoint;
+
+    /// How many ledger rows a client holds for its next transactions. It opens them in the background.
+    pub fn spare_rows(client: &crate::Client) -> usize {
+        client.inner().state.spare_rows.count()
+    }
 }
 
 /// Machines that run tests may be busy, and tests do not measure speed.

@@ -27,6 +27,13 @@ struct SpareRow {
     opened_ns: u64,
 }
 
+impl SpareRows {
+    /// How many rows are open and unused.
+    pub fn count(&self) -> usize {
+        lock(&self.0).len()
+    }
+}
+
 /// Takes the id of a row that was opened for this zone.
 pub(super) fn take(transport: &impl Transport, zone: Option<&str>, wall_ns: u64) -> Option<u128> {
     let mut rows = lock(&transport.state().spare_rows.0);

@@ -2,8 +2,9 @@
 
 use crate::fake::{Action, table_row};
 use crate::transactions::{all_are, put_all, with_ledger, without_spare_row};
-use crate::{item, number};
+use crate::{item, number, until};
 use evenkeel_client::testing::{Failure, Request};
+use evenkeel_client_core::testing::inside::spare_rows;
 use evenkeel_client_core::{
     Client, Error, ItemView, Transaction, TransactionFailure, attribute, encode_item, now_s,
 };
@@ -126,7 +127,7 @@ async fn a_token_costs_one_more_write() {
         let before = seen();
         assert_eq!(transaction.await.is_err(), matches!(case, "mismatch" | "cancelled"), "{case}");
         // The next spare row is opened in the background.
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        until(|| spare_rows(&client) == usize::from(case.starts_with("two partitions"))).await;
         assert_eq!([0, 1, 2, 3].map(|at| seen()[at] - before[at]), expected, "{case}");
     }
 }

@@ -3,6 +3,7 @@
 use crate::fake::{Action, Cluster, table_row};
 use crate::{item, until};
 use evenkeel_client::testing::{self, Failure, Request};
+use evenkeel_client_core::testing::inside::spare_rows;
 use evenkeel_client_core::{Client, Error, Transaction, TransactionFailure, attribute, encode_item};
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::features::ledger::{LedgerRow, State};
@@ -21,12 +22,14 @@ struct Row {
     v: u64,
 }
 
-/// Two nodes with a table of four partitions, in which all items have the value 0.
+/// Two nodes with a table of four partitions, in which all items have the value 0. The client has a spare ledger row.
 pub async fn spread() -> (Cluster, Client) {
     let cluster = Cluster::start(2).with_table("spread", 4);
     let client = cluster.client().await;
     put_all(&client, 0).await.unwrap();
     assert!(cluster.seen(Kind::Prepare) > 1 && cluster.seen(Kind::Prepare) == cluster.seen(Kind::Finish));
+    // The put that opens it must not be counted by a test, or take a fault that is meant for another.
+    until(|| spare_rows(&client) > 0).await;
     (cluster, client)
 }
 
@@ -177,7 +180,7 @@ async fn a_transaction_commits_although_all_spare_rows_are_gone() {
     for transaction in running {
         transaction.await.unwrap().unwrap();
     }
-    until(|| with_ledger(&cluster, |_| ()) == 0).await;
+    until(|| with_ledger(&cluster, |_| ()) == 0 && spare_rows(&client) > 10).await;
     {
         let mut data = cluster.data();
         let ledger = data.table(LEDGER).unwrap().id;
