@@ -280,12 +280,6 @@ impl Scene {
         }
     }
 
-    /// Cuts the link between two nodes.
-    pub fn cut(&mut self, one: usize, other: usize) {
-        self.cluster.world.network.cut(End::Node(one), End::Node(other));
-        self.cluster.world.network.cut(End::Node(other), End::Node(one));
-    }
-
     /// The messages that nodes have sent to each other.
     pub fn node_messages(&self) -> u64 {
         self.cluster.world.network.node_messages.get()

@@ -9,7 +9,7 @@ fn a_node_that_is_cut_off_from_the_catalogues_leader_stays_up_and_reports_the_li
         let mut scene = Scene::patient(seed, mutants);
         let (leader, _) = scene.nodes_up().unwrap();
         let node = (leader + 1 + seed as usize % 2) % 3;
-        scene.cut(leader, node);
+        scene.cut_link(leader, node);
         let period = scene.run(12);
         println!("seed={seed} {mutants:?}: node {node}, {:?}, {period:?}", scene.nodes_up());
         if !mutants.is_empty() {
