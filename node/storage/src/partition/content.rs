@@ -271,12 +271,13 @@ impl Content {
     /// Records corruption; returns whether it is new. It replaces a read error, which could be cleared.
     pub(crate) fn record_damage(&mut self, damage: Damage) -> bool {
         let is_new = self.damage.is_none();
-        self.clear_read_error();
-        self.damage.get_or_insert(damage);
+        if self.damage.as_ref().is_none_or(|earlier| earlier.read_error().is_some()) {
+            self.damage = Some(damage);
+        }
         is_new
     }
 
-    /// Clears the damage if it is only a read error, and returns whether it was.
+    /// Clears the damage and resumes flushes if it is only a read error, and returns whether it was.
     pub(crate) fn clear_read_error(&mut self) -> bool {
         let is_cleared = self.damage.take_if(|damage| damage.read_error().is_some()).is_some();
         if is_cleared {
@@ -307,4 +308,25 @@ fn waiting_bytes(operation: &Operation) -> u64 {
 pub(crate) fn cost(operation: &Operation) -> u64 {
     let (key, image) = parts(operation);
     entry_bytes(key, image.map(|image| &image[..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::space::PageError;
+    use crate::tree::{TreeError, verify::Fault};
+    use evenkeel_host::{BLOCK_BYTES, DiskError, FileId};
+
+    #[test]
+    fn flushes_resume_when_failed_reads_succeed_and_not_when_another_fails() {
+        let error = DiskError::of_read(FileId::Pages, 0, BLOCK_BYTES, &std::io::ErrorKind::Other.into());
+        let unreadable = Damage::Page(Fault::Unreadable(TreeError::Page(PageError::Disk(error))));
+        let mut content = Content::default();
+        assert!(content.record_damage(unreadable.clone()));
+        content.back_off(10);
+        assert!(!content.record_damage(unreadable));
+        assert!(content.is_backed_off(9));
+        assert!(content.clear_read_error());
+        assert!(!content.is_backed_off(9));
+    }
 }
