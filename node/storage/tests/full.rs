@@ -240,6 +240,23 @@ fn a_full_disk_allows_only_deletes_and_restarts_until_space_returns() {
 }
 
 #[test]
+fn a_segment_that_cannot_be_created_for_another_reason_is_no_full_disk() {
+    let (runtime, disk, engine) = started_with(config());
+    runtime.block_on(&disk, engine.append_next(P1, put(1, "a", b"1")).unwrap()).unwrap();
+    runtime.pass(&disk, Duration::from_millis(1));
+    disk.set_lacks_descriptors(true);
+    let (slot, refused) = fill(&runtime, &disk, &engine, 1);
+    assert!(matches!(refused, Refused::LogFull { .. }), "{refused:?}");
+    assert!(!engine.is_disk_full());
+    assert_eq!(engine.wal_file_error().unwrap().operation, "create");
+
+    disk.set_lacks_descriptors(false);
+    runtime.pass(&disk, Duration::from_millis(1100));
+    assert_eq!(engine.wal_file_error(), None);
+    runtime.block_on(&disk, engine.append_next(P1, put(slot + 1, "k", &[1; 3000])).unwrap()).unwrap();
+}
+
+#[test]
 fn on_a_full_disk_the_wal_recycles_existing_files() {
     let (runtime, disk, engine) = started_with(config());
     let mut slot = 0;

@@ -97,6 +97,11 @@ impl MemoryDisk {
         self.state.borrow_mut().full = full;
     }
 
+    /// Sets whether the creation of files fails, as it does in a process with too many open ones.
+    pub fn set_lacks_descriptors(&self, lacks_descriptors: bool) {
+        self.state.borrow_mut().lacks_descriptors = lacks_descriptors;
+    }
+
     /// Makes every append and sync from now on fail.
     pub fn fail_writes(&self) {
         let mut state = self.state.borrow_mut();

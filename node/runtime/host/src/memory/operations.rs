@@ -80,6 +80,8 @@ pub(super) struct State {
     pub(super) lying: bool,
     /// No more files can be created.
     pub(super) full: bool,
+    /// Creating a file fails, although there is space.
+    pub(super) lacks_descriptors: bool,
     /// Every append and sync fails.
     pub(super) broken: bool,
     pub(super) faults: FaultState,
@@ -99,6 +101,7 @@ impl State {
             drive: None,
             lying: false,
             full: false,
+            lacks_descriptors: false,
             broken: false,
             faults,
         }
@@ -172,6 +175,9 @@ impl State {
             Work::Sync { file, flushed } => self.sync(file, &flushed),
             Work::Zeros => Ok(Vec::new()),
             Work::Create { file, bytes } => {
+                if self.lacks_descriptors {
+                    return Err(failure("create", file, 0, io::ErrorKind::Other));
+                }
                 self.check_space("create", file, bytes, bytes)?;
                 let zeros = vec![0; position(bytes)];
                 if self.files.contains_key(&file) {
