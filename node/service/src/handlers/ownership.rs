@@ -8,6 +8,7 @@ use crate::context::ShardContext;
 use crate::item_request::WriteRequest;
 use crate::response::Rejection;
 use crate::session::Session;
+use evenkeel_host::containment::contain;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::ledger::{GONE_AT, LedgerRow};
 use evenkeel_model::compact::{self, Decoded, Item};
@@ -99,10 +100,14 @@ pub(super) async fn check_ledger_write<D: Disk, R: Runtime>(
         Change::Update { program, .. } => {
             let is_allowed = match &old {
                 Some(old) => {
-                    matches!(program.updated(Some(old), old), Ok(Some(new)) if is_valid(session, &new))
+                    let updated = contain(|| program.updated(Some(old), old))?;
+                    matches!(updated, Ok(Some(new)) if is_valid(session, &new))
                 }
                 // It must not create the row.
-                None => request.options()?.condition.is_some_and(|condition| !condition.matches(None)),
+                None => {
+                    let condition = request.options()?.condition;
+                    contain(|| condition.is_some_and(|condition| !condition.matches(None)))?
+                }
             };
             if is_allowed { Ok(None) } else { Err(denied()) }
         }

@@ -208,7 +208,7 @@ impl<D: Disk, R: Runtime> Scan<'_, D, R> {
             self.work.scan_ns += hub.runtime.now_ns() - began_ns;
             for one in std::mem::take(&mut found) {
                 match block.row(one.0).1 {
-                    [] => self.search.propose(block, one, false),
+                    [] => contain(|| self.search.propose(block, one, false))?,
                     attributes if filter.matches(Some(&Item::read(attributes)?)).await? => found.push(one),
                     _ => {}
                 }
