@@ -8,7 +8,7 @@ use evenkeel_partition::{Job, Partition};
 use evenkeel_storage::{Attribution, Work};
 use evenkeel_wire::message::{AskPanic, LastPanic, PanicReport};
 use evenkeel_wire::{Cause, Frame, Kind, decode};
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::sync::{Mutex, PoisonError};
 
 /// An operation that has crashed the node repeatedly on one table.
@@ -43,11 +43,20 @@ impl PlantedPanic {
     /// Panics now, or in the contained steps of the current request.
     fn trigger(&self) {
         thread_local! {
-            static VICTIM: Cell<Option<Work>> = const { Cell::new(None) };
+            /// One per kind and partition, because the parts of a scan or search run concurrently.
+            static VICTIMS: RefCell<Vec<Work>> = const { RefCell::new(Vec::new()) };
         }
         assert!(!self.is_fatal, "planted request panic");
-        VICTIM.set(Attribution::current());
-        containment::plant(|| assert!(Attribution::current() != VICTIM.get(), "planted evaluation panic"));
+        VICTIMS.with_borrow_mut(|victims| {
+            let new = Attribution::current().filter(|work| !victims.contains(work));
+            victims.extend(new);
+        });
+        containment::plant(|| {
+            let current = Attribution::current();
+            let is_victim =
+                VICTIMS.with_borrow(|victims| current.is_some_and(|work| victims.contains(&work)));
+            assert!(!is_victim, "planted evaluation panic");
+        });
     }
 }
 

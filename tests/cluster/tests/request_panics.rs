@@ -11,8 +11,6 @@ use serde_json::{Value, json};
 use std::path::Path;
 
 const TABLE: &str = "ships";
-/// Every partition needs one: of the concurrent parts of a search or scan, only the last on a core is made to panic.
-const ITEMS: u64 = 40;
 
 /// An operation of nodes, and a request of the API that needs it.
 struct Case {
@@ -74,7 +72,7 @@ fn cases() -> Vec<Case> {
     (0..=u16::MAX).filter_map(Kind::from_number).filter_map(case).collect()
 }
 
-/// Creates a stopped cluster with some items, and another table.
+/// Creates a stopped cluster with one item, and another table.
 async fn prepare(data: &Path, nodes: &str) {
     let dev = Dev::start_with(data, &["--nodes", nodes, "--cores-per-node", "1"]);
     let mut http = dev.http().await;
@@ -94,20 +92,10 @@ async fn prepare(data: &Path, nodes: &str) {
     });
     http.call("CreateTable", table).await;
     http.wait_until_active(TABLE).await;
-    for number in 1..ITEMS {
-        let mut other = item();
-        other["k"]["S"] = format!("k{number}").into();
-        http.put(TABLE, &other).await;
-    }
     http.put(TABLE, &item()).await;
     http.create_table("other", &[("k", "S"), ("s", "S")]).await;
     let search = cases().into_iter().find(|case| case.kind == Kind::SearchVectors).unwrap();
-    let mut for_all = search.body;
-    for_all["TopK"] = ITEMS.into();
-    until!(
-        http.call(search.operation, for_all.clone()).await.to_string().matches("Score").count() as u64
-            == ITEMS
-    );
+    until!(http.call(search.operation, search.body.clone()).await.to_string().contains("Score"));
     assert!(dev.stop().status.success());
 }
 
@@ -151,8 +139,7 @@ async fn a_panic_in_evaluation_fails_only_its_request() {
     assert!(status.contains("only that request failed") && !status.contains("planted"), "{status}");
     assert!(dev.stop().status.success());
     let scanned = Dev::start(data).http().await.call("Scan", json!({"TableName": TABLE})).await;
-    let items = scanned["Items"].as_array().cloned().unwrap();
-    assert!(items.len() as u64 == ITEMS && items.contains(&item()), "{items:?}");
+    assert_eq!(scanned["Items"], json!([item()]));
 }
 
 #[tokio::test]
@@ -183,6 +170,6 @@ async fn an_operation_that_has_crashed_its_node_twice_is_rejected_until_it_is_re
         dev.kill();
     }
     let dev = Dev::start(data);
-    assert_eq!(dev.http().await.count(TABLE).await, ITEMS);
+    assert_eq!(dev.http().await.count(TABLE).await, 1);
     assert!(!dev.text_of(&["status"]).contains("are rejected"));
 }
