@@ -4,7 +4,7 @@
 #![cfg(debug_assertions)]
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
-use evenkeel_cluster_tests::{Dev, binary, data_directory, until};
+use evenkeel_cluster_tests::{Dev, Http, binary, data_directory, until};
 use evenkeel_wire::Kind;
 use evenkeel_wire::kinds::{Class, ItemKind};
 use serde_json::{Value, json};
@@ -153,9 +153,11 @@ async fn an_operation_that_has_crashed_its_node_twice_is_rejected_until_it_is_re
     for case in &cases {
         plant(data, 1, std::slice::from_ref(case), "fatal");
         for _ in 0..2 {
-            // Recovery finishes the transaction again, perhaps before the cluster is ready.
+            // Recovery finishes the transaction again, perhaps before the cluster is ready or the test connects.
             let Ok(mut dev) = Dev::try_start_with_faults(data, &[]) else { continue };
-            drop(dev.http().await.try_call(case.operation, &case.body).await);
+            if let Ok(mut http) = Http::connect(dev.address()).await {
+                drop(http.try_call(case.operation, &case.body).await);
+            }
             assert_eq!(dev.wait().status.code(), Some(1), "{:?}", case.kind);
         }
         let dev = Dev::try_start_with_faults(data, &[]).unwrap();
