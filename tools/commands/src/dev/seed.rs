@@ -7,6 +7,7 @@ mod definitions;
 mod files;
 mod formats;
 mod load;
+mod spelling;
 mod template;
 mod workbench;
 

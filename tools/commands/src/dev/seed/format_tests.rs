@@ -168,6 +168,27 @@ fn a_json_template_may_have_the_long_forms_of_functions() {
     assert_eq!(request_of(&seed, "Carts"), request("Carts"));
 }
 
+#[test]
+fn unquoted_text_keeps_its_spelling() {
+    let template = "
+Parameters:
+  Release: {Type: String, Default: 2.50}
+Resources:
+  Queue: {Type: AWS::SQS::Queue, Properties: {QueueName: !Join ['-', [!Ref Release, 1.0]], Tags: }}
+  Carts:
+    Type: AWS::Serverless::SimpleTable
+    Properties:
+      TableName: 1.100
+      ProvisionedThroughput: {ReadCapacityUnits: 5.0, WriteCapacityUnits: 7}
+      Tags: {a: &version 1.10, b: *version, c: !Ref Release, d: 0x1F, e: 12e3, f: True}
+---
+";
+    let request = request_of(&read(&directory(&[("t.yaml", template)])).unwrap(), "1.100");
+    let values = Vec::from_iter(request["Tags"].as_array().unwrap().iter().map(|tag| tag["Value"].clone()));
+    assert_eq!(Value::Array(values), json!(["1.10", "1.10", "2.50", "0x1F", "12e3", "True"]));
+    assert_eq!(request["ProvisionedThroughput"], units(5, 7));
+}
+
 fn model(facet_item: &Value) -> String {
     let attribute = |name| json!({ "AttributeName": name, "AttributeType": "S" });
     let model = json!({ "ModelName": "Shop", "DataModel": [{

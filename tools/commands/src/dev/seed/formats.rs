@@ -1,7 +1,7 @@
 //! Tells by its content whether a file defines tables, and in which format.
 
 use super::definitions::{Definition, File, REQUIRED, list_in};
-use super::{template, with_advice, workbench};
+use super::{spelling, template, with_advice, workbench};
 use crate::error::{CommandError, failure};
 use evenkeel_transfer::input::Source;
 use serde_json::value::RawValue;
@@ -116,12 +116,8 @@ fn not_a_definition(file: &File<'_>, part: &str) -> CommandError {
     failure!("{}: this is not a table definition; items need a file of their own", file.place(part, 1))
 }
 
-fn read_yaml(
-    file: &File<'_>,
-    options: Options<'_>,
-    warnings: &mut Vec<String>,
-) -> Result<Option<Vec<Definition>>, CommandError> {
-    let parsing = serde_saphyr::options! {
+fn yaml_options() -> serde_saphyr::Options {
+    serde_saphyr::options! {
         // `!Ref x` becomes `{"Ref": "x"}`.
         local_tags_as_maps: true,
         // Otherwise `AttributeType: N` would be false.
@@ -132,9 +128,16 @@ fn read_yaml(
         with_snippet: false,
         // The budget also counts what aliases expand to.
         budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
-    };
-    let documents: Vec<Value> =
-        serde_saphyr::from_str_multiple_with_options(file.text, parsing).map_err(|error| {
+    }
+}
+
+fn read_yaml(
+    file: &File<'_>,
+    options: Options<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<Option<Vec<Definition>>, CommandError> {
+    let documents: Vec<Value> = serde_saphyr::from_str_multiple_with_options(file.text, yaml_options())
+        .map_err(|error| {
             let line = error.location().map_or(1, |location| location.line());
             let reason = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
             failure!("{}:{line}: cannot read this YAML: {reason}", file.name)
@@ -157,7 +160,7 @@ fn read_yaml(
             warnings,
         )?]));
     }
-    template::read(file, root, options, warnings)
+    template::read(file, &spelling::restore(root.clone(), file.text, yaml_options()), options, warnings)
 }
 
 /// If a file that cannot be used is a program that defines tables: how to obtain a definition from it.
