@@ -10,10 +10,12 @@ use evenkeel_model::TableId;
 use evenkeel_model::catalogue::features::{Expiry, IndexStatus};
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_transfer::input::Source;
-use serde::Deserialize;
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// Every definition has both. One is enough to recognize a definition that lacks the other.
 pub const REQUIRED: [&str; 2] = ["KeySchema", "AttributeDefinitions"];
@@ -91,6 +93,27 @@ fn members(text: &str) -> BTreeMap<String, &RawValue> {
     serde_json::from_str(text).unwrap_or_default()
 }
 
+/// Finds the first member of a JSON object whose name an earlier one has.
+struct RepeatedMember;
+
+impl<'de> Visitor<'de> for RepeatedMember {
+    type Value = Option<(String, &'de RawValue)>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let (mut names, mut repeated) = (BTreeSet::new(), None);
+        while let Some((name, value)) = map.next_entry::<String, &'de RawValue>()? {
+            if !names.insert(name.clone()) && repeated.is_none() {
+                repeated = Some((name, value));
+            }
+        }
+        Ok(repeated)
+    }
+}
+
 impl File<'_> {
     /// The line on which `part` begins, which is a slice of the text.
     fn line(&self, part: &str) -> usize {
@@ -113,6 +136,17 @@ impl File<'_> {
             list: list.as_bytes().into(),
         };
         Ok(items.is_some_and(|items| !items.is_empty()).then(source))
+    }
+
+    /// Fails if two resources of a JSON template have the same logical id. Parsing keeps only the last of them.
+    pub fn check_logical_ids(&self, template: &str) -> Result<(), CommandError> {
+        let resources = members(template).get("Resources").map_or("{}", |resources| resources.get());
+        let mut parser = serde_json::Deserializer::from_str(resources);
+        let Ok(Some((id, resource))) = parser.deserialize_map(RepeatedMember) else { return Ok(()) };
+        Err(failure!(
+            "{}: another resource has the logical id {id}; rename one of them",
+            self.place(resource.get(), 1)
+        ))
     }
 
     pub fn json_error(&self, part: &str, error: &serde_json::Error) -> CommandError {

@@ -189,6 +189,15 @@ Resources:
     assert_eq!(request["ProvisionedThroughput"], units(5, 7));
 }
 
+#[test]
+fn a_repeated_logical_id_is_an_error() {
+    let carts = r#""Carts": {"Type": "AWS::Serverless::SimpleTable"}"#;
+    let error = error_of("t.json", &format!("{{\"Resources\": {{\n{carts},\n{carts}\n}}}}"));
+    assert!(error.contains("t.json:3: another resource has the logical id Carts"), "{error}");
+    let error = error_of("t.yaml", &format!("Resources:\n  {carts}\n  {carts}\n"));
+    assert!(error.contains("cannot read this YAML"), "{error}");
+}
+
 fn model(facet_item: &Value) -> String {
     let attribute = |name| json!({ "AttributeName": name, "AttributeType": "S" });
     let model = json!({ "ModelName": "Shop", "DataModel": [{

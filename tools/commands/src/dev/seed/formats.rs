@@ -106,10 +106,12 @@ fn read_json_value(
         let read = |table| file.definition(table, warnings)?.ok_or_else(|| not_a_definition(file, table));
         return tables.into_iter().map(read).collect::<Result<_, _>>().map(Some);
     }
-    match serde_json::from_str(text) {
-        Ok(root) => template::read(file, &root, options, warnings),
-        Err(_) => Ok(None),
+    let Ok(root) = serde_json::from_str::<Value>(text) else { return Ok(None) };
+    let definitions = template::read(file, &root, options, warnings)?;
+    if definitions.is_some() {
+        file.check_logical_ids(text)?;
     }
+    Ok(definitions)
 }
 
 fn not_a_definition(file: &File<'_>, part: &str) -> CommandError {
