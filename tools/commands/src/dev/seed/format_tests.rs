@@ -110,7 +110,7 @@ fn a_template_gives_its_tables_with_their_settings_however_it_is_saved() {
 
 #[test]
 fn the_command_line_names_the_one_table_whose_name_is_computed() {
-    let serverless = "service: shop\nprovider: {name: aws}\nresources:\n  - ${file(more.yml)}\n  - Resources:\n      Carts:\n        \
+    let serverless = "service: shop\nprovider: {name: aws}\nresources:\n  - ${file(more.yml)}\n  - ${file(last.yml)}\n  - Resources:\n      Carts:\n        \
         Type: AWS::Serverless::SimpleTable\n        Properties:\n          TableName: ${self:service}-carts\n          \
         SSESpecification: {SSEEnabled: true}\n";
     let root = directory(&[("serverless.yml", serverless), ("template.yaml", TEMPLATE)]);

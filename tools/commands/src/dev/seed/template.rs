@@ -53,10 +53,14 @@ pub fn read(
     for (id, resource) in resources {
         let part = from_key(from_key(file.text, "Resources"), id);
         if id.starts_with("Fn::") || resource.get("Type").is_none() && computed_part(resource).is_some() {
-            warnings.push(format!(
+            let warning = format!(
                 "{}: {id} is computed, so its tables are not created; pass an included file as a --seed of its own",
                 file.place(part, 1)
-            ));
+            );
+            // All includes in the list of `serverless.yml` have the same id.
+            if !warnings.contains(&warning) {
+                warnings.push(warning);
+            }
         } else if let Some(kind) = table_type(resource) {
             if let Some(member) =
                 resource.as_object().into_iter().flatten().map(|(name, _)| name).find(|name| is_setting(name))
