@@ -42,10 +42,11 @@ impl StreamLags {
         }
         let mut lags_ms = BTreeMap::new();
         self.tables.retain(|table, Lag { greatest_ms: [previous, current], gauge }| {
-            let lag_ms = (*previous).max(*current);
-            gauge.set(lag_ms.unwrap_or(0) as f64 / 1e3);
-            lags_ms.extend(lag_ms.map(|lag_ms| (table.clone(), lag_ms)));
-            lag_ms.is_some()
+            // Without readers the lag is unknown, not 0. The series ends with its handle.
+            let Some(lag_ms) = (*previous).max(*current) else { return false };
+            gauge.set(lag_ms as f64 / 1e3);
+            lags_ms.insert(table.clone(), lag_ms);
+            true
         });
         lags_ms
     }
@@ -54,6 +55,21 @@ impl StreamLags {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use evenkeel_process::MetricsRecorder;
+
+    #[test]
+    fn a_reader_that_stops_is_not_shown_as_caught_up() {
+        let (recorder, mut lags, began) = (MetricsRecorder::default(), StreamLags::default(), Instant::now());
+        metrics::with_local_recorder(&recorder, || {
+            lags.update(BTreeMap::from([("orders".to_owned(), 9000)]), began);
+            for windows in [1, 2] {
+                lags.update(BTreeMap::new(), began + WINDOW * windows);
+            }
+        });
+        let last = recorder.render();
+        assert!(last.contains("{table=\"orders\"} 9\n"), "{last}");
+        assert!(!recorder.render().contains("orders"));
+    }
 
     #[test]
     fn a_reader_that_has_caught_up_does_not_hide_one_that_is_behind() {
