@@ -74,8 +74,13 @@ async fn denied_requests_are_a_finding_and_a_metric() {
     let dev = Dev::temporary(&["--authentication", "enforce"]);
     let (mut http, put) = (dev.http().await, json!({"TableName": "ships", "Item": {"k": {"S": "a"}}}));
     until!({
-        assert_eq!(http.try_call("PutItem", &put).await.unwrap().status, 400);
+        // A finding takes three denials within ten seconds, however long `status` runs.
+        for _ in 0..5 {
+            assert_eq!(http.try_call("PutItem", &put).await.unwrap().status, 400);
+        }
         evidence(&dev).contains("requests were denied")
     });
-    assert!(!dev.admin("/metrics").await.text().contains("evenkeel_router_requests_denied_total 0"));
+    let is_counted =
+        |line: &str| line.starts_with("evenkeel_router_requests_denied_total") && !line.ends_with(" 0");
+    until!(metrics = dev.admin("/metrics").await.text(), metrics.lines().any(is_counted));
 }

@@ -317,9 +317,10 @@ async fn a_blocked_forwarder_exports_its_lag_and_failures() {
 
     // The retry gets no response for now.
     receive(&listener, 500).await;
+    let failures = until!(failures = metric("failures_total"), failures > Some(0.0));
+    assert_eq!(failures, Some(1.0));
     let first = until!(lag = metric("lag_seconds"), lag > Some(0.0));
     until!(lag = metric("lag_seconds"), lag > first);
-    assert_eq!(metric("failures_total"), Some(1.0));
     receive(&listener, 200).await;
     until!(lag = metric("lag_seconds"), lag == Some(0.0));
 }
