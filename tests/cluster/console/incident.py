@@ -96,13 +96,14 @@ class Scenario(contextlib.ExitStack):
             time.sleep(0.05)
         return found.groups()
 
-    def dev(self, *flags: str) -> tuple[str, Key]:
-        """Starts `dev`, opens its console, and writes to a new table."""
+    def dev(self, *flags: str, writes: bool = True) -> tuple[str, Key]:
+        """Starts `dev`, opens its console, and creates a table, to which it writes by default."""
         pattern = r"ready: (http\S+).*console: +(\S+).*KEY_ID=(\S+) AWS_SECRET_ACCESS_KEY=(\S+) "
         found = self.start(pattern, "dev", "--port=0", "--console-port=0", "--data", self.data, *flags)
         api, console, key = found[0], found[1], found[2:]
         call(api, key, "CreateTable", TABLE)
-        self.write(api, key)
+        if writes:
+            self.write(api, key)
         self.browser.show(console, 1280, 800, "light")
         return api, key
 
@@ -119,10 +120,10 @@ class Scenario(contextlib.ExitStack):
 
         threading.Thread(target=run, daemon=True).start()
 
-    def slow_down_backfills(self) -> None:
+    def reconfigure(self, key: str, value: int) -> None:
+        """Sets a key of `[storage]` on all running nodes."""
         for config in self.data.glob("node-*/node.toml"):
-            setting = "index_backfill_bytes_per_second = 4096"
-            config.write_text(re.sub(r"(?m)^[# ]*index_(back)?fill_bytes_per_second = .*", setting, config.read_text()))
+            config.write_text(config.read_text().replace("\n[storage]\n", f"\n[storage]\n{key} = {value}\n"))
             os.kill(int(config.parent.with_suffix(".pid").read_text()), signal.SIGHUP)
 
     @contextlib.contextmanager
@@ -156,7 +157,7 @@ def first_seconds(scenario: Scenario, pictures: Path) -> None:
 def outage(scenario: Scenario, pictures: Path) -> None:
     expect, browser = scenario.expect, scenario.browser
     api, key = scenario.dev("--processes", "--authentication=enforce")
-    scenario.slow_down_backfills()
+    scenario.reconfigure("index_backfill_bytes_per_second", 4096)
     ports = {"EVENKEEL__HTTP__LISTEN": "127.0.0.1:0", "EVENKEEL__ADMIN__LISTEN": "127.0.0.1:0"}
     (second,) = scenario.start(r"(http://[\d.:]+)\s", "router", "--config", scenario.data / "router.toml", **ports)
     scenario.write(second, key)

@@ -6,7 +6,7 @@
 # EVENKEEL is the binary to test, also taken from EVENKEEL_BINARY. Chromium is installed if it is missing, which takes
 # root. Pictures of each screen are left in target/console: look at them, no test knows what looks good.
 # The checks of verdicts.py need root, for a network namespace. They install nftables, iproute2 and libfaketime likewise;
-# EVENKEEL_FAKETIME names another libfaketimeMT.so.1.
+# EVENKEEL_FAKETIME names another libfaketimeMT.so.1. boto3 is installed in target/console-venv.
 # EVENKEEL_MINUTES: take the pictures of docs/images instead, after that much load. They need fonts-inter.
 # The last line is `N passed, M failed`. What cannot run says NOT RUN and exits 1.
 set -Eeuo pipefail
@@ -33,6 +33,10 @@ if [ -z "${EVENKEEL_MINUTES:-}" ] && [ "$(id -u)" = 0 ]; then
 fi
 
 mkdir -p "$target"
+if [ -z "${EVENKEEL_MINUTES:-}" ]; then
+    python3 -m venv "$target/console-venv" || not_run "python3 with venv is missing"
+    "$target/console-venv/bin/pip" install --quiet --disable-pip-version-check boto3 || not_run "pip failed"
+fi
 work=$(mktemp -d "$target/console-data.XXXXXX")
 cluster=
 cleanup() {
@@ -63,5 +67,5 @@ done
 if [ -n "${EVENKEEL_MINUTES:-}" ]; then
     python3 "$here/pictures.py" "$binary" "$work/data" "$console" "$api" "$root/docs/images" "$EVENKEEL_MINUTES"
 else
-    python3 "$here/look.py" "$binary" "$work/data" "$console" "$api" "$target/console"
+    "$target/console-venv/bin/python" -B "$here/look.py" "$binary" "$work/data" "$console" "$api" "$target/console"
 fi

@@ -3,6 +3,7 @@
 The deadline counts from the injection, which is earlier than the fault's showing in the metrics.
 """
 
+import base64
 import contextlib
 import ctypes
 import json
@@ -15,9 +16,12 @@ import time
 import tomllib
 import urllib.request
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import boto3  # type: ignore
+from botocore.config import Config  # type: ignore
 from browser import Browser
 from incident import FAILURES, TABLE, TIMEOUT_S, WRITES, Key, Scenario, call, says
 from table_browser import ANY_KEY
@@ -26,12 +30,19 @@ Check = Callable[[str, str], None]
 NAMED_WITHIN_S = 30
 # Longer than two of the canary's polls.
 QUIET_FOR_S = 20
+# A router counts a failure as lost once no retry has arrived for 20 s.
+LOST_WITHIN_S = 25
+RETURNED_WITHIN_S = 120
+SDK_THREADS = 16
+ITEM_BYTES = 200_000
 CLONE_NEWNET = 0x40000000
 # The packet filter tells a node's sockets by their group, which is this plus the node's id.
 GROUP_BASE = 61000
 NODES = (1, 2, 3)
 OBSERVERS = ("status", "the canary", "the console")
 FREE_PORTS = {"EVENKEEL__HTTP__LISTEN": "127.0.0.1:0", "EVENKEEL__ADMIN__LISTEN": "127.0.0.1:0"}
+# The router injects a 500 before it looks up the table.
+INJECTED_500 = r"requests fail: \d+ before their table was found"
 ROUTER_READY = r"(http://[\d.:]+)\s"
 
 
@@ -106,9 +117,9 @@ class Cluster(Scenario):
     def expect_recovery(self, what: str) -> None:
         self.expect_all(f"{what} is cleared", TIMEOUT_S, lambda _, report: not report)
 
-    def expect_never(self, what: str, pattern: str) -> None:
+    def expect_never(self, what: str, pattern: str, is_over: Callable[[], bool] = lambda: True) -> None:
         deadline, wrong = time.monotonic() + QUIET_FOR_S, dict[str, str]()
-        while time.monotonic() < deadline:
+        while time.monotonic() < deadline or not is_over():
             for observer, report in self.reports().items():
                 wrong[observer] = report if re.search(pattern, report) else wrong.get(observer, "")
             time.sleep(1)
@@ -126,6 +137,9 @@ class Cluster(Scenario):
         self.expect_recovery(what)
 
     def repeat(self, undo: contextlib.ExitStack, api: str, key: Key, operation: str, body: object) -> None:
+        self.keep_calling(undo, lambda: call(api, key, operation, body))
+
+    def keep_calling(self, undo: contextlib.ExitStack, send: Callable[[], object]) -> None:
         """Sends a request ten times per second, whatever the response."""
         ended = threading.Event()
         undo.callback(ended.set)
@@ -133,7 +147,7 @@ class Cluster(Scenario):
         def run() -> None:
             while not ended.wait(0.1):
                 with contextlib.suppress(OSError):
-                    call(api, key, operation, body)
+                    send()
 
         threading.Thread(target=run, daemon=True).start()
 
@@ -145,6 +159,13 @@ class Cluster(Scenario):
         process, log = self.started[-1]
         undo.callback(process.terminate)
         undo.callback(lambda: self.check("the benchmark ran throughout", "" if process.poll() is None else log.read_text()))
+
+    def fill(self, table: str, items: int) -> None:
+        """Creates a table of incompressible items, whose ids count from 0."""
+        call(self.api, self.key, "CreateTable", TABLE | {"TableName": table})
+        for number in range(items):
+            item = {"id": {"S": str(number)}, "bulk": {"B": base64.b64encode(os.urandom(ITEM_BYTES)).decode()}}
+            call(self.api, self.key, "PutItem", {"TableName": table, "Item": item})
 
     def start_node(self, node: int, **variables: str) -> None:
         group = os.getgid()
@@ -209,14 +230,46 @@ def server_errors(cluster: Cluster) -> None:
     """`--inject` excludes `--processes`, so the nodes and the router share a process here."""
     api, key = cluster.dev("--inject=500=100%,BatchWriteItem", "--inject=500=30%,ExecuteStatement")
     cluster.observe(api, key)
-    # The router injects a 500 before it looks up the table.
-    cause = r"requests fail: \d+ before their table was found"
-    with cluster.fault("a 500 for 30 % of the writes", "errors", cause) as undo:
+    with cluster.fault("a 500 for 30 % of the writes", "errors", INJECTED_500) as undo:
         cluster.repeat(undo, api, key, "ExecuteStatement", {"Statement": "DELETE FROM orders WHERE id = 'a'"})
 
-    with cluster.fault("a failing benchmark", "errors", cause) as undo:
+    with cluster.fault("a failing benchmark", "errors", INJECTED_500) as undo:
         cluster.bench(undo, f"--target={api}", "--workload=batch-put=100", "--rate=10")
         cluster.expect("the benchmark's failures are charted", FAILURES)
+
+
+def spent_retry_quota(cluster: Cluster) -> None:
+    """boto3 announces further attempts, and does not make them."""
+    api, key = cluster.dev("--inject=500=30%,PutItem", writes=False)
+    os.environ.update(AWS_EC2_METADATA_DISABLED="true", AWS_CONFIG_FILE=os.devnull, AWS_SHARED_CREDENTIALS_FILE=os.devnull)
+    config = Config(retries={"mode": "standard"}, max_pool_connections=SDK_THREADS)
+    client = boto3.Session(*key, region_name="us-east-1").client("dynamodb", endpoint_url=api, config=config)
+
+    def attempt(number: int) -> dict[str, Any]:
+        try:
+            return dict(client.put_item(TableName="orders", Item={"id": {"S": str(number)}})["ResponseMetadata"])
+        except client.exceptions.ClientError as error:
+            return dict(error.response["ResponseMetadata"])
+
+    def lost() -> int:
+        url = f"http://{(cluster.data / 'admin-address').read_text().strip()}/metrics"
+        with urllib.request.urlopen(url, timeout=TIMEOUT_S) as response:
+            return sum(map(int, re.findall(r"(?m)^evenkeel_router_requests_lost_total\S* (\d+)", response.read().decode())))
+
+    # The canary starts later, because its own failed puts would be counted too.
+    with ThreadPoolExecutor(SDK_THREADS) as pool:
+        failures = [outcome for outcome in pool.map(attempt, range(1000)) if outcome["HTTPStatusCode"] != 200]
+    unretried = sum("RetryQuotaReached" in failure for failure in failures)
+    time.sleep(LOST_WITHIN_S)
+    counted = lost()
+    figures = f"{len(failures)} errors in 1,000 calls, {unretried} of them for the retry quota; {counted} counted as lost"
+    print(f"boto3: {figures}", flush=True)
+    cluster.check("boto3 has spent its retry quota", "" if unretried > len(failures) / 2 else figures)
+    cluster.check("the lost requests are boto3's errors", "" if abs(counted - len(failures)) <= len(failures) / 20 else figures)
+
+    cluster.keep_calling(cluster, lambda: attempt(0))
+    cluster.observe(api, key)
+    cluster.expect_named("a 500 for 30 % of boto3's puts", "errors", INJECTED_500)
 
 
 def slow_consumer(cluster: Cluster) -> None:
@@ -289,6 +342,75 @@ def full_disks(cluster: Cluster) -> None:
     cluster.expect("the native benchmark's failures are charted", FAILURES)
 
 
+def rebuild(cluster: Cluster) -> None:
+    """Node 4 takes over from node 1 at 1 MB/s. The small replicas finish long before the large ones."""
+    cluster.observe(*cluster.dev("--processes", "--nodes=4", "--zones=3"))
+    cluster.command("node", "drain", "4", "--wait")
+    for number, items in enumerate((40, 160)):
+        cluster.fill(f"table-{number}", items)
+    cluster.reconfigure("snapshot_bytes_per_second", 1_000_000)
+    with cluster.paused(1):
+        cluster.expect("a lost node is named", says("#verdict", "Node 1 is down"))
+        cluster.command("node", "drain", "4", "--cancel")
+        cluster.command("node", "remove", "1")
+        started, is_named = time.monotonic(), False
+        # Observer, time of the reading, and seconds left.
+        estimates: list[tuple[str, float, int]] = []
+        while (now := time.monotonic() - started) < 2 * TIMEOUT_S:
+            status = cluster.command("status", check=False).stdout
+            if now > 5 and "replicas rebuilt" not in status:
+                break
+            for observer, text in (("status", status), ("the console", cluster.browser.run("jobs.innerText"))):
+                if found := re.search(r"replicas rebuilt, about (\d+) (s|min|h)", text):
+                    estimates.append((observer, now, int(found[1]) * {"s": 1, "min": 60, "h": 3600}[found[2]]))
+            if now > 5 and not is_named:
+                cluster.expect_named("a rebuild", "replication", r"[1-9]\d* with two")
+                is_named = True
+            time.sleep(1)
+        print(f"a rebuild: {now:.0f} s", flush=True)
+        cluster.check("the rebuild takes tens of seconds", "" if 20 < now < 2 * TIMEOUT_S else f"{now:.0f} s")
+        for observer in ("status", "the console"):
+            pairs = [(shown, now - at) for its_observer, at, shown in estimates if its_observer == observer]
+            # A factor of three, and ten seconds for polling. No estimate is better than a wrong one.
+            wrong = [f"{shown} s with {left:.0f} s left" for shown, left in pairs if max(shown, left) > 3 * min(shown, left) + 10]
+            cluster.check(f"a rebuild's estimate follows the bytes: {observer}", "; ".join(wrong) if pairs else "none was shown")
+        cluster.expect_recovery("a rebuild")
+
+
+def deleted_items(cluster: Cluster) -> None:
+    """Small memtables put the items into the page files. Other writes go on throughout."""
+    cluster.start_unsupervised(EVENKEEL__STORAGE__MEMTABLE_BYTES_MAX=str(16 << 20))
+    items = 600
+
+    def allocated() -> list[int]:
+        return [sum(file.stat().st_blocks * 512 for file in cluster.data.glob(f"node-{n}/**/pages.dat")) for n in NODES]
+
+    cluster.fill("bulk", items)
+    before = allocated()
+    cluster.check("the items are in the page files", "" if min(before) > 0.8 * items * ITEM_BYTES else f"{before} bytes")
+
+    def delete() -> None:
+        for number in range(items):
+            if number % 20:
+                call(cluster.api, cluster.key, "DeleteItem", {"TableName": "bulk", "Key": {"id": {"S": str(number)}}})
+
+    def is_returned() -> bool:
+        # A shard keeps its flush margin.
+        return max(allocated()) < items * ITEM_BYTES / 2
+
+    def is_over() -> bool:
+        return (deletes.done() and is_returned()) or time.monotonic() - started > RETURNED_WITHIN_S
+
+    started = time.monotonic()
+    with ThreadPoolExecutor() as pool:
+        deletes = pool.submit(delete)
+        cluster.expect_never("deleting 95 % of a table is quiet", ".", is_over)
+        deletes.result()
+    figures = f"{before} bytes before, {allocated()} after {time.monotonic() - started:.0f} s"
+    print(f"page files: {figures}", flush=True)
+    cluster.check("the space of deleted items returns", "" if is_returned() else figures)
+
+
 def run(evenkeel: str, check: Check, parent: Path) -> None:
     """Moves the calling thread, and all that it starts from now on, into a network namespace of its own."""
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET) != 0:
@@ -299,6 +421,7 @@ def run(evenkeel: str, check: Check, parent: Path) -> None:
         tempfile.TemporaryDirectory(dir=parent, ignore_cleanup_errors=True) as profile,
         contextlib.closing(Browser(profile)) as browser,
     ):
-        for play in (applications, server_errors, slow_consumer, machines, full_disks):
+        plays = (applications, server_errors, spent_retry_quota, slow_consumer, machines, full_disks, rebuild, deleted_items)
+        for play in plays:
             with Cluster(evenkeel, browser, check, parent) as cluster:
                 play(cluster)
