@@ -26,7 +26,7 @@ export function clusterJobs({ healing, nodes, problems }) {
   const failing = ({ kind, table, node, age_ms: age, error }) =>
     ({ text: `The ${kind} job${of(table)} on node ${nodeLabel(node)} has been failing for ${span(age)}: ${error}`, isFailing: true });
   const repair = ({ left, total, left_ms: time }) => ({
-    text: `Repair: ${count(total - left)} of ${count(total)} replicas rebuilt${time === null ? '' : `, about ${span(time)} left`}`,
+    text: `Repair: ${count(total - left)} of ${count(total)} replicas rebuilt${time === null ? '' : `, up to ${span(time)} left`}`,
     progress: 1 - left / Math.max(1, total),
   });
   const drain = ({ node, copies }) => ({ text: `Drain of node ${nodeLabel(node)}: ${several(copies, 'replica')} left` });

@@ -361,7 +361,7 @@ def rebuild(cluster: Cluster) -> None:
             if now > 5 and "replicas rebuilt" not in status:
                 break
             for observer, text in (("status", status), ("the console", cluster.browser.run("jobs.innerText"))):
-                if found := re.search(r"replicas rebuilt, about (\d+) (s|min|h)", text):
+                if found := re.search(r"replicas rebuilt, up to (\d+) (s|min|h)", text):
                     estimates.append((observer, now, int(found[1]) * {"s": 1, "min": 60, "h": 3600}[found[2]]))
             if now > 5 and not is_named:
                 cluster.expect_named("a rebuild", "replication", r"[1-9]\d* with two")
@@ -371,8 +371,8 @@ def rebuild(cluster: Cluster) -> None:
         cluster.check("the rebuild takes tens of seconds", "" if 20 < now < 2 * TIMEOUT_S else f"{now:.0f} s")
         for observer in ("status", "the console"):
             pairs = [(shown, now - at) for its_observer, at, shown in estimates if its_observer == observer]
-            # A factor of three, and ten seconds for polling. No estimate is better than a wrong one.
-            wrong = [f"{shown} s with {left:.0f} s left" for shown, left in pairs if max(shown, left) > 3 * min(shown, left) + 10]
+            # It is an upper estimate, which a tenth of the work may determine. Five seconds allow for polling.
+            wrong = [f"{shown} s with {left:.0f} s left" for shown, left in pairs if not left - 5 <= shown <= 10 * now]
             cluster.check(f"a rebuild's estimate follows the bytes: {observer}", "; ".join(wrong) if pairs else "none was shown")
         cluster.expect_recovery("a rebuild")
 

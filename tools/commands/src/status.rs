@@ -184,7 +184,7 @@ fn describe(state: &ClusterState, node: &NodeState) -> String {
 
 fn progress(healing: &HealingState) -> String {
     let HealingState { left, total, left_ms } = *healing;
-    let soon = left_ms.map_or(String::new(), |left_ms| format!(", about {} to go", span(left_ms)));
+    let soon = left_ms.map_or(String::new(), |left_ms| format!(", up to {} to go", span(left_ms)));
     format!("{} of {total} replicas rebuilt{soon}", total - left)
 }
 
@@ -267,7 +267,7 @@ mod tests {
             "4 draining, unreachable for 40 s, 2 replicas left\n",
             "7 partitions: 2 with three replicas, 4 with two, 1 with one, 0 with none",
             "log replicas temporarily replace lost replicas of 1 partition\n",
-            "4 of 10 replicas rebuilt, about 90 s to go",
+            "4 of 10 replicas rebuilt, up to 90 s to go",
             "  partition 9: in-sync replicas 1, voters 2, unavailable on node 1, leaving node 2, not yet created on node 3\n  \
              and 4 more\n",
             "zone a has no other node\n",

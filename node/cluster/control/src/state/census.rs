@@ -10,8 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use tokio::sync::Mutex;
 
-/// Creating an empty replica takes about as long as copying this much.
-const REPLICA_WORK_BYTES: u64 = 1 << 20;
 /// There is no estimate until 1/N of the work is done, because small replicas finish first and say little about large ones.
 const MEASURED_PART: u64 = 10;
 
@@ -52,10 +50,10 @@ pub(crate) struct Progress {
     left: u64,
     /// The peak since it was last zero.
     total: u64,
-    /// The same two as work, in bytes.
+    /// The same two in bytes.
     left_bytes: u64,
     total_bytes: u64,
-    /// When the work was last at its peak.
+    /// When the number of replicas reached its peak.
     began_ns: u64,
 }
 
@@ -86,20 +84,33 @@ impl Progress {
             *self = Progress::default();
             return;
         }
-        (self.left, self.total) = (left, self.total.max(left));
-        self.left_bytes = missing_bytes + left * REPLICA_WORK_BYTES;
-        if self.left_bytes >= self.total_bytes {
-            (self.total_bytes, self.began_ns) = (self.left_bytes, now_ns);
+        if left > self.total {
+            (self.total, self.began_ns) = (left, now_ns);
         }
+        self.left = left;
+        self.left_bytes = missing_bytes;
+        self.total_bytes = self.total_bytes.max(missing_bytes);
     }
 
+    /// The time left is an upper estimate, because a replica counts only once it is complete. Many small replicas are
+    /// limited by their number and large ones by their bytes, so the longer of the two times holds.
     pub fn state(&self, now_ns: u64) -> Option<HealingState> {
         let Progress { left, total, left_bytes, total_bytes, began_ns } = *self;
-        let (took_ms, done_bytes) = (now_ns.saturating_sub(began_ns) / 1_000_000, total_bytes - left_bytes);
-        let left_ms = (done_bytes > total_bytes / MEASURED_PART)
-            .then(|| (took_ms as f64 * left_bytes as f64 / done_bytes as f64) as u64);
+        let took_ms = now_ns.saturating_sub(began_ns) / 1_000_000;
+        let by_count_ms = extrapolate(took_ms, left, total);
+        let by_bytes_ms = extrapolate(took_ms, left_bytes, total_bytes);
+        let left_ms = by_count_ms.zip(by_bytes_ms).map(|(one, other)| one.max(other));
         (left > 0).then_some(HealingState { left, total, left_ms })
     }
+}
+
+/// The milliseconds that the `left` part of some work takes at the rate so far; `None` if too little is done.
+fn extrapolate(took_ms: u64, left: u64, total: u64) -> Option<u64> {
+    if left == 0 {
+        return Some(0);
+    }
+    let done = total - left;
+    (done > total / MEASURED_PART).then(|| (took_ms as f64 * left as f64 / done as f64) as u64)
 }
 
 #[cfg(test)]
@@ -118,6 +129,19 @@ mod tests {
     }
 
     #[test]
+    fn a_slow_transfer_counts_from_its_start_and_by_its_bytes_alone() {
+        let (mut progress, second) = (Progress::default(), 1_000_000_000);
+        let left_ms = |progress: &Progress, now_ns| progress.state(now_ns).unwrap().left_ms;
+        progress.record(21, 40_000_000, 0);
+        for seconds in 2..8 {
+            progress.record(4, 40_000_000, seconds * second);
+            assert_eq!(left_ms(&progress, seconds * second), None);
+        }
+        progress.record(3, 32_000_000, 8 * second);
+        assert_eq!(left_ms(&progress, 8 * second), Some(32_000));
+    }
+
+    #[test]
     fn remaining_time_is_extrapolated_per_replica() {
         let (mut progress, second) = (Progress::default(), 1_000_000_000);
         progress.record(0, 0, second);
@@ -128,7 +152,7 @@ mod tests {
         let state = |left, left_ms| Some(HealingState { left, total: 100, left_ms });
         assert_eq!(progress.state(10 * second), state(100, None), "none was created yet");
         progress.record(75, 0, 15 * second);
-        assert_eq!(progress.state(15 * second), state(75, Some(15_000)));
+        assert_eq!(progress.state(15 * second), state(75, Some(36_000)));
         progress.record(0, 0, 20 * second);
         assert_eq!(progress.state(20 * second), None);
     }
