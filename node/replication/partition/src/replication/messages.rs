@@ -14,9 +14,6 @@ use evenkeel_storage::{Entry, Position};
 
 /// Approximate payload bytes in one message; more are sent in several.
 const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
-/// Accepts are cut to this size, unless one entry is larger. A link copies those straight into its frames, and must encode
-/// larger messages, cut them into chunks and reassemble them.
-const ACCEPT_BYTES_MAX: usize = 63 * 1024;
 
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     pub(crate) fn send(self, group: &Group, to: MemberId, message: &Message, votes: &[Vote]) {
@@ -41,8 +38,6 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         if self.repeat_entries(group, to, message, votes) {
             return;
         }
-        let is_accept = matches!(message, Message::Accept { .. });
-        let bytes_max = if is_accept { ACCEPT_BYTES_MAX } else { MESSAGE_BYTES_MAX };
         let mut after = first;
         let mut entries = Vec::with_capacity(votes.len());
         let mut bytes = 0;
@@ -53,19 +48,18 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             let next = at.slot.next();
             let held = self.engine().entry(self.id(), next).or_else(|| group.reading.entry(next));
             let Some((entry, _)) = held.filter(|(_, checksum)| *checksum == vote.checksum) else { break };
-            let entry_bytes = payload_bytes(&entry);
-            if bytes + entry_bytes > bytes_max && !entries.is_empty() {
-                if !is_accept {
-                    break;
-                }
+            bytes += payload_bytes(&entry);
+            at = Anchor { slot: entry.slot, checksum: vote.checksum };
+            entries.push(entry);
+            if bytes >= MESSAGE_BYTES_MAX {
                 let entries = std::mem::take(&mut entries);
                 self.send_body(group, to, carrying(message, after, entries, at.checksum));
                 after = at;
                 bytes = 0;
+                if matches!(message, Message::Entries { .. }) {
+                    return;
+                }
             }
-            bytes += entry_bytes;
-            at = Anchor { slot: entry.slot, checksum: vote.checksum };
-            entries.push(entry);
         }
         if !entries.is_empty() {
             self.send_body(group, to, carrying(message, after, entries, at.checksum));
