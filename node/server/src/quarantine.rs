@@ -41,6 +41,11 @@ fn planted_panics(directory: &Path) -> Vec<PlantedPanic> {
     injection(directory, "inject-request-panics").lines().filter_map(parse).collect()
 }
 
+/// For tests: the partitions that a file lists.
+pub fn injected_partitions(directory: &Path, name: &str) -> Vec<PartitionId> {
+    injection(directory, name).lines().flat_map(str::parse).map(PartitionId).collect()
+}
+
 /// The text of a file that injects faults; empty unless this is a test.
 fn injection(directory: &Path, name: &str) -> String {
     let path = evenkeel_process::build::injects_faults().then(|| directory.join(name));
@@ -89,8 +94,8 @@ impl Quarantine {
                 engine.suspend_checkpoints(found.id);
             }
         }
-        for id in injection(&directory, "inject-flush-panic").lines().flat_map(str::parse) {
-            engine.inject_flush_panic(PartitionId(id));
+        for id in injected_partitions(&directory, "inject-flush-panic") {
+            engine.inject_flush_panic(id);
         }
         Quarantine { directory, replicas }
     }

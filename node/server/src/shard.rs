@@ -14,7 +14,7 @@ use crate::identity::Identity;
 use crate::links::Links;
 use crate::panics::{self, RegisteredShard};
 use crate::peers::Peers;
-use crate::quarantine::{Quarantine, QuarantinedTables};
+use crate::quarantine::{Quarantine, QuarantinedTables, injected_partitions};
 use crate::report::Reporter;
 use crate::revocations;
 use crate::sampler::{Measurements, Sampler};
@@ -148,6 +148,7 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
         verifier: archive.verifier(),
         epoch: plan.storage().epoch,
         trusts_lease: plan.config.node.lease.trusts_lease(),
+        planted_settings_panics: injected_partitions(&plan.storage().directory, "inject-settings-panic"),
         ..defaults
     };
     let shard = Rc::new(Shard::open(engine.clone(), runtime, config, &recovery)?);

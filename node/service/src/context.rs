@@ -170,12 +170,18 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
         self.directory.get().map(|snapshot| snapshot.pairings.clone())
     }
 
+    /// The local replica that a request names. A panic in the request then counts against that operation on its table.
     pub(crate) fn partition(
         &self,
         id: PartitionId,
         generation: Generation,
     ) -> Result<Rc<Partition<D, R>>, Rejection> {
-        self.shard.serving(id, generation).ok_or_else(|| self.missing(id, generation))
+        let partition = self.shard.serving(id, generation).ok_or_else(|| self.missing(id, generation))?;
+        // The cluster cannot do without the requests that its control plane serves.
+        if id != PartitionId::CATALOGUE {
+            self.begin_operation(&partition)?;
+        }
+        Ok(partition)
     }
 
     /// The rejection for a partition that is not served here.

@@ -102,13 +102,10 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
         generation: Generation,
         forwarded: Mutant,
     ) -> Result<Rc<Partition<D, R>>, Rejection> {
-        let partition =
-            self.partition(id, generation).or_else(|missing| match self.shard.children(id).as_slice() {
-                [left, _] if self.runtime.mutant_enabled(forwarded) => Ok(Rc::clone(left)),
-                _ => Err(missing),
-            })?;
-        self.begin_operation(&partition)?;
-        Ok(partition)
+        self.partition(id, generation).or_else(|missing| match self.shard.children(id).as_slice() {
+            [left, _] if self.runtime.mutant_enabled(forwarded) => Ok(Rc::clone(left)),
+            _ => Err(missing),
+        })
     }
 
     /// Calls a partition. If it has no leader, waits up to `max_wait` and retries if this member becomes leader.

@@ -1,9 +1,10 @@
-//! A partition whose flush panics is quarantined while other tables serve, and can be released, rebuilt or deleted.
+//! A partition whose own work panics is quarantined while other tables serve, and can be released, rebuilt or deleted.
 
 // Only debug builds can inject the panic.
 #![cfg(debug_assertions)]
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
+use evenkeel_cluster_tests::cluster::node_file;
 use evenkeel_cluster_tests::processes::{ChildGuard, partitions, pid, signal, until_synced};
 use evenkeel_cluster_tests::{Dev, binary, data_directory, until};
 use serde_json::json;
@@ -106,6 +107,52 @@ async fn panics_in_two_partitions_quarantine_their_table_and_one_release_ends_th
     binary::printed(&["partition", "release", &ids[2], "--data", path]).await;
     assert!(dev.stop().status.success());
     assert_eq!(Dev::start(data).http().await.count(TABLE).await, ITEMS);
+}
+
+#[tokio::test]
+async fn settings_that_panic_in_every_partition_quarantine_their_table_and_status_needs_no_quorum_to_show_it()
+{
+    let directory = data_directory();
+    let (data, path) = (directory.path(), directory.path().to_str().unwrap());
+    let dev = Dev::start_with(data, &["--cores-per-node", "1"]);
+    dev.text_of(&["table", "create", TABLE, "--partition-key=k", "--write-units=11000", "--read-units=100"]);
+    fill(&dev, "other").await;
+    let listed = partitions(&dev).await;
+    let of_table = listed.iter().filter(|partition| partition["table"] == TABLE);
+    let ids: Vec<String> = of_table.map(|partition| partition["partition"].to_string()).collect();
+    assert!(dev.stop().status.success() && ids.len() == 12, "{ids:?}");
+    for node in 1..=3 {
+        fs::write(injection(data, node).with_file_name("inject-settings-panic"), ids.join("\n")).unwrap();
+    }
+    let dev = Dev::try_start_with_faults(data, &["--processes"]).unwrap();
+    let units = json!({"ReadCapacityUnits": 200, "WriteCapacityUnits": 11000});
+    let update = json!({"TableName": TABLE, "ProvisionedThroughput": units});
+    // The nodes may exit before they respond.
+    drop(dev.http().await.try_call("UpdateTable", &update).await);
+    let is_table_quarantined = |node: &u32| {
+        let names_node = |line: &&str| line.contains(&format!("node={node}"));
+        dev.logged()
+            .lines()
+            .filter(names_node)
+            .any(|line| line.contains("two partitions of its table panicked"))
+    };
+    // The last node has no quorum for the settings, so it may never apply them.
+    until!([1, 2, 3].into_iter().filter(is_table_quarantined).count() >= 2);
+    let count = json!({"TableName": "other", "Select": "COUNT", "ConsistentRead": true});
+    until!(
+        dev.http().await.try_call("Scan", &count).await.is_ok_and(|answer| answer.json()["Count"] == ITEMS)
+    );
+    // Up to two panics in a node's first partition, and one in its second.
+    assert!(dev.logged().matches(EXITS).count() <= 3 * 3, "{}", dev.logged());
+    let survivor = [1, 2, 3].into_iter().find(is_table_quarantined).unwrap();
+    dev.stop();
+
+    let _alone = ChildGuard::spawn(binary::command(&["node", "--config"]).arg(node_file(data, survivor)));
+    let status = until!(
+        status = String::from_utf8(binary::run(&["status", "--cluster", path]).await.stdout).unwrap(),
+        status.contains(&format!("node {survivor} last panicked"))
+    );
+    assert!(status.contains("no quorum") && !status.contains("planted"), "{status}");
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@
 
 use evenkeel_cluster_tests::{Dev, Http, binary, data_directory, until};
 use evenkeel_wire::Kind;
-use evenkeel_wire::kinds::{Class, ItemKind};
+use evenkeel_wire::kinds::{AuxiliaryKind, Class, ItemKind, StreamKind};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -26,12 +26,50 @@ fn item() -> Value {
     json!({"k": {"S": "a"}, "s": {"S": "b"}, "l": {"S": "c"}, "v": {"L": [{"N": "1"}]}})
 }
 
-fn cases() -> Vec<Case> {
+/// The requests that read the table's stream.
+struct Stream {
+    describe: Value,
+    seek: Value,
+    read: Value,
+}
+
+impl Stream {
+    async fn of(http: &mut Http) -> Stream {
+        let arn =
+            http.call("DescribeTable", json!({"TableName": TABLE})).await["Table"]["LatestStreamArn"].take();
+        let describe = json!({"StreamArn": arn});
+        let shards = http.call("DescribeStream", describe.clone()).await;
+        let shard = &shards["StreamDescription"]["Shards"][0]["ShardId"];
+        let seek =
+            json!({"StreamArn": arn, "ShardId": shard, "ShardIteratorType": "AT_TIMESTAMP", "Timestamp": 0});
+        let read = http.call("GetShardIterator", seek.clone()).await;
+        Stream { describe, seek, read }
+    }
+}
+
+fn cases(stream: &Stream) -> Vec<Case> {
     let (key, condition) = (json!({"k": {"S": "a"}, "s": {"S": "b"}}), "attribute_exists(k)");
     let put = json!({"TableName": TABLE, "Item": item(), "ConditionExpression": condition});
     let get = json!({"TableName": TABLE, "Key": key, "ProjectionExpression": "l"});
     let case = |kind: Kind| {
-        let Class::Item(item_kind) = kind.class()? else { return None };
+        let without_evaluation = |operation, body: &Value| {
+            Some(Case { kind, table: TABLE, operation, body: body.clone(), evaluates: false })
+        };
+        let item_kind = match kind.class()? {
+            Class::Item(item_kind) => item_kind,
+            Class::Stream(StreamKind::ListStreamShards) => {
+                return without_evaluation("DescribeStream", &stream.describe);
+            }
+            Class::Stream(StreamKind::SeekStream) => {
+                return without_evaluation("GetShardIterator", &stream.seek);
+            }
+            Class::Stream(StreamKind::ReadChanges) => return without_evaluation("GetRecords", &stream.read),
+            Class::Auxiliary(AuxiliaryKind::PartitionStatistics) => {
+                return without_evaluation("DescribeTable", &json!({"TableName": TABLE}));
+            }
+            // No other request is the only way in which an operation reaches a table's partitions.
+            _ => return None,
+        };
         let (operation, body) = match item_kind {
             ItemKind::Get => ("GetItem", get.clone()),
             ItemKind::Put => ("PutItem", put.clone()),
@@ -73,7 +111,7 @@ fn cases() -> Vec<Case> {
 }
 
 /// Creates a stopped cluster with one item, and another table.
-async fn prepare(data: &Path, nodes: &str) {
+async fn prepare(data: &Path, nodes: &str) -> Vec<Case> {
     let dev = Dev::start_with(data, &["--nodes", nodes, "--cores-per-node", "1"]);
     let mut http = dev.http().await;
     let keys = |sort| json!([{"AttributeName": "k", "KeyType": "HASH"}, {"AttributeName": sort, "KeyType": "RANGE"}]);
@@ -86,6 +124,7 @@ async fn prepare(data: &Path, nodes: &str) {
         "BillingMode": "PAY_PER_REQUEST",
         "KeySchema": keys("s"),
         "AttributeDefinitions": attributes,
+        "StreamSpecification": {"StreamEnabled": true, "StreamViewType": "KEYS_ONLY"},
         "LocalSecondaryIndexes": [{"IndexName": "local", "KeySchema": keys("l"), "Projection": all}],
         "VectorIndexes": [{"IndexName": "near", "VectorAttribute": {"AttributeName": "v"}, "Dimensions": 1,
             "DistanceFunction": "COSINE", "Projection": all}],
@@ -94,9 +133,11 @@ async fn prepare(data: &Path, nodes: &str) {
     http.wait_until_active(TABLE).await;
     http.put(TABLE, &item()).await;
     http.create_table("other", &[("k", "S"), ("s", "S")]).await;
-    let search = cases().into_iter().find(|case| case.kind == Kind::SearchVectors).unwrap();
+    let cases = cases(&Stream::of(&mut http).await);
+    let search = cases.iter().find(|case| case.kind == Kind::SearchVectors).unwrap();
     until!(http.call(search.operation, search.body.clone()).await.to_string().contains("Score"));
     assert!(dev.stop().status.success());
+    cases
 }
 
 fn plant(data: &Path, node: u32, cases: &[Case], effect: &str) {
@@ -127,12 +168,16 @@ async fn check_other_table(dev: &Dev) {
 async fn a_panic_in_evaluation_fails_only_its_request() {
     let directory = data_directory();
     let data = directory.path();
-    prepare(data, "3").await;
-    let cases: Vec<Case> = cases().into_iter().filter(|case| case.evaluates).collect();
+    let cases = prepare(data, "3").await;
     (1..=3).for_each(|node| plant(data, node, &cases, "contained"));
     let dev = Dev::try_start_with_faults(data, &[]).unwrap();
-    for case in cases.iter().chain(&cases) {
+    let evaluating = || cases.iter().filter(|case| case.evaluates);
+    for case in evaluating().chain(evaluating()) {
         assert!(failure(&dev, case).await.contains("it had no effect"));
+    }
+    // Nothing may unwind in the others. A finish is left out, because its prepare panics first.
+    for case in cases.iter().filter(|case| !case.evaluates && case.kind != Kind::Finish) {
+        dev.http().await.call(case.operation, case.body.clone()).await;
     }
     check_other_table(&dev).await;
     let status = dev.text_of(&["status"]);
@@ -146,8 +191,7 @@ async fn a_panic_in_evaluation_fails_only_its_request() {
 async fn an_operation_that_has_crashed_its_node_twice_is_rejected_until_it_is_released() {
     let directory = data_directory();
     let (data, path) = (directory.path(), directory.path().to_str().unwrap());
-    prepare(data, "1").await;
-    let mut cases = cases();
+    let mut cases = prepare(data, "1").await;
     // A transaction needs its reads and its prepare before it gets to its finish, whose crash leaves a lock.
     cases.sort_by_key(|case| case.kind == Kind::Finish);
     for case in &cases {

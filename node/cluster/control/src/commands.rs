@@ -6,7 +6,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
 use evenkeel_model::changes::StreamShard;
 use evenkeel_model::{Generation, ItemView, PartitionId, ReplicaDescriptor, Slot, encode_item};
-use evenkeel_partition::{CreateError, Partition, ReadError, Shard, WriteError};
+use evenkeel_partition::{CreateError, Partition, ReadError, Shard, WriteError, attributed};
 use evenkeel_paxos::Member;
 use evenkeel_wire::message::{
     AskFeed, ConfigureReplication, FeedState, GrowGroup, IndexCursorState, PassLead, RenewDuties,
@@ -44,6 +44,19 @@ pub async fn create_member<D: Disk, R: Runtime>(
     Ok(())
 }
 
+/// Runs a command on the local replica, once it has a leader or `max_wait` has passed. The control plane repeats a command
+/// until it succeeds, so a panic counts against the replica.
+async fn run_on_replica<D: Disk, R: Runtime, T>(
+    shard: &Shard<D, R>,
+    (id, generation): (PartitionId, Generation),
+    max_wait: Duration,
+    command: impl AsyncFnOnce(&Partition<D, R>) -> Result<T, WriteError>,
+) -> Result<T, WriteError> {
+    let partition = shard.serving(id, generation).ok_or(WriteError::NotOwned(id))?;
+    partition.until_led(max_wait).await;
+    attributed(id, command(&partition)).await
+}
+
 /// Proposes table settings if the local replica leads, and returns once they are chosen. Waits up to `max_wait` for a
 /// leader.
 pub async fn renew_settings<D: Disk, R: Runtime>(
@@ -51,10 +64,8 @@ pub async fn renew_settings<D: Disk, R: Runtime>(
     command: &RenewSettings,
     max_wait: Duration,
 ) -> Result<(), WriteError> {
-    let partition = shard.serving(command.partition, command.generation);
-    let partition = partition.ok_or(WriteError::NotOwned(command.partition))?;
-    partition.until_led(max_wait).await;
-    partition.renew_settings(command.settings).await
+    let renew = async |partition: &Partition<D, R>| partition.renew_settings(command.settings).await;
+    run_on_replica(shard, (command.partition, command.generation), max_wait, renew).await
 }
 
 /// Like [`renew_settings`], for table features.
@@ -63,10 +74,8 @@ pub async fn renew_features<D: Disk, R: Runtime>(
     command: &RenewDuties<'_>,
     max_wait: Duration,
 ) -> Result<(), WriteError> {
-    let partition = shard.serving(command.partition, command.generation);
-    let partition = partition.ok_or(WriteError::NotOwned(command.partition))?;
-    partition.until_led(max_wait).await;
-    partition.changelog().update_features(command.row).await
+    let renew = async |partition: &Partition<D, R>| partition.changelog().update_features(command.row).await;
+    run_on_replica(shard, (command.partition, command.generation), max_wait, renew).await
 }
 
 /// Like [`renew_settings`], for the replication of a global table.
@@ -75,10 +84,10 @@ pub async fn configure_replication<D: Disk, R: Runtime>(
     command: &ConfigureReplication,
     max_wait: Duration,
 ) -> Result<ReplicationConfigured, WriteError> {
-    let partition = shard.serving(command.partition, command.generation);
-    let partition = partition.ok_or(WriteError::NotOwned(command.partition))?;
-    partition.until_led(max_wait).await;
-    Ok(ReplicationConfigured { last_write: partition.global().configure(&command.config).await? })
+    let configure = async |partition: &Partition<D, R>| partition.global().configure(&command.config).await;
+    let last_write =
+        run_on_replica(shard, (command.partition, command.generation), max_wait, configure).await?;
+    Ok(ReplicationConfigured { last_write })
 }
 
 /// The partition's feed state, if the local replica leads.

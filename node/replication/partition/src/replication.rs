@@ -475,6 +475,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                     sessions.record(metadata, entry.slot, entry.timestamp, first_image(entry));
                 }
                 Some(EntryMetadata::Settings(next)) => {
+                    assert!(!self.hub().config.planted_settings_panics.contains(&self.id()), "planted panic");
                     settings.renew(*next);
                     sessions.pass(entry.timestamp);
                 }

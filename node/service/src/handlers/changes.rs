@@ -59,7 +59,6 @@ pub(super) async fn list_stream_shards<D: Disk, R: Runtime>(
 ) -> Response {
     let request = decode::<ListStreamShards>(frame)?;
     let partition = context.partition((&request.partition).into(), (&request.generation).into())?;
-    context.begin_operation(&partition)?;
     let (shards, end) = partition.changelog().stream_shards(request.stream.into()).await?;
     let (lower, shards) =
         (partition.row().lower.clone(), shards.into_iter().map(commands::shard_state).collect());
@@ -72,7 +71,6 @@ pub(super) async fn seek_stream<D: Disk, R: Runtime>(
 ) -> Response {
     let request = decode::<SeekStream>(frame)?;
     let partition = context.partition((&request.partition).into(), (&request.generation).into())?;
-    context.begin_operation(&partition)?;
     let next = Some(partition.changelog().seek(request.at_ms.into()).await?);
     let oldest = partition.changelog().trim_point().await?;
     Ok(reply(&frame.header, &Changes { next, oldest, rows: Vec::new() }))

@@ -20,7 +20,7 @@ use crate::mutants;
 use crate::scrub::verifier::Verifier;
 use crate::sessions::OUTCOMES_BYTES_MAX;
 use evenkeel_host::Runtime;
-use evenkeel_model::{NodeId, ShardAddr, ShardId, TableId};
+use evenkeel_model::{NodeId, PartitionId, ShardAddr, ShardId, TableId};
 use evenkeel_paxos::{Grant, Settings, Support, SupportSettings, SupportTable, Time};
 use evenkeel_storage::{DiskReport, LogEnd};
 use std::cell::{Cell, Ref, RefCell};
@@ -655,6 +655,8 @@ pub struct CoreConfig {
     pub outbox: Rc<dyn Outbox>,
     /// An optional independent verifier of replica contents.
     pub verifier: Option<Rc<dyn Verifier>>,
+    /// For tests: the partitions that panic when they apply settings.
+    pub planted_settings_panics: Vec<PartitionId>,
 }
 
 impl CoreConfig {
@@ -676,6 +678,7 @@ impl CoreConfig {
             snapshot_bytes_per_second: Rc::new(|| 0),
             outbox,
             verifier: None,
+            planted_settings_panics: Vec::new(),
         }
     }
 
