@@ -1,8 +1,11 @@
 //! The admin ports of routers and nodes: `/readyz` and access control.
 
+use evenkeel_cluster_tests::cluster::{change_file, node_file};
 use evenkeel_cluster_tests::http::admin_page;
 use evenkeel_cluster_tests::processes::ChildGuard;
-use evenkeel_cluster_tests::{Dev, binary, block_until, data_directory, free_address, stopped_cluster};
+use evenkeel_cluster_tests::{
+    Dev, binary, block_until, data_directory, free_address, native, stopped_cluster, until,
+};
 use evenkeel_local::ca::{CertificateAuthority, Owner, Validity};
 use evenkeel_local::certificates;
 use evenkeel_model::NodeId;
@@ -94,6 +97,70 @@ fn a_process_is_ready_only_with_its_dependencies() {
 
     let _second = node(cluster, 2).ready();
     assert_eq!((first.until(true), router.until(true)), ("ready".to_owned(), "ready".to_owned()));
+}
+
+/// Delays each sync by the milliseconds in the file that `SYNC_DELAY` names.
+const DELAY_LIBRARY: &str = r#"
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+static int delay_ms(void) {
+    int ms = 0;
+    FILE *file = fopen(getenv("SYNC_DELAY"), "r");
+    if (file) { fscanf(file, "%d", &ms); fclose(file); }
+    return ms;
+}
+int fdatasync(int fd) {
+    for (int waited_ms = 0; waited_ms < delay_ms(); waited_ms += 50) usleep(50000);
+    return syscall(SYS_fdatasync, fd);
+}
+"#;
+
+#[tokio::test]
+async fn a_slow_drive_is_named_and_one_that_hangs_fails_readyz_but_not_livez() {
+    let directory = data_directory();
+    let data = directory.path();
+    let (source, library, delay) = (data.join("delay.c"), data.join("delay.so"), data.join("delay"));
+    std::fs::write(&source, DELAY_LIBRARY).expect("a file of the test");
+    let compiled = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status();
+    assert!(compiled.expect("there is a C compiler").success());
+    let dev = Dev::start_with(data, &["--nodes", "1", "--cores-per-node", "1"]);
+    dev.http().await.create_table("ships", &[("k", "S")]).await;
+    assert!(dev.stop().status.success());
+    let (file, admin) = (node_file(data, 1), free_address());
+    change_file(&file, |config| {
+        config["node"].as_table_mut().expect("a section").insert("io_backend".into(), "portable".into());
+        config.insert(
+            "admin".into(),
+            toml::Table::from_iter([("listen".into(), admin.to_string().into())]).into(),
+        );
+    });
+    let mut command = binary::command(&["node", "--config"]);
+    command.arg(file).env("LD_PRELOAD", library).env("SYNC_DELAY", &delay);
+    let node = Process { child: ChildGuard::spawn(&mut command), admin }.ready();
+    let client = native::connect(&data.join("client.toml")).await;
+    let (items, item) = (client.items("ships"), serde_json::json!({"k": "a"}));
+    let set_delay_ms = |ms: u32| std::fs::write(&delay, ms.to_string()).expect("a file of the test");
+    let drive = format!("the drive of {}", data.join("node-1/data/shard-0000").display());
+
+    set_delay_ms(1300);
+    until!({
+        items.put(&item).await.expect("a slow write succeeds");
+        node.child.logged().contains(&format!("{drive} takes "))
+    });
+    assert_eq!(node.until(true), "ready");
+
+    set_delay_ms(1_000_000);
+    items.put(&item).await.expect_err("it cannot become durable");
+    let reason = node.until(false);
+    assert!(reason.starts_with(&format!("not ready: {drive} hangs")), "{reason}");
+    assert_eq!(node.get("/livez", None).expect("it responds").0, 200);
+
+    set_delay_ms(0);
+    assert_eq!(node.until(true), "ready");
+    until!(items.put(&item).await.is_ok());
+    assert!(!node.child.logged().contains("evenkeel recover"), "{}", node.child.logged());
 }
 
 #[test]
