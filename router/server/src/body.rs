@@ -2,8 +2,11 @@
 //!
 //! A body is charged as it arrives. Without room the router stops reading, so the rest waits at the client. A slow
 //! client would keep its memory from all others, so it is cut off as soon as another body waits.
+//!
+//! HTTP/2 goes on buffering a waiting body up to its stream's window, so the number of those is limited.
 
 use crate::admission::{Admission, refused};
+use crate::connection::STREAMS_MAX;
 use crate::head::Head;
 use crate::memory::{MemoryPermit, MemoryPool};
 use crate::offload::sized;
@@ -12,6 +15,7 @@ use evenkeel_authentication::RequestHead;
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::limits::REQUEST_BODY_BYTES_MAX;
 use http_body_util::BodyExt;
+use hyper::Version;
 use hyper::body::Body;
 use std::cell::Cell;
 use std::fmt::Display;
@@ -31,6 +35,8 @@ const LAG_MAX: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Bodies are collected in blocks, because a growing buffer would be copied on the worker.
 const BLOCK_BYTES: usize = 64 * 1024;
+/// The HTTP/2 bodies that may wait for memory on one worker.
+const WAITING_STREAMS_MAX: u32 = 2 * STREAMS_MAX;
 
 #[derive(Debug)]
 pub struct ReceivedBody {
@@ -63,13 +69,23 @@ struct MemoryWait<'a> {
     waited: Duration,
     /// False once the router has ended the body itself. HTTP/2 cancels a request by dropping it.
     is_abandoned: bool,
+    is_http2: bool,
+    /// Whether it is among the worker's waiting streams. It stays there to its end.
+    is_counted: bool,
 }
 
 impl MemoryWait<'_> {
-    /// Returns false if the body has waited too long.
+    /// Returns false if the body has waited too long, or too many wait.
     async fn grow(&mut self, permit: &MemoryPermit, total_bytes: usize) -> bool {
         if permit.try_grow_to(total_bytes) {
             return true;
+        }
+        if self.is_http2 && !self.is_counted {
+            if self.admission.waiting_streams.get() >= WAITING_STREAMS_MAX {
+                return false;
+            }
+            self.admission.waiting_streams.update(|count| count + 1);
+            self.is_counted = true;
         }
         let limit = &self.admission.body_wait_limit;
         while self.waited < Duration::from_micros(limit.at(self.admission.now_us())) {
@@ -87,6 +103,7 @@ impl MemoryWait<'_> {
 
 impl Drop for MemoryWait<'_> {
     fn drop(&mut self) {
+        self.admission.waiting_streams.update(|count| count - u32::from(self.is_counted));
         if self.is_abandoned && !self.waited.is_zero() {
             let waited_us = self.waited.as_micros() as u64;
             self.admission.body_wait_limit.record_timeout(waited_us, self.admission.now_us());
@@ -112,7 +129,9 @@ pub async fn read_body(
     }
     let max_wait = TIMEOUT + Duration::from_secs(least / BYTES_PER_SECOND_MIN);
     let expected_bytes = if announced.is_some() { least as usize } else { REQUEST_BODY_BYTES_MAX };
-    let mut wait = MemoryWait { admission, waited: Duration::ZERO, is_abandoned: true };
+    let is_http2 = head.version == Version::HTTP_2;
+    let mut wait =
+        MemoryWait { admission, waited: Duration::ZERO, is_abandoned: true, is_http2, is_counted: false };
     let collected = timeout(max_wait, collect(body, expected_bytes, pool, &mut wait, connection_bytes)).await;
     let collected = collected.unwrap_or_else(|_| {
         let text = format!("The body did not arrive within {} seconds", max_wait.as_secs());
@@ -254,6 +273,24 @@ mod tests {
         assert!(all(impatient).await.iter().all(Result::is_err));
         assert!(limit_us() < patient_us / 8, "{}", limit_us());
         assert_eq!(read_body(&head, Chunks(2), &pool, &admission).await.unwrap_err().status(), 503);
+    }
+
+    #[tokio::test]
+    async fn only_so_many_http2_bodies_wait_for_memory() {
+        let (http1, http2) = (post([]), Head { version: Version::HTTP_2, ..post([]) });
+        let (pool, admission) = (MemoryPool::new(0), Admission::new());
+        let oldest = pool.permit(1);
+        let read = async |head, chunks| {
+            read_body(head, Chunks(chunks), &pool, &admission).await.map(drop).map_err(|error| error.status())
+        };
+        let mut waiting = Vec::from_iter((0..WAITING_STREAMS_MAX).map(|_| Box::pin(read(&http2, 2))));
+        waiting.push(Box::pin(read(&http1, 2)));
+        assert!(waiting.iter_mut().all(|body| poll_now(body).is_none()));
+        assert_eq!(poll_now(read(&http2, 2)), Some(Err(503)));
+        assert_eq!(read(&http2, 1).await, Ok(()));
+        drop(oldest);
+        assert!(all(waiting).await.iter().all(Result::is_ok));
+        assert_eq!(admission.waiting_streams.get(), 0);
     }
 
     #[test]

@@ -47,7 +47,7 @@ const CLOSE_GRACE: Duration = Duration::from_millis(250);
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// A body that waits for memory holds its stream's window. An HTTP/2 connection's window is the sum of those, so that such
 /// bodies cannot stop the others.
-const STREAMS_MAX: u32 = 200;
+pub const STREAMS_MAX: u32 = 200;
 const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
 /// The response to a connection over the limit.
 const OVER_LIMIT: &[u8] =
