@@ -1,5 +1,6 @@
-//! Batches and transactions on real nodes, in virtual time.
+//! Writes on real nodes, in virtual time.
 
+use evenkeel_history::{Image, Request};
 use evenkeel_sim::scripted::progress::writes::{Method, WriteScene};
 
 const KEYS: usize = WriteScene::KEYS;
@@ -12,7 +13,12 @@ fn each_write_takes_its_durable_rounds_and_log_entries() {
     (0..10).for_each(|_| _ = scene.put(Method::Transaction, &all));
     let (round, entries) = scene.put(Method::Batch, &[0]);
     assert_eq!(entries, 1);
+    let [put, put_if] = [Request::Put { value: 1 }, Request::PutIf { expected: Image::Value(1), value: 2 }];
     for (method, keys, expected) in [
+        (Method::Single(put), &[0][..], (1, 1)),
+        (Method::Single(put_if), &[0], (1, 1)),
+        (Method::Single(Request::Increment { by: 1 }), &[0], (1, 1)),
+        (Method::Single(Request::Delete), &[0], (1, 1)),
         (Method::Batch, &all[..], (1, all.len() as u64)),
         (Method::Transaction, &[0, 1], (2, 2)),
         (Method::Transaction, &[0, KEYS], (3, 8)),
@@ -20,7 +26,7 @@ fn each_write_takes_its_durable_rounds_and_log_entries() {
         let (took, entries) = scene.put(method, keys);
         let rounds = took.div_duration_f64(round).round() as u64;
         assert_eq!((rounds, entries), expected, "{method:?} of {keys:?} takes {took:?}, and a put {round:?}");
-        assert!(keys.iter().all(|key| scene.has_last_value(*key)));
+        assert!(matches!(method, Method::Single(_)) || keys.iter().all(|key| scene.has_last_value(*key)));
     }
 }
 

@@ -4,10 +4,13 @@
 //! them together. The simulator's tests confirm that real nodes need one durable round and one log entry for each write.
 
 use super::{add_table, answer};
-use evenkeel_client_core::Client;
 use evenkeel_client_core::testing::Cluster;
 use evenkeel_client_core::testing::inside::IncomingRequest;
+use evenkeel_client_core::{Client, CreateTable};
 use evenkeel_dynamodb::Operation;
+use evenkeel_model::catalogue::{PlannedSplit, TableRow};
+use evenkeel_model::key::encode_key;
+use evenkeel_model::{KeyType, KeyValue, PartitionId, TableId};
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::LOOKUPS_BACKGROUND_US;
 use serde_json::{Value, json};
@@ -87,10 +90,13 @@ fn row(operation: Operation, stream: &Stream) -> Vec<(Value, Cost)> {
                 .map(|table| statement(&format!("INSERT INTO {table} VALUE {{'pk': 'x'}}")));
             one(json!({"TransactStatements": inserts, "ClientRequestToken": "c"}), writes(3, 8, 8))
         }
-        Query => one(
-            json!({"TableName": "ships", "KeyConditionExpression": "pk = :k", "ExpressionAttributeValues": {":k": {"S": "0"}}}),
-            reads(1),
-        ),
+        Query => {
+            let first_of = |table| {
+                json!({"TableName": table, "Limit": 1,
+                    "KeyConditionExpression": "pk = :k", "ExpressionAttributeValues": {":k": {"S": "0"}}})
+            };
+            vec![(first_of("ships"), reads(1)), (first_of("queue"), reads(5))]
+        }
         Scan => vec![
             (json!({"TableName": "forty-eight", "FilterExpression": "attribute_exists(rare)"}), reads(5)),
             (json!({"TableName": "hundred", "Limit": 1}), reads(5)),
@@ -251,6 +257,23 @@ async fn send(client: &Client, operation: Operation, body: &Value) -> Value {
     serde_json::from_str(&response).unwrap()
 }
 
+/// Adds a table without items, in which one partition key has split into 100 partitions.
+async fn add_drained_queue(cluster: &Cluster, client: &Client) {
+    let keys = CreateTable::with_keys("sorted", ("pk", KeyType::S), Some(("sk", KeyType::B)));
+    let template = client.create_table(keys).await.unwrap();
+    let table = TableRow { id: TableId(3000), name: "queue".to_owned(), ..template };
+    cluster.change(|data| {
+        data.add_table(&table, 1);
+        let mut last = data.partitions.values().find(|one| one.row.table == table.id).unwrap().row.id;
+        for number in 1..100 {
+            let key = encode_key(&KeyValue::S("0".to_owned()), Some(&KeyValue::B(vec![number])));
+            let split = PlannedSplit { key, left: PartitionId(last.0 + 1), right: PartitionId(last.0 + 2) };
+            data.split(last, &split);
+            last = split.right;
+        }
+    });
+}
+
 /// Creates the tables and the ledger, and caches their routes.
 async fn prepare(cluster: &Cluster, client: &Client) -> Stream {
     let ships = json!({
@@ -266,7 +289,8 @@ async fn prepare(cluster: &Cluster, client: &Client) -> Stream {
     for (name, partitions) in [("three", 3), ("forty-eight", 48), ("hundred", 100)] {
         add_table(cluster, client, name, partitions).await;
     }
-    for table in ["ships", "three", "forty-eight", "hundred"] {
+    add_drained_queue(cluster, client).await;
+    for table in ["ships", "three", "forty-eight", "hundred", "queue"] {
         send(client, Operation::Scan, &json!({"TableName": table})).await;
     }
     // A ledger partition whose route is still missing after this would be one in 10^12.

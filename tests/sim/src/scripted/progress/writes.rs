@@ -20,9 +20,11 @@ use std::time::Duration;
 /// The round trip between nodes, which each durable round needs. It is far above all other delays.
 const ROUND_TRIP_MS: u64 = 40;
 
-/// How a client puts items.
+/// How a client writes items.
 #[derive(Clone, Copy, Debug)]
 pub enum Method {
+    /// One such request per key, in turn.
+    Single(Request),
     Batch,
     /// With a request token.
     Transaction,
@@ -63,7 +65,7 @@ impl WriteScene {
         WriteScene { scene, client, value: 1000 }
     }
 
-    /// Puts a new value into these keys. Returns how long that takes, and the entries that all partitions log for it.
+    /// Writes these keys, with a new value unless the method has one. Returns how long that takes, and the entries that all partitions log for it.
     ///
     /// # Panics
     /// If a write fails.
@@ -112,10 +114,17 @@ impl WriteScene {
 async fn put(client: Rc<SimTransport>, method: Method, keys: Vec<usize>, value: i64) {
     let opened = client.open_table(&table_name(CLIENTS_TABLE), b"", options(&client).deadline).await;
     let (table, _) = opened.expect("the table exists");
-    let puts = Vec::from_iter(
-        keys.iter().map(|key| Operation::new(&client.env.shape, *key, Request::Put { value }, 0)),
-    );
+    let request = if let Method::Single(request) = method { request } else { Request::Put { value } };
+    let puts = Vec::from_iter(keys.iter().map(|key| Operation::new(&client.env.shape, *key, request, 0)));
     match method {
+        Method::Single(_) => {
+            for operation in &puts {
+                let result = Caller(&*client)
+                    .write(operation.as_write(&table, Attempt::Unnamed), options(&client))
+                    .await;
+                assert!(result.is_ok(), "{result:?}");
+            }
+        }
         Method::Batch => {
             let mut writes = Vec::from_iter(puts.iter().map(|put| put.as_write(&table, Attempt::Unnamed)));
             writes.iter_mut().for_each(|write| write.options = WriteOptions::default());
