@@ -10,7 +10,7 @@ use crate::session::Session;
 use crate::write_queue::WriteQueue;
 use evenkeel_admission::AccessKind;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::units::{read_units, write_units};
+use evenkeel_model::units::write_units;
 use evenkeel_model::{PartitionId, Shortage, Units};
 use evenkeel_partition::{Partition, Sizes, WriteError};
 use evenkeel_wire::Cause;
@@ -64,35 +64,22 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         Self { meters, budget, writes: WriteQueue::new(), sheds_reads: Cell::default(), context }
     }
 
-    /// Admits a request with this estimated cost.
+    /// Admits a request with this estimated cost. Only a vector search has a `tenant`, within whose share the partition's
+    /// limit does not reject it.
     pub(crate) async fn admit(
         &self,
         session: &Session,
         partition: &Partition<D, R>,
         access: AccessKind,
         units: Units,
+        tenant: Option<u64>,
     ) -> Admitted {
         let share = self.reserve_share(session, partition, access, units)?;
         if let Some(share) = share.as_ref().filter(|share| !share.turn.is_zero()) {
             // Boxed, because few requests need it.
             Box::pin(self.wait_for_turn(share)).await;
         }
-        self.charge(session, partition, access, units, None, share)
-    }
-
-    /// Admits a vector search. Within its tenant's share, the partition's limit does not reject it.
-    pub(crate) async fn admit_search(
-        &self,
-        session: &Session,
-        partition: &Partition<D, R>,
-        tenant: u64,
-    ) -> Admitted {
-        let units = read_units(0, false);
-        let share = self.reserve_share(session, partition, AccessKind::Read, units)?;
-        if let Some(share) = share.as_ref().filter(|share| !share.turn.is_zero()) {
-            self.wait_for_turn(share).await;
-        }
-        self.charge(session, partition, AccessKind::Read, units, Some(tenant), share)
+        self.charge(session, partition, access, units, tenant, share)
     }
 
     async fn wait_for_turn(&self, share: &Share) {

@@ -47,10 +47,8 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let target = KeyRequest { leader_only: get.consistent, ..target };
         self.context.counts.count_access(target.id);
         let owner = self.context.owner(&target)?;
-        let charge = self
-            .admission
-            .admit(session, &owner, AccessKind::Read, read_units(0, target.leader_only))
-            .await?;
+        let units = read_units(0, target.leader_only);
+        let charge = self.admission.admit(session, &owner, AccessKind::Read, units, None).await?;
         let read = async |owner: &Partition<D, R>| {
             if target.leader_only {
                 owner.get(target.key).await
@@ -139,7 +137,8 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             None
         };
         let change = stamped.as_deref().map_or(change, Change::Put);
-        let bill = match self.admission.admit(session, &owner, AccessKind::Write, request.units_min()).await {
+        let units = request.units_min();
+        let bill = match self.admission.admit(session, &owner, AccessKind::Write, units, None).await {
             // The router's earlier message may still arrive, so it would have to report an unknown outcome.
             Err(_) if request.is_resent() && !session.is_native() => None,
             Err(rejection) if self.context.runtime.mutant_enabled(THROTTLED_WRITE_APPLIED) => {

@@ -62,8 +62,10 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         if first.vectors().index().is_some() && session.user().is_some() {
             return Err(Rejection::new(Cause::Invalid, "a vector index cannot be queried or scanned"));
         }
-        let charge =
-            self.admission.admit(session, first, AccessKind::Read, read_units(0, range.consistent)).await?;
+        let charge = self
+            .admission
+            .admit(session, first, AccessKind::Read, read_units(0, range.consistent), None)
+            .await?;
         let now_ns = self.context.runtime.now_ns();
         let is_stale = !range.consistent && next.iter().any(|owner| self.check_stale(owner, now_ns));
         let mut page = loop {

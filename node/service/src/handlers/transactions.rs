@@ -43,7 +43,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let charge = if is_cancel {
             None
         } else {
-            self.admission.admit(session, &owner, AccessKind::Write, least).await?
+            self.admission.admit(session, &owner, AccessKind::Write, least, None).await?
         };
         let call = async |owner: &Partition<D, R>| {
             let programs = prepare.actions.iter().flat_map(|action| [&action.program, &action.condition]);
@@ -86,7 +86,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         self.context.counts.count_access((&wanted.partition).into());
         let owner = self.context.owner(&target)?;
         let least = twice(wanted.keys.iter().map(|_| read_units(0, true)));
-        let charge = self.admission.admit(session, &owner, AccessKind::Read, least).await?;
+        let charge = self.admission.admit(session, &owner, AccessKind::Read, least, None).await?;
         let call = async |owner: &Partition<D, R>| transactions::transact_get_in(owner, wanted).await;
         let together = self.context.call_owner(&target, owner, call).await?;
         if let Some(charge) = charge {

@@ -5,6 +5,7 @@ use crate::item_request::KeyRequest;
 use crate::limits::SEARCH_ITEMS_BYTES_MAX;
 use crate::response::{Rejection, Response, bad_program, reply_to_read};
 use crate::session::Session;
+use evenkeel_admission::AccessKind;
 use evenkeel_expression::{ConditionView, SelectionView};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::limits::VECTOR_TOP_K_MAX;
@@ -55,7 +56,8 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             time_limit: TIME_LIMIT,
         };
         let tenant = tenant_of(index, &request.lower);
-        let charge = self.admission.admit_search(session, &owner, tenant).await?;
+        let least = read_units(0, false);
+        let charge = self.admission.admit(session, &owner, AccessKind::Read, least, Some(tenant)).await?;
         let is_stale = !request.consistent && self.check_stale(&owner, context.runtime.now_ns());
         let search = async |owner: &Partition<D, R>| owner.vectors().search(query).await;
         let nearest = context.call_owner(&target, owner.clone(), search).await?;
