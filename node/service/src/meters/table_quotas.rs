@@ -39,16 +39,6 @@ pub struct Share {
     pub turn: Duration,
 }
 
-/// A request that waits, counted until this is dropped.
-pub struct WaitGuard<'a>(&'a Cell<usize>);
-
-impl Drop for WaitGuard<'_> {
-    #[inline]
-    fn drop(&mut self) {
-        self.0.set(self.0.get() - 1);
-    }
-}
-
 impl Share {
     /// Settles the request's actual cost.
     #[inline]
@@ -113,9 +103,9 @@ impl TableQuotas {
     }
 
     /// Counts a waiting request until the result is dropped.
-    pub fn wait(&self) -> WaitGuard<'_> {
-        self.waiting.set(self.waiting.get() + 1);
-        WaitGuard(&self.waiting)
+    pub fn wait(&self) -> impl Sized {
+        self.waiting.update(|count| count + 1);
+        scopeguard::guard(&self.waiting, |waiting| waiting.update(|count| count - 1))
     }
 
     /// Builds the next quota request.
