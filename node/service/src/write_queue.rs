@@ -247,7 +247,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         partition: &Rc<Partition<D, R>>,
         ticket: &mut Ticket,
         mut shortage: Shortage,
-        paused_until_ns: u64,
+        resume_ns: u64,
     ) -> Result<(), WriteError> {
         let (queue, runtime) = (&self.writes, &self.context.runtime);
         let id = lane_id(partition, ticket);
@@ -260,7 +260,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         while let Some(left_ns @ 1..) = ticket.demand.deadline_ns.checked_sub(runtime.now_ns()) {
             let (release, released) = oneshot::channel();
             let waiter = Waiter { partition: Rc::clone(partition), ticket: *ticket, release };
-            self.enqueue(id, place, waiter, shortage, paused_until_ns);
+            self.enqueue(place, waiter, shortage, resume_ns);
             let released = self.context.shard.waits().during(Wait::Gate(shortage), released);
             runtime.within(Duration::from_nanos(left_ns), released).await;
             // The writes that were released before this one may have taken the room.
@@ -273,21 +273,15 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         Err(WriteError::Shortage(shortage))
     }
 
-    fn enqueue(
-        self: &Rc<Self>,
-        id: LaneId,
-        place: Place,
-        waiter: Waiter<D, R>,
-        shortage: Shortage,
-        paused_until_ns: u64,
-    ) {
+    fn enqueue(self: &Rc<Self>, place: Place, waiter: Waiter<D, R>, shortage: Shortage, resume_ns: u64) {
+        let id = lane_id(&waiter.partition, &waiter.ticket);
         let mut lanes = self.writes.lanes.borrow_mut();
-        let lane = lanes.entry(id).or_insert(Lane { waiting: BTreeMap::new(), shortage, paused_until_ns });
+        let lane = lanes.entry(id).or_insert(Lane { waiting: BTreeMap::new(), shortage, paused_until_ns: 0 });
         lane.waiting.insert(place, waiter);
-        lane.paused_until_ns = lane.paused_until_ns.max(paused_until_ns);
+        lane.paused_until_ns = lane.paused_until_ns.max(resume_ns);
         drop(lanes);
-        if paused_until_ns > 0 {
-            self.context.shard.recheck_gate_at(paused_until_ns);
+        if resume_ns > 0 {
+            self.context.shard.recheck_gate_at(resume_ns);
         }
         if !self.writes.is_releasing.replace(true) {
             self.context.runtime.spawn(Rc::clone(self).release_all());
