@@ -367,7 +367,7 @@ fn a_follower_reports_a_lack_of_long_runs_before_it_rejects_a_large_item() {
         let number = PARTITIONS * (table.next_number + accepted);
         let image = table.image();
         let entry = table.entry(number, Operation::Put { key: key_of(number), image });
-        if let Err(refused) = engine.admits_replicated(id, [&entry]) {
+        if let Err(refused) = engine.admits_from(Source::Leader, id, [&entry]) {
             assert!(matches!(refused, Refused::MemtableFull { .. }), "{refused:?} after {accepted} puts");
             table.shard.pass(1);
             continue;
@@ -491,9 +491,9 @@ fn the_reserve_is_closed_to_loads_and_half_open_to_a_follower() {
         let image = table.image();
         let hash = item_hash(&key, &image);
         let entry = table.entry(number, Operation::Put { key, image });
-        if engine.admits_replicated(id, [&entry]).is_err() {
+        if engine.admits_from(Source::Leader, id, [&entry]).is_err() {
             table.shard.pass(3);
-            if engine.admits_replicated(id, [&entry]).is_err() {
+            if engine.admits_from(Source::Leader, id, [&entry]).is_err() {
                 break;
             }
         }
@@ -555,7 +555,7 @@ fn failing_flushes_back_off_until_a_drop_frees_the_shard() {
     assert!(engine.is_disk_full());
     let row = put(1, "k", b"v");
     assert_eq!(engine.admits(P1, [&row]), Err(Refused::DiskFull));
-    assert_eq!(engine.admits_replicated(P1, [&row]), Ok(()), "the signal comes early");
+    assert_eq!(engine.admits_from(Source::Leader, P1, [&row]), Ok(()), "the signal comes early");
 
     shard.run(engine.drop_partition(P1, G1)).unwrap();
     shard.pass(3);
@@ -644,7 +644,7 @@ fn reservations_displace_what_frees_the_least_first_and_never_the_catalogue() {
     assert_eq!(engine.admits(PartitionId::CATALOGUE, [&item]), Ok(()));
     assert_eq!(engine.admits(P1, [&entry(1, vec![system_put(SystemRow::Cursor, 0)])]), Ok(()));
     assert_eq!(engine.admits_from(Source::Decided, P2, [&item]), Ok(()));
-    assert_eq!(engine.admits_replicated(P2, [&item]), Ok(()));
+    assert_eq!(engine.admits_from(Source::Leader, P2, [&item]), Ok(()));
 
     table.shard.run(engine.drop_partition(P2, G1)).unwrap();
     table.shard.pass(3);

@@ -158,20 +158,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.admits_from(Source::Proposal, id, entries)
     }
 
-    /// The same for entries that the leader has admitted. A follower retries them, so a failure counts only if it gives up
-    /// and calls [`count_refusal`](Self::count_refusal).
-    ///
-    /// # Errors
-    /// See [`Refused`]; nothing was done.
-    pub fn admits_replicated<'a>(
-        &self,
-        id: PartitionId,
-        entries: impl IntoIterator<Item = &'a Entry>,
-    ) -> Result<(), Refused> {
-        self.admits_from(Source::Leader, id, entries)
-    }
-
-    /// The same for entries from any source.
+    /// The same for entries from any source. A follower retries those of its leader, so their failure counts only if it gives
+    /// up and calls [`count_refusal`](Self::count_refusal).
     ///
     /// # Errors
     /// See [`Refused`]; nothing was done.

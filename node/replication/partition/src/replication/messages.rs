@@ -10,7 +10,7 @@ use crate::message::{Body, GroupMessage, SnapshotPiece};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{ShardAddr, Slot};
 use evenkeel_paxos::{Anchor, Input, Member, MemberId, MemberKind, Message, Output, Vote};
-use evenkeel_storage::{Entry, Position};
+use evenkeel_storage::{Entry, Position, Source};
 
 /// Approximate payload bytes in one message; more are sent in several.
 const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
@@ -276,7 +276,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             // It is sent again.
             return None;
         }
-        if self.engine().admits_replicated(row.id, &entries[here..]).is_err() {
+        if self.engine().admits_from(Source::Leader, row.id, &entries[here..]).is_err() {
             return Some(Append { from, message, entries, end });
         }
         let mut group = self.group.borrow_mut();

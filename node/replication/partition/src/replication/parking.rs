@@ -8,7 +8,7 @@ use super::Replication;
 use crate::partition::Partition;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_paxos::{MemberId, Message};
-use evenkeel_storage::{Engine, Entry, Refused};
+use evenkeel_storage::{Engine, Entry, Refused, Source};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
@@ -93,7 +93,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let is_anchored = after.slot <= applied
             || self.engine().position(row.id, after.slot).is_some_and(|here| here.checksum == after.checksum);
         let mut count = rest.entries.len() / 2;
-        while count > 0 && self.engine().admits_replicated(row.id, &rest.entries[..count]).is_err() {
+        let admit = |count: usize| self.engine().admits_from(Source::Leader, row.id, &rest.entries[..count]);
+        while count > 0 && admit(count).is_err() {
             count /= 2;
         }
         if is_anchored && (count > 0 || applied < chosen.min(after.slot)) {
@@ -118,7 +119,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Counts a message that is dropped for lack of space as a rejection. On a full disk, only a snapshot may help.
     fn count_dropped(self, append: Option<&Append>) {
         let Some(append) = append else { return };
-        let Err(refused) = self.engine().admits_replicated(self.id(), &append.entries) else { return };
+        let Err(refused) = self.engine().admits_from(Source::Leader, self.id(), &append.entries) else {
+            return;
+        };
         if self.engine().count_refusal(refused) == Refused::DiskFull
             && let Message::Accept { chosen, .. } = append.message
         {
@@ -159,7 +162,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     fn poll_attempt_due(self, first: &Append, attempted_ns: u64) -> bool {
         let due_ns = attempted_ns + ATTEMPT_INTERVAL_NS;
         let is_due = self.hub().runtime.now_ns() >= due_ns
-            || self.engine().admits_replicated(self.id(), first.entries.first()).is_ok();
+            || self.engine().admits_from(Source::Leader, self.id(), first.entries.first()).is_ok();
         if !is_due {
             self.engine().wake_waiters_at(due_ns);
         }
