@@ -294,10 +294,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 return Err(too_large);
             }
             if has_items {
+                let earlier_bytes = memtable_bytes;
                 memtable_bytes += entry.operations.iter().map(cost).sum::<u64>();
                 self.check_page_file(claim, &margin, memtable_bytes)
                     .and_then(|()| self.check_long_extent(claim, &margin, entry))
-                    .and_then(|()| self.check_memtables(claim, entry, memtable_bytes))
+                    .and_then(|()| self.check_memtables(claim, entry, earlier_bytes, memtable_bytes))
                     .map_err(|refused| claim.explain(refused))?;
             }
             if class < Class::Metadata && log.ring.is_nearly_full() {
@@ -357,13 +358,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         if state.has_extents_for(margin, item_bytes, 0) { Ok(()) } else { Err(Refused::DiskFull) }
     }
 
-    /// `bytes` includes the entries before this one that are admitted with it.
-    fn check_memtables(&self, claim: Claim, entry: &Entry, bytes: u64) -> Result<(), Refused> {
+    /// `bytes` includes the `earlier` bytes of the entries before this one that are admitted with it.
+    fn check_memtables(&self, claim: Claim, entry: &Entry, earlier: u64, bytes: u64) -> Result<(), Refused> {
         let partitions = self.inner.state.partitions.borrow();
-        let earlier_bytes = bytes - entry.operations.iter().map(cost).sum::<u64>();
         let checked = partitions
             .check_space(claim.id, &entry.operations)
-            .and_then(|()| partitions.check_batch(earlier_bytes));
+            .and_then(|()| partitions.check_batch(earlier));
         // That check does not count tombstones.
         if checked.is_ok() && (claim.purpose != Purpose::Free || partitions.is_within_budget()) {
             return Ok(());
