@@ -431,7 +431,8 @@ impl<D: Disk> Log<D> {
     ) -> Write<D::Buffer> {
         let sequence = self.sequence_next;
         let durable = self.commits.durable();
-        let lane = self.lane(sequence);
+        // Two lanes are enough, because frame N+2 is only submitted when N is durable.
+        let lane = usize::try_from(sequence % 2).expect("it is 0 or 1");
         // Recovery takes damage further back than this for corruption, and not for a torn write.
         assert!(self.in_flight() < WRITES_IN_FLIGHT_MAX as u64, "frame N+2 waits until N is durable");
         assert!(self.flights[lane].is_none());
@@ -441,7 +442,7 @@ impl<D: Disk> Log<D> {
         let bytes = self.stored_bytes(used);
         buffer[used..bytes].fill(0);
         let header = FrameHeader {
-            version: self.versions.present(),
+            version: self.versions.present,
             session_start: !self.session_started && location.offset == 0,
             resumes: !self.session_started && location.offset > 0,
             key_id: self.identity.cipher.as_ref().map_or(0, |cipher| cipher.keys.current_id()),
@@ -597,11 +598,6 @@ impl<D: Disk> Log<D> {
         self.identity.session
     }
 
-    /// Whether frames wait to be written.
-    pub(crate) fn has_queued(&self) -> bool {
-        !self.queue.is_empty()
-    }
-
     pub(crate) fn closing(&self) -> bool {
         self.closing
     }
@@ -656,11 +652,6 @@ impl<D: Disk> Log<D> {
     /// Frames submitted but not known durable, including those that completed out of order.
     pub(crate) fn in_flight(&self) -> u64 {
         self.sequence_next - 1 - self.commits.durable()
-    }
-
-    /// The lane of a frame. Two are enough, because frame N+2 is only submitted when N is durable.
-    fn lane(&self, sequence: u64) -> usize {
-        usize::try_from(sequence % 2).expect("it is 0 or 1")
     }
 
     /// The WAL's counters; memtable fields are zero.

@@ -156,7 +156,7 @@ async fn create_segment<D: Disk, R: Runtime>(
             if log.closing() {
                 // Records that wait to be written would wait for ever; a last frame that only needs
                 // covering stays uncovered.
-                if log.has_queued() {
+                if log.queued_frames() > 0 {
                     log.fail(WalFailed::Disk(error), &mut woken);
                 }
                 log.wake_writer();

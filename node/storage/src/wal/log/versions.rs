@@ -15,7 +15,8 @@ use std::iter::once;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Versions {
     former: u16,
-    present: u16,
+    /// The next frame's version.
+    pub(super) present: u16,
     since: u64,
 }
 
@@ -25,11 +26,6 @@ impl Versions {
         assert!(found <= FRAME_VERSION, "no newer log is opened");
         let version = if found < FRAME_VERSION_MIN { FRAME_VERSION } else { found };
         Versions { former: version, present: version, since: 0 }
-    }
-
-    /// The next frame's version.
-    pub(super) fn present(self) -> u16 {
-        self.present
     }
 }
 
