@@ -123,7 +123,7 @@ pub(crate) struct Log<D: Disk> {
     unpins: VecDeque<(u64, u32)>,
     closing: bool,
     finished: bool,
-    writer: Option<Waker>,
+    writer: Waker,
     closers: Vec<Waker>,
     pub(super) waiting_fill: Option<WaitingFill>,
     statistics: EngineStatistics,
@@ -172,7 +172,7 @@ impl<D: Disk> Log<D> {
             unpins: VecDeque::new(),
             closing: false,
             finished: false,
-            writer: None,
+            writer: Waker::noop().clone(),
             closers: Vec::new(),
             waiting_fill: None,
             statistics: EngineStatistics {
@@ -637,16 +637,11 @@ impl<D: Disk> Log<D> {
     }
 
     pub(crate) fn set_writer(&mut self, waker: &Waker) {
-        match &mut self.writer {
-            Some(present) => present.clone_from(waker),
-            None => self.writer = Some(waker.clone()),
-        }
+        self.writer.clone_from(waker);
     }
 
     pub(crate) fn wake_writer(&self) {
-        if let Some(writer) = &self.writer {
-            writer.wake_by_ref();
-        }
+        self.writer.wake_by_ref();
     }
 
     /// Frames submitted but not known durable, including those that completed out of order.
