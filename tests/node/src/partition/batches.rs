@@ -16,7 +16,7 @@ fn both(value: Option<&str>) -> Changes {
 
 fn write_in(world: &mut World, core: usize, changes: Changes, tenure: u64) -> Result<(), WriteError> {
     let partition = world.partition(core);
-    world.run(5 * SECOND, async move { partition.write_all(&changes, tenure).await }).unwrap()
+    world.run(5 * SECOND, async move { partition.write_pipelined(&changes, tenure, || ()).await }).unwrap()
 }
 
 /// Writes both keys again and again, and deletes them now and then.
@@ -24,7 +24,7 @@ async fn keep_writing(partition: Rc<TestPartition>) {
     let tenure = partition.tenure().unwrap();
     for round in 0..30 {
         let value = (round % 5 > 0).then(|| round.to_string());
-        partition.write_all(&both(value.as_deref()), tenure).await.unwrap();
+        partition.write_pipelined(&both(value.as_deref()), tenure, || ()).await.unwrap();
     }
 }
 

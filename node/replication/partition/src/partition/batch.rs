@@ -16,21 +16,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Atomically puts or deletes several items, each in either format. The write is fenced by the given
     /// tenure ([`Partition::tenure`]), and the caller must exclude other writers of these keys. Chosen on return.
     ///
-    /// # Errors
-    /// See [`WriteError`]. As with [`Partition::write`], either all or none of it may be chosen.
-    pub async fn write_all(
-        &self,
-        changes: &[(Vec<u8>, Option<Vec<u8>>)],
-        tenure: u64,
-    ) -> Result<(), WriteError> {
-        self.write_pipelined(changes, tenure, || ()).await
-    }
-
-    /// Like [`write_all`](Self::write_all), but calls `on_proposed` once the entry has its slot. A later write in the same
-    /// tenure is chosen only if this one is, so it may build on it without waiting.
+    /// Calls `on_proposed` once the entry has its slot. A later write in the same tenure is chosen only if this one is, so
+    /// it may build on it without waiting.
     ///
     /// # Errors
-    /// As [`write_all`](Self::write_all).
+    /// See [`WriteError`]. As with [`Partition::write`], either all or none of it may be chosen.
     pub async fn write_pipelined(
         &self,
         changes: &[(Vec<u8>, Option<Vec<u8>>)],
