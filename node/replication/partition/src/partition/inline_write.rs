@@ -74,9 +74,8 @@ impl<D: Disk, R: Runtime> ReadyWrite<'_, D, R> {
         partition.count_request();
         let key = Rc::from(key);
         let old = before.map(|before| before.image);
-        let previous = old
-            .as_ref()
-            .map_or(PreviousItem::Unread, |old| PreviousItem::Read(old.as_ref(), versioning.as_ref()));
+        let versioning = versioning.as_ref();
+        let previous = old.as_ref().map(|old| PreviousItem { image: old.as_ref(), versioning, limit: None });
         let tenure = options.tenure.unwrap_or(partition.lifecycle.tenure());
         let (new, proposal) = partition.propose_change(&key, change, previous, options, tenure)?;
         let written = Written::new(proposal.slot, old, new, options);

@@ -35,14 +35,15 @@ pub(crate) struct Proposal {
     pub tenure: u64,
 }
 
-/// What is known of the item that a write replaces.
+/// What a write has read of the item that it replaces.
 #[derive(Clone, Copy)]
-pub(crate) enum PreviousItem<'a> {
-    Unread,
-    /// The newest image, if there is one, and the write's versioning in a global table.
-    Read(Option<&'a Image>, Option<&'a Versioning>),
-    /// The same, and there is no space for a larger item.
-    Full(Option<&'a Image>, Option<&'a Versioning>, SizeLimit),
+pub(crate) struct PreviousItem<'a> {
+    /// The newest image, if there is one.
+    pub image: Option<&'a Image>,
+    /// The write's versioning in a global table.
+    pub versioning: Option<&'a Versioning>,
+    /// Set if there is no space for a larger item.
+    pub limit: Option<SizeLimit>,
 }
 
 impl Change<'_> {
@@ -247,14 +248,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             let old = before.image;
             let versioning =
                 self.global().versioning(key, old.as_ref(), matches!(change, Change::Delete)).await?;
-            let known = if !reads {
-                PreviousItem::Unread
-            } else if let Some(limit) = limit {
-                PreviousItem::Full(old.as_ref(), versioning.as_ref(), limit)
-            } else {
-                PreviousItem::Read(old.as_ref(), versioning.as_ref())
-            };
-            match self.propose_change(key, change, known, &options, tenure) {
+            let known = PreviousItem { image: old.as_ref(), versioning: versioning.as_ref(), limit };
+            match self.propose_change(key, change, reads.then_some(known), &options, tenure) {
                 Ok((new, proposal)) => (old, new, proposal),
                 Err(error) => {
                     drop(latch);
@@ -269,7 +264,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             self.hub.take_turn(change.cost()).await;
             self.hub.waits.during(Wait::Queue, self.latches.wait_free(key)).await;
             let tenure = options.tenure.unwrap_or(self.lifecycle.tenure());
-            let (new, proposal) = self.propose_change(key, change, PreviousItem::Unread, &options, tenure)?;
+            let (new, proposal) = self.propose_change(key, change, None, &options, tenure)?;
             (None, new, proposal)
         };
         // The latch is free again, so the writes of a hot key share one round of replication.
@@ -386,23 +381,20 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if self.lifecycle.tenure() == tenure { Ok(()) } else { Err(self.redirect().into()) }
     }
 
-    /// Makes the new image from the change and proposes it.
+    /// Makes the new image from the change and proposes it. `before` is `None` if the write has not read the item.
     pub(super) fn propose_change(
         &self,
         key: &Rc<[u8]>,
         change: Change<'_>,
-        before: PreviousItem<'_>,
+        before: Option<PreviousItem<'_>>,
         options: &WriteOptions<'_>,
         tenure: u64,
     ) -> Result<(Option<Image>, Proposal), WriteError> {
-        let old = match before {
-            PreviousItem::Unread => None,
-            PreviousItem::Read(image, _) | PreviousItem::Full(image, ..) => image,
-        };
+        let old = before.and_then(|before| before.image);
         let encoded = apply_change(change, old, self.item_format())?;
         let item = encoded.as_ref().map(|(item, header)| (&item[..], *header));
         item.map_or(Ok(()), |(item, _)| check_item(item))?;
-        if let (PreviousItem::Full(.., limit), Some((_, header))) = (before, item)
+        if let (Some(limit), Some((_, header))) = (before.and_then(|before| before.limit), item)
             && u64::from(header.item_bytes) > old.map_or(0, |old| stored_item_bytes(old))
         {
             return Err(limit.into());
@@ -423,7 +415,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         &self,
         key: &Rc<[u8]>,
         item: Option<(&[u8], StoredHeader)>,
-        before: PreviousItem<'_>,
+        before: Option<PreviousItem<'_>>,
         metadata: Option<TokenMetadata<'_>>,
         options: &WriteOptions<'_>,
         tenure: u64,
@@ -442,7 +434,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let derived = match (self.features.newest(), before) {
             (Some(plan), _) if plan.is_deleted => return Err(WriteError::NotOwned(self.row.id)),
             (Some(plan), _) if plan.is_index() => return Err(WriteError::NotForClients),
-            (Some(plan), PreviousItem::Read(old, read) | PreviousItem::Full(old, read, _)) => {
+            (Some(plan), Some(PreviousItem { image: old, versioning: read, .. })) => {
                 versioning = read.copied();
                 // The ledger's rows were admitted when they were created. Locks are held until their decisions are written.
                 if plan.table.features.role == Role::Ledger && old.is_some() {
@@ -454,7 +446,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                     .versioned(versioning)
             }
             // The table has gained a feature since this write began. The client retries.
-            (Some(plan), PreviousItem::Unread) if plan.has_derived_rows() => {
+            (Some(plan), None) if plan.has_derived_rows() => {
                 return Err(NotReady::TableChanged.into());
             }
             _ => DerivedRows::default(),
