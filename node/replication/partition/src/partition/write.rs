@@ -456,7 +456,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let change_bytes = derived.change_bytes();
         let mut group = self.group.borrow_mut();
         let mut image = None;
-        let token = metadata.as_ref().map(|metadata| metadata.token);
         let proposed = self.propose_next_as(source, &mut group, |slot, timestamp| {
             image = item.map(|(bytes, header)| stamped(bytes, header, slot, timestamp));
             if let (Some(versioning), Some(image)) = (versioning, &mut image) {
@@ -476,20 +475,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 metadata.map_or_else(Entry::default, |metadata| EntryMetadata::Token(metadata).entry());
             Entry { slot, timestamp, operations, ..template }
         });
-        let slot = match proposed {
-            Ok(slot) => slot,
-            Err(refused) => {
-                drop(group);
-                return Err(self.write_error(refused));
-            }
-        };
         // The session table learns the token only when the entry is applied. A retry that arrives earlier must wait for
         // this slot instead of writing again.
-        if let Some(token) = token
+        if let (Some(token), &Ok(slot)) = (options.token, &proposed)
             && self.applied() < slot
         {
             group.pending_tokens.insert((token.session, token.sequence), slot);
         }
+        drop(group);
+        let slot = proposed.map_err(|refused| self.write_error(refused))?;
         if image.is_none() {
             self.locks.record_delete(slot);
         }
