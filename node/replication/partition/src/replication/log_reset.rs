@@ -90,7 +90,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             }
             group.meta = meta;
             self.partition.transactions().update_reservation(group);
-            group.retained.begin(membership);
+            group.retained.members = membership;
         }
         self.partition.observe(end.timestamp);
         Ok(durable)

@@ -40,7 +40,7 @@ pub(crate) struct RetainedLog {
     /// The engine currently retains the log after this slot.
     retain_after: Option<Slot>,
     /// On a log replica: the membership as of the last trimmed entry.
-    members: Membership,
+    pub(super) members: Membership,
     /// When this log replica may next report its backlog.
     report_from: Time,
     /// The backlog that it reported last.
@@ -72,11 +72,6 @@ impl RetainedLog {
             reported_bytes: 0,
             report: None,
         }
-    }
-
-    /// Handles a log reset with this membership.
-    pub fn begin(&mut self, members: Membership) {
-        self.members = members;
     }
 
     /// The membership as of a log replica's last trimmed entry.
