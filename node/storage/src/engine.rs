@@ -254,9 +254,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             MemberKind::Log => RecordKind::CreatedLog,
         };
         let header = control_record(id, generation, record, Slot(0));
-        let segment = log.ring.current();
-        let frame = log
-            .append(Class::Control, &header, 0, meta.len(), |payload| payload.copy_from_slice(meta))
+        let (frame, segment) = log
+            .append(&header, 0, meta.len(), |payload| payload.copy_from_slice(meta))
             .map_err(|refused| self.inner.state.refuse(refused))?;
         log.ring.pin(segment);
         let at = RecordLocation { segment, frame };
@@ -303,9 +302,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             // A corrupt partition is never flushed. If it cannot be repaired, only dropping it frees space.
             log.ring.exceed();
         }
-        let segment = log.ring.current();
-        let frame = log
-            .append(Class::Control, &header, partition.tail.end().checksum, meta.len(), |payload| {
+        let (frame, segment) = log
+            .append(&header, partition.tail.end().checksum, meta.len(), |payload| {
                 payload.copy_from_slice(meta)
             })
             .map_err(|refused| self.inner.state.refuse(refused))?;

@@ -3,7 +3,7 @@
 //! Records are written in call order. [`Engine::admits`] does admission control before consensus commits to an entry.
 //! After that, writes fail only if the WAL is completely full or has stopped.
 
-use super::records::{HERE, control_record, pin, write, write_entry};
+use super::records::{HERE, control_record, pin, write_entry};
 use super::{Engine, Entry, Position};
 use crate::{
     error::Refused,
@@ -115,7 +115,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             ..control_record(id, partition.status.generation(), kind, at.slot)
         };
         let (frame, segment) =
-            write(&mut log, &header, at.checksum, 0, |_| ()).map_err(|full| self.inner.state.refuse(full))?;
+            log.append(&header, at.checksum, 0, |_| ()).map_err(|full| self.inner.state.refuse(full))?;
         partitions.counted(id, |partition| {
             pin(&mut log, partition, segment, Slot(0));
             partition.status.record_promise(ballot);
@@ -157,10 +157,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         if partition.content.checkpoint().is_some() {
             log.end_frame();
         }
-        let (frame, segment) = write(&mut log, &header, base.checksum, state.len(), |payload| {
-            payload.copy_from_slice(state);
-        })
-        .map_err(|refused| self.inner.state.refuse(refused))?;
+        let (frame, segment) = log
+            .append(&header, base.checksum, state.len(), |payload| {
+                payload.copy_from_slice(state);
+            })
+            .map_err(|refused| self.inner.state.refuse(refused))?;
         partitions.counted(id, |partition| {
             pin(&mut log, partition, segment, base.slot);
             partition.begin(base, timestamp, frame, None);

@@ -86,20 +86,7 @@ pub(crate) fn write_entry<D: Disk>(
     entry: &Entry,
 ) -> Result<(u64, u32), Refused> {
     let payload = Payload { operations: &entry.operations, metadata: &entry.metadata, shares_images: true };
-    write(log, header, checksum, payload.bytes(), |bytes| payload.write(bytes))
-}
-
-/// Puts a record into the frame being built. Returns the frame and the earliest segment that it can be in.
-pub(super) fn write<D: Disk>(
-    log: &mut Log<D>,
-    header: &RecordHeader,
-    checksum: u128,
-    payload_bytes: usize,
-    fill: impl FnOnce(&mut [u8]),
-) -> Result<(u64, u32), Refused> {
-    let segment = log.ring.current();
-    let frame = log.append(Class::Control, header, checksum, payload_bytes, fill)?;
-    Ok((frame, segment))
+    log.append(header, checksum, payload.bytes(), |bytes| payload.write(bytes))
 }
 
 /// Pins the segment of a record that a partition needs.

@@ -12,7 +12,7 @@
 //! children have no checkpoints and skip consistency points.
 
 use super::Engine;
-use super::records::{HERE, control_record, write};
+use super::records::{HERE, control_record};
 use crate::wal::split::Child;
 use crate::{
     error::{PartitionError, Refused},
@@ -62,7 +62,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let payload = encode_split(key, &children);
         // Replay would skip the record in a checkpoint's frame.
         log.end_frame();
-        let written = write(&mut log, &header, end.checksum, payload.len(), |bytes| {
+        let written = log.append(&header, end.checksum, payload.len(), |bytes| {
             bytes.copy_from_slice(&payload);
         });
         let (frame, segment) = written.map_err(|refused| self.inner.state.refuse(refused))?;

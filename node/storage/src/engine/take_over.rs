@@ -5,7 +5,7 @@
 //! it.
 
 use super::Engine;
-use super::records::{HERE, control_record, pin, write};
+use super::records::{HERE, control_record, pin};
 use crate::{
     error::{PartitionError, Refused},
     limits::META_BYTES_MAX,
@@ -45,7 +45,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let header = control_record(id, generation, RecordKind::TakenOver, applied.slot);
         // Replay would skip the record in a checkpoint's frame.
         log.end_frame();
-        let written = write(&mut log, &header, applied.checksum, meta.len(), |payload| {
+        let written = log.append(&header, applied.checksum, meta.len(), |payload| {
             payload.copy_from_slice(meta);
         });
         let (frame, segment) = written.map_err(|refused| self.inner.state.refuse(refused))?;

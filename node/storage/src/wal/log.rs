@@ -186,17 +186,16 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Puts a record into the frame being built. Returns the sequence of the frame.
+    /// Puts a record into the frame being built. Returns the frame's sequence, and the earliest segment that it can be in.
     pub(crate) fn append(
         &mut self,
-        class: Class,
         header: &RecordHeader,
         checksum: u128,
         payload_bytes: usize,
         fill: impl FnOnce(&mut [u8]),
-    ) -> Result<u64, Refused> {
+    ) -> Result<(u64, u32), Refused> {
         let bytes = record_bytes(payload_bytes);
-        let joins = self.admit(class, bytes)?;
+        let joins = self.admit(Class::Control, bytes)?;
         if !joins {
             let buffer = self.buffer(self.stored_bytes(FRAME_HEADER_BYTES + bytes));
             self.queue.push_back(OpenFrame { buffer, used: FRAME_HEADER_BYTES, records: 0, is_ended: false });
@@ -213,7 +212,7 @@ impl<D: Disk> Log<D> {
         if is_gathered || (frame.records == 1 && self.queue.len() <= 2) {
             self.wake_writer();
         }
-        Ok(self.newest_frame())
+        Ok((self.newest_frame(), self.ring.current()))
     }
 
     /// The frames that wait to be written.
