@@ -42,7 +42,7 @@ pub(crate) struct Journal<P> {
     proposing: RefCell<Vec<Rc<P>>>,
     /// The partitions to notify; an empty reusable buffer between polls.
     done: RefCell<Vec<Rc<P>>>,
-    waker: RefCell<Option<Waker>>,
+    waker: RefCell<Waker>,
     closed: Cell<bool>,
 }
 
@@ -52,7 +52,7 @@ impl<P: Writes> Journal<P> {
             waiting: RefCell::default(),
             proposing: RefCell::default(),
             done: RefCell::default(),
-            waker: RefCell::default(),
+            waker: RefCell::new(Waker::noop().clone()),
             closed: Cell::new(false),
         })
     }
@@ -90,9 +90,7 @@ impl<P: Writes> Journal<P> {
     }
 
     fn wake(&self) {
-        if let Some(waker) = self.waker.borrow().as_ref() {
-            waker.wake_by_ref();
-        }
+        self.waker.borrow().wake_by_ref();
     }
 
     /// Waits for the writes until the journal is closed. `on_durable` gets the time of the latest durable proposal.
@@ -101,10 +99,7 @@ impl<P: Writes> Journal<P> {
     }
 
     fn poll(&self, context: &mut Context<'_>, on_durable: &dyn Fn(u64)) -> Poll<()> {
-        match &mut *self.waker.borrow_mut() {
-            Some(present) => present.clone_from(context.waker()),
-            none => *none = Some(context.waker().clone()),
-        }
+        self.waker.borrow_mut().clone_from(context.waker());
         let mut done = std::mem::take(&mut *self.done.borrow_mut());
         assert!(done.is_empty(), "the previous poll notified every partition");
         let mut latest_ns = None;
