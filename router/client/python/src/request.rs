@@ -11,8 +11,9 @@ use evenkeel_model::limits::NESTING_LEVELS_READ_MAX;
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{
-    PyBool, PyByteArray, PyBytes, PyFloat, PyInt, PyList, PyMapping, PySet, PyString, PyTuple,
+    PyBool, PyByteArray, PyBytes, PyDict, PyFloat, PyInt, PyList, PyMapping, PySet, PyString, PyTuple,
 };
+use std::borrow::Cow;
 use std::fmt;
 
 const SET_RULE: &str = "a set must be non-empty and contain only strings, only numbers or only bytes";
@@ -95,14 +96,14 @@ fn write_value(
     } else if let Some((descriptor, text)) = scalar(value, path)? {
         out.extend_from_slice(&[b'{', b'"', descriptor, b'"', b':']);
         write_string(out, &text);
+    } else if value.is_instance_of::<PySet>() {
+        write_set(out, value, path)?;
     } else if let Ok(map) = value.cast::<PyMapping>() {
         out.extend_from_slice(br#"{"M":"#);
         write_map(out, map, |out, name, value| {
             write_value(out, value, &ValuePath::Within(path, name), level + 1)
         })?;
-    } else if value.is_instance_of::<PySet>()
-        || value.is_instance(&value.py().import("collections.abc")?.getattr("Set")?)?
-    {
+    } else if value.is_instance(&value.py().import("collections.abc")?.getattr("Set")?)? {
         write_set(out, value, path)?;
     } else {
         let found = value.get_type().name()?;
@@ -113,18 +114,23 @@ fn write_value(
 }
 
 /// The type descriptor and text of a string, number or binary value.
-fn scalar(value: &Bound<'_, PyAny>, path: &ValuePath<'_>) -> PyResult<Option<(u8, String)>> {
+fn scalar<'a>(value: &'a Bound<'_, PyAny>, path: &ValuePath<'_>) -> PyResult<Option<(u8, Cow<'a, str>)>> {
     let decimal = decimal(value.py())?;
-    if value.is_instance_of::<PyString>() {
-        Ok(Some((b'S', value.extract()?)))
-    } else if value.is_instance_of::<PyBool>() {
-        // A bool is an int, too.
+    if let Ok(text) = value.cast::<PyString>() {
+        Ok(Some((b'S', text.to_cow()?)))
+    } else if value.is_instance_of::<PyBool>()
+        || value.is_instance_of::<PyDict>()
+        || value.is_instance_of::<PySet>()
+    {
+        // A bool is an int, too. The others would only fail each of the slower tests below.
         Ok(None)
+    } else if let Some(number) = value.cast::<PyInt>().ok().and_then(|int| int.extract::<i64>().ok()) {
+        Ok(Some((b'N', number.to_string().into())))
     } else if value.is_instance_of::<PyInt>() || value.is_instance(decimal)? {
         // A subclass, such as an enum, may print its name.
         let text: String = decimal.call1((value,))?.str()?.extract()?;
         Number::parse(&text).map_err(|error| InvalidParameter::new_err(format!("{path}: {error}")))?;
-        Ok(Some((b'N', text)))
+        Ok(Some((b'N', text.into())))
     } else if value.is_instance_of::<PyFloat>() {
         Err(PyTypeError::new_err(format!(
             "{path}: Float types are not supported. Use Decimal types instead."
@@ -137,12 +143,12 @@ fn scalar(value: &Bound<'_, PyAny>, path: &ValuePath<'_>) -> PyResult<Option<(u8
     }
 }
 
-fn binary(value: &Bound<'_, PyAny>) -> Option<(u8, String)> {
+fn binary(value: &Bound<'_, PyAny>) -> Option<(u8, Cow<'static, str>)> {
     let text = match value.cast::<PyBytes>() {
         Ok(bytes) => STANDARD.encode(bytes.as_bytes()),
         Err(_) => STANDARD.encode(value.cast::<PyByteArray>().ok()?.to_vec()),
     };
-    Some((b'B', text))
+    Some((b'B', text.into()))
 }
 
 fn write_set(out: &mut Vec<u8>, set: &Bound<'_, PyAny>, path: &ValuePath<'_>) -> PyResult<()> {

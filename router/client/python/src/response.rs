@@ -7,9 +7,16 @@ use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyBytes, PyDict, PyList, PySet, PyType};
+use pyo3::types::{PyBytes, PyDict, PyList, PySet, PyString, PyType};
+use rustc_hash::FxBuildHasher;
+use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use std::borrow::Cow;
+use std::cell::RefCell;
 use std::fmt;
+use std::hash::BuildHasher;
+
+const CACHED_OBJECTS: usize = 256;
 
 static DECIMAL: PyOnceLock<Py<PyType>> = PyOnceLock::new();
 static BINARY: PyOnceLock<Py<PyType>> = PyOnceLock::new();
@@ -25,18 +32,54 @@ pub fn binary(py: Python<'_>) -> PyResult<&Bound<'_, PyType>> {
 /// Converts JSON of this shape. An empty body is an empty dictionary.
 pub fn decode<'py>(py: Python<'py>, json: &[u8], shape: Shape) -> PyResult<Bound<'py, PyAny>> {
     let mut json = serde_json::Deserializer::from_slice(if json.is_empty() { b"{}" } else { json });
-    let decoded = Decoder { py, shape }.deserialize(&mut json);
+    let recent = Recent::default();
+    let decoded = Decoder { py, shape, recent: &recent }.deserialize(&mut json);
     decoded.map_err(|error| PyRuntimeError::new_err(format!("the response cannot be converted: {error}")))
 }
 
-#[derive(Clone, Copy)]
-struct Decoder<'py> {
-    py: Python<'py>,
-    shape: Shape,
+/// The names and numbers of one response. They repeat from item to item and are immutable, so items share them.
+#[derive(Default)]
+struct Recent<'de, 'py> {
+    names: Objects<'de, 'py>,
+    numbers: Objects<'de, 'py>,
 }
 
-impl<'py> Decoder<'py> {
-    fn member(self, name: &str) -> Decoder<'py> {
+/// A direct-mapped cache of objects by their text.
+struct Objects<'de, 'py>(RefCell<[Option<(&'de str, Bound<'py, PyAny>)>; CACHED_OBJECTS]>);
+
+impl Default for Objects<'_, '_> {
+    fn default() -> Self {
+        Objects(RefCell::new([const { None }; CACHED_OBJECTS]))
+    }
+}
+
+impl<'de, 'py> Objects<'de, 'py> {
+    fn get_or_create<E>(
+        &self,
+        text: &'de str,
+        create: impl FnOnce() -> Result<Bound<'py, PyAny>, E>,
+    ) -> Result<Bound<'py, PyAny>, E> {
+        let slot = &mut self.0.borrow_mut()[FxBuildHasher.hash_one(text) as usize % CACHED_OBJECTS];
+        match slot {
+            Some((known, object)) if *known == text => Ok(object.clone()),
+            _ => Ok(slot.insert((text, create()?)).1.clone()),
+        }
+    }
+}
+
+/// The name of an object's member. It is borrowed unless it has escapes.
+#[derive(Deserialize)]
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
+#[derive(Clone, Copy)]
+struct Decoder<'a, 'de, 'py> {
+    py: Python<'py>,
+    shape: Shape,
+    recent: &'a Recent<'de, 'py>,
+}
+
+impl<'de, 'py> Decoder<'_, 'de, 'py> {
+    fn member(self, name: &str) -> Self {
         Decoder { shape: self.shape.member(name), ..self }
     }
 
@@ -53,7 +96,7 @@ impl<'py> Decoder<'py> {
     }
 
     /// Converts a value such as `{"N": "1"}`.
-    fn attribute_value<'de, A: MapAccess<'de>>(self, mut map: A) -> Result<Bound<'py, PyAny>, A::Error> {
+    fn attribute_value<A: MapAccess<'de>>(self, mut map: A) -> Result<Bound<'py, PyAny>, A::Error> {
         let descriptor: &str = map.next_key()?.ok_or_else(|| A::Error::custom("a value has no type"))?;
         let value = map.next_value_seed(self.member(descriptor))?;
         match descriptor {
@@ -64,7 +107,7 @@ impl<'py> Decoder<'py> {
     }
 }
 
-impl<'de, 'py> DeserializeSeed<'de> for Decoder<'py> {
+impl<'de, 'py> DeserializeSeed<'de> for Decoder<'_, 'de, 'py> {
     type Value = Bound<'py, PyAny>;
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Self::Value, D::Error> {
@@ -72,7 +115,7 @@ impl<'de, 'py> DeserializeSeed<'de> for Decoder<'py> {
     }
 }
 
-impl<'de, 'py> Visitor<'de> for Decoder<'py> {
+impl<'de, 'py> Visitor<'de> for Decoder<'_, 'de, 'py> {
     type Value = Bound<'py, PyAny>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -93,6 +136,13 @@ impl<'de, 'py> Visitor<'de> for Decoder<'py> {
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<Self::Value, E> {
         self.scalar(value)
+    }
+
+    fn visit_borrowed_str<E: Error>(self, text: &'de str) -> Result<Self::Value, E> {
+        if self.shape != Shape::Number {
+            return self.visit_str(text);
+        }
+        self.recent.numbers.get_or_create(text, || self.scalar(text))
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {
@@ -118,8 +168,13 @@ impl<'de, 'py> Visitor<'de> for Decoder<'py> {
             return self.attribute_value(map);
         }
         let dictionary = PyDict::new(self.py);
-        while let Some(name) = map.next_key::<String>()? {
+        while let Some(Name(name)) = map.next_key()? {
             let value = map.next_value_seed(self.member(&name))?;
+            let create = || Ok::<_, A::Error>(PyString::new(self.py, &name).into_any());
+            let name = match name {
+                Cow::Borrowed(text) => self.recent.names.get_or_create(text, create)?,
+                Cow::Owned(_) => create()?,
+            };
             dictionary.set_item(name, value).map_err(A::Error::custom)?;
         }
         Ok(dictionary.into_any())

@@ -265,3 +265,10 @@ def test_forked_workers_use_the_connection_of_their_parent(table: Any, key: dict
 
     work(2)
     assert read(table, key)["calls"] == 50
+
+
+def test_many_names_and_numbers_come_back_as_written(table: Any, key: dict[str, Any]) -> None:
+    numbers = [0, -1, 2**63 - 1, 2**63, -(2**63) - 1, Decimal("0.5"), *range(1000)]
+    item = {**key, "lines": [{f'"é{at % 300}': number, f"n{at}": {number}} for at, number in enumerate(numbers)]}
+    table.put_item(Item=item)
+    assert table.get_item(Key=key, ConsistentRead=True)["Item"] == item
