@@ -70,7 +70,8 @@ impl Case {
         let runs =
             if self.has_runs { runs } else { RunLimits { base_bytes_min: u64::MAX, ..RunLimits::DEFAULT } };
         engine.memtable_bytes_max = bytes;
-        engine.wal = WalConfig::new((bytes / 16).max(8 << 20), (4 * bytes).max(128 << 20));
+        // The disks are in memory. With a larger WAL, three replicas of the largest case would need more than 24 GiB.
+        engine.wal = WalConfig::new((bytes / 16).max(8 << 20), (4 * bytes).clamp(128 << 20, 2 << 30));
         engine.pages = PageSettings {
             step_bytes: 16 << 20,
             bytes_max: 64 * bytes,
