@@ -169,6 +169,9 @@ pub struct ReplicatedArguments {
         default_value = "bench/replicated-peers/target/release/evenkeel-bench-replicated-peers"
     )]
     pub(crate) peers: PathBuf,
+    /// Also write the results to this file as JSON.
+    #[arg(long, value_name = "FILE", conflicts_with = "plot")]
+    pub(crate) json: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) steady: crate::replicated::SteadyArguments,
 }

@@ -14,13 +14,14 @@ pub(crate) use steady::SteadyArguments;
 use crate::arguments::ReplicatedArguments;
 use crate::error::{BenchError, InPhase};
 use crate::failover::{until_healthy, write_through_failover};
-use crate::harness::{check_span, multi_process, with_client, with_cluster};
+use crate::harness::{check_span, multi_process, with_client, with_cluster, write_report};
 use crate::load::RunLength;
 use crate::native::{Access, Preloaded};
 use crate::pace;
 use crate::report::{Goal, median};
 use crate::tally::PhaseResult;
 use evenkeel_client_core::ClientConfig;
+use evenkeel_load::bursts::{BurstPhase, BurstReport};
 use evenkeel_load::exchange::{self, Load, System};
 use evenkeel_local::{LocalCluster, LocalConfig};
 use peers::Peers;
@@ -153,6 +154,7 @@ fn index(work: Work, in_flight: u32) -> usize {
 }
 
 pub fn run(arguments: &ReplicatedArguments) -> Result<(), BenchError> {
+    arguments.json.as_deref().map(crate::results::check).transpose()?;
     if arguments.steady.steady {
         return steady::run(arguments);
     }
@@ -171,7 +173,7 @@ pub fn run(arguments: &ReplicatedArguments) -> Result<(), BenchError> {
         with_cluster(config("three", 3), |three| measure(one, three, directory.path(), arguments))
     })?;
     print(&figures);
-    Ok(())
+    write_report(arguments.json.as_deref(), &BurstReport::from(figures))
 }
 
 /// Lets other users reach their files in a directory, because PostgreSQL does not run as root.
@@ -186,6 +188,22 @@ struct Figures {
     /// How each of the other systems was set up, or why it was not run.
     others: Vec<(System, Result<String, String>)>,
     gaps: Gaps,
+}
+
+impl From<Figures> for BurstReport {
+    fn from(Figures { measured, others, gaps }: Figures) -> BurstReport {
+        let phase = |(phase, rounds): (&Phase, _)| BurstPhase {
+            name: phase.name.trim_start().to_owned(),
+            in_flight: phase.in_flight,
+            rounds,
+        };
+        BurstReport {
+            phases: PHASES.iter().zip(measured).map(phase).collect(),
+            peers: others.into_iter().filter_map(|(_, about)| about.ok()).collect(),
+            kill_gaps_ms: gaps.kill,
+            stop_gaps_ms: gaps.stop,
+        }
+    }
 }
 
 /// Gaps of both kinds, in milliseconds.

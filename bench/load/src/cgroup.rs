@@ -1,4 +1,4 @@
-//! Control groups that limit a server's memory, page cache included, and count its CPU time.
+//! Control groups that limit a server's memory, page cache included, and count its CPU time. They can also limit its drive.
 //!
 //! They are children of this process's own cgroup, so limits that apply to the benchmark still apply to its servers.
 
@@ -24,6 +24,15 @@ pub struct Cgroup {
     /// In the memory controller's hierarchy.
     pub memory: PathBuf,
     cpu: PathBuf,
+    /// `None` in cgroup v1 without the `blkio` controller.
+    io: Option<PathBuf>,
+}
+
+/// The quotas of a cloud volume. A cgroup applies them to reads and to writes separately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DriveLimit {
+    pub operations_per_second: u64,
+    pub bytes_per_second: u64,
 }
 
 /// A cgroup that is removed on drop.
@@ -45,7 +54,7 @@ impl Cgroup {
     /// Makes the command's process join before it executes, so that all its memory and children are counted.
     #[expect(unsafe_code, reason = "std has no other way to act between fork and exec")]
     pub fn attach(&self, command: &mut Command) -> io::Result<()> {
-        for directory in [&self.memory, &self.cpu] {
+        for directory in self.directories() {
             let mut members = File::options().write(true).open(directory.join("cgroup.procs"))?;
             // SAFETY: the closure only writes to an open file, which neither allocates nor takes a lock.
             unsafe { command.pre_exec(move || members.write_all(b"0")) };
@@ -73,6 +82,30 @@ impl Cgroup {
         number(&self.memory.join(file), "oom_kill ").is_some_and(|kills| kills > 0)
     }
 
+    /// Limits its I/O on a device, given as `major:minor`. Cgroup v1 does not limit the writeback of the page cache.
+    pub fn limit_drive(&self, device: &str, limit: DriveLimit) -> io::Result<()> {
+        let directory = self.io.as_ref().ok_or_else(|| io::Error::other("there is no blkio controller"))?;
+        let DriveLimit { operations_per_second: operations, bytes_per_second: bytes } = limit;
+        if self.is_v2() {
+            write(&directory.with_file_name("cgroup.subtree_control"), "+io")?;
+            let limits = format!("{device} riops={operations} wiops={operations} rbps={bytes} wbps={bytes}");
+            return write(&directory.join("io.max"), &limits);
+        }
+        let limits = [
+            ("read_iops", operations),
+            ("write_iops", operations),
+            ("read_bps", bytes),
+            ("write_bps", bytes),
+        ];
+        limits.into_iter().try_for_each(|(name, limit)| {
+            write(&directory.join(format!("blkio.throttle.{name}_device")), &format!("{device} {limit}"))
+        })
+    }
+
+    fn directories(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.memory, &self.cpu].into_iter().chain(&self.io)
+    }
+
     fn is_v2(&self) -> bool {
         self.memory == self.cpu
     }
@@ -92,8 +125,10 @@ impl Cgroup {
             })
         };
         match directory("memory") {
-            Some(memory) => Some(Cgroup { memory, cpu: directory("cpuacct")? }),
-            None => directory("").map(|both| Cgroup { memory: both.clone(), cpu: both }),
+            Some(memory) => Some(Cgroup { memory, cpu: directory("cpuacct")?, io: directory("blkio") }),
+            None => {
+                directory("").map(|both| Cgroup { memory: both.clone(), cpu: both.clone(), io: Some(both) })
+            }
         }
     }
 
@@ -102,8 +137,9 @@ impl Cgroup {
             self.enable_memory_controller()?;
         }
         let name = format!("evenkeel-bench-{}-{name}", process::id());
-        let child = OwnedCgroup(Cgroup { memory: self.memory.join(&name), cpu: self.cpu.join(&name) });
-        for directory in [&child.memory, &child.cpu] {
+        let io = self.io.as_ref().map(|parent| parent.join(&name));
+        let child = OwnedCgroup(Cgroup { memory: self.memory.join(&name), cpu: self.cpu.join(&name), io });
+        for directory in child.directories() {
             fs::create_dir_all(directory).map_err(at(directory))?;
         }
         let (limit, swap) = if self.is_v2() {
@@ -149,7 +185,7 @@ impl Drop for OwnedCgroup {
     fn drop(&mut self) {
         // A server's children exit a little later than the server. An empty cgroup that remains does no harm.
         let deadline = Instant::now() + EXIT_TIMEOUT;
-        for directory in [&self.memory, &self.cpu] {
+        for directory in self.directories() {
             while fs::remove_dir(directory).is_err_and(|error| error.kind() == ErrorKind::ResourceBusy)
                 && Instant::now() < deadline
             {
@@ -180,8 +216,9 @@ mod tests {
     fn the_own_cgroup_is_found_in_both_versions() {
         let parse = |text: &str| Cgroup::parse(Path::new("/m"), text);
         let hybrid = parse("4:memory:/a/b\n2:cpu,cpuacct:/\n0::/c\n").unwrap();
-        assert_eq!(hybrid, Cgroup { memory: "/m/memory/a/b".into(), cpu: "/m/cpuacct".into() });
-        let unified = Cgroup { memory: "/m/a.scope".into(), cpu: "/m/a.scope".into() };
+        assert_eq!(hybrid, Cgroup { memory: "/m/memory/a/b".into(), cpu: "/m/cpuacct".into(), io: None });
+        let unified =
+            Cgroup { memory: "/m/a.scope".into(), cpu: "/m/a.scope".into(), io: Some("/m/a.scope".into()) };
         assert_eq!(parse("0::/a.scope\n").unwrap(), unified);
         assert_eq!(parse(&format!("0::/a.scope/{LEAF}\n")).unwrap(), unified);
         assert_eq!(parse("3:pids:/\n"), None);
@@ -205,6 +242,11 @@ mod tests {
         write(&child.cpu.join("cpu.stat"), "usage_usec 7\nuser_usec 5\n").unwrap();
         write(&child.memory.join("memory.events"), "oom 0\noom_kill 1\n").unwrap();
         assert_eq!((child.cpu_us(), child.has_oom_kill()), (Some(7), true));
+        child.limit_drive("8:0", DriveLimit { operations_per_second: 3, bytes_per_second: 5 }).unwrap();
+        assert_eq!(
+            fs::read_to_string(child.memory.join("io.max")).unwrap(),
+            "8:0 riops=3 wiops=3 rbps=5 wbps=5"
+        );
         fs::remove_dir_all(mount).unwrap();
     }
 }

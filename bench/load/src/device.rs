@@ -1,7 +1,8 @@
 //! The kernel's counts for the block device that holds a directory. They include the I/O of all other processes.
 
 use serde::{Deserialize, Serialize};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// The size of a sector in these counts, on every device.
 const SECTOR_BYTES: u64 = 512;
@@ -17,9 +18,7 @@ pub struct DeviceIo {
 impl DeviceIo {
     /// `None` if the file system has no block device of its own.
     pub fn of(directory: &Path) -> Option<DeviceIo> {
-        let device = rustix::fs::stat(directory).ok()?.st_dev;
-        let path = format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(device), rustix::fs::minor(device));
-        DeviceIo::parse(&std::fs::read_to_string(path).ok()?)
+        DeviceIo::parse(&fs::read_to_string(sysfs_of(directory).ok()?.join("stat")).ok()?)
     }
 
     fn parse(stat: &str) -> Option<DeviceIo> {
@@ -37,6 +36,18 @@ impl DeviceIo {
             bytes: now.bytes - self.bytes,
         })
     }
+}
+
+/// The `major:minor` of the whole disk that holds a directory. Cgroups cannot limit a partition.
+pub fn disk_number(directory: &Path) -> io::Result<String> {
+    let device = sysfs_of(directory)?;
+    let file = if device.join("partition").exists() { "../dev" } else { "dev" };
+    Ok(fs::read_to_string(device.join(file))?.trim_end().to_owned())
+}
+
+fn sysfs_of(directory: &Path) -> io::Result<PathBuf> {
+    let device = rustix::fs::stat(directory)?.st_dev;
+    Ok(format!("/sys/dev/block/{}:{}", rustix::fs::major(device), rustix::fs::minor(device)).into())
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@
 
 mod arrivals;
 mod backlog;
+pub mod bursts;
 pub mod cgroup;
 pub mod closed_loop;
 pub mod device;

@@ -2,16 +2,16 @@
 //!
 //! Every system runs it through its [`Session`], so all get the same operations and are measured the same way.
 
-use crate::cgroup::Cgroup;
+use crate::cgroup::{Cgroup, DriveLimit};
 use crate::closed_loop::{self, FromFn, Outcome, RunLength, Slot};
-use crate::device::DeviceIo;
+use crate::device::{DeviceIo, disk_number};
 use crate::open_loop::{self, RateResult};
 use crate::random::{Random, mix};
 use crate::tally::PhaseResult;
 use crate::{Dataset, Kind, Operation, Session};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -19,12 +19,20 @@ use tokio::time::{sleep, timeout};
 
 /// Operations in flight in a [`Plan`].
 pub const IN_FLIGHT: u32 = 32;
+/// The operations that a plan can measure besides puts and gets.
+pub const OTHER_KINDS: [Kind; 4] = [Kind::Update, Kind::Query, Kind::BatchPut, Kind::Transaction];
+/// A Query reads all items of a partition key, of which its dataset needs this many.
+pub const QUERY_ITEMS: u32 = 20;
+pub const BATCH_ITEMS: usize = 25;
+pub const TRANSACTION_ITEMS: usize = 2;
 /// The unmeasured overwrites last for this share of the measured ones. An ordered load leaves nothing to compact, so
 /// the first overwrites are cheaper than later ones.
 const WARM_UP_SHARE: f64 = 0.25;
 /// A load at full speed can overload a system or cause an election, which is no reason to give up.
 const LOAD_ATTEMPTS: u32 = 5;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// One for each replica of the table's three partitions.
+const FOLDS_MIN: u64 = 9;
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a window may overrun. Without a quorum or a standby, some puts never complete.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
@@ -44,12 +52,14 @@ pub struct Plan {
     pub load_seconds_max: f64,
     pub put_seconds: f64,
     pub get_seconds: f64,
-    /// Puts per second of an additional open loop.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub put_rate: Option<u32>,
+    /// Puts per second of additional open loops. Rates above that of the closed loop are left out.
+    pub put_rates: Vec<u32>,
     /// The same for gets.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub get_rate: Option<u32>,
+    pub get_rates: Vec<u32>,
+    /// Some of [`OTHER_KINDS`], each measured for as long as the gets.
+    pub other_kinds: Vec<Kind>,
+    /// The limit on each server's drive, from the end of the load.
+    pub drive_limit: Option<DriveLimit>,
     /// One for each server.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cgroups: Vec<Cgroup>,
@@ -75,6 +85,32 @@ pub struct Measurement {
     /// The open loops that the plan asks for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub open_loops: Vec<OpenLoop>,
+    /// The closed loops of the plan's other kinds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<(Kind, Window)>,
+}
+
+/// A system's [`Measurement`], or why there is none.
+#[derive(Serialize, Deserialize)]
+pub struct SystemReport {
+    pub system: String,
+    #[serde(flatten)]
+    pub measurement: Option<Measurement>,
+    pub failure: Option<String>,
+}
+
+impl Measurement {
+    /// Whether each kind of background work has occurred during the puts, often enough for them to have paid for it.
+    pub fn is_steady(&self) -> bool {
+        self.background.values().all(|count| *count > 0)
+            && self.background.get("folds").is_none_or(|folds| *folds >= FOLDS_MIN)
+    }
+
+    /// All closed loops.
+    pub fn windows(&self) -> impl Iterator<Item = (Kind, &Window)> {
+        let others = self.others.iter().map(|(kind, window)| (*kind, window));
+        [(Kind::Put, &self.puts), (Kind::Get, &self.gets)].into_iter().chain(others)
+    }
 }
 
 /// A period in which operations arrive at a fixed rate.
@@ -99,6 +135,13 @@ pub struct Window {
     /// The same for the reads and writes of their device, if the kernel counts them, and for the bytes of those.
     pub device_operations: Option<f64>,
     pub device_bytes: Option<f64>,
+}
+
+impl Window {
+    /// Those of the rates that this closed loop has reached. An open loop at a higher one would only build a backlog.
+    fn sustained(&self, rates: &[u32]) -> impl Iterator<Item = u32> {
+        rates.iter().copied().filter(|rate| f64::from(*rate) <= self.result.per_second)
+    }
 }
 
 /// Runs the workload with one operation in flight per session.
@@ -148,7 +191,7 @@ impl<S: Session> Driver<S> {
         Ok(())
     }
 
-    /// Overwrites random items if `kind` is [`Kind::Put`], and otherwise gets them.
+    /// Runs operations of one kind on random items.
     pub async fn run(&self, kind: Kind, length: RunLength) -> PhaseResult {
         closed_loop::run(self.workers(kind), length).await
     }
@@ -160,12 +203,7 @@ impl<S: Session> Driver<S> {
             FromFn(async move || {
                 let version = last.get().wrapping_add(1);
                 last.set(version);
-                let item = Random(mix(version.into())).uniform(items);
-                let operation = match kind {
-                    Kind::Put => Operation::Put { item, version, bytes },
-                    _ => Operation::Get { item, is_consistent: true },
-                };
-                match session.execute(&operation).await {
+                match session.execute(&operation(kind, version, items, bytes)).await {
                     Ok(()) => Outcome::Right,
                     Err(fault) => {
                         // A session that fails without waiting would keep the runtime's timers from running.
@@ -176,6 +214,33 @@ impl<S: Session> Driver<S> {
             })
         };
         self.sessions.iter().map(worker).collect()
+    }
+}
+
+/// The operation that writes this version, or reads in its place, in a table of `item_count` items.
+fn operation(kind: Kind, version: u32, item_count: u64, bytes: u32) -> Operation {
+    let mut random = Random(mix(version.into()));
+    let item = random.uniform(item_count);
+    // In order, so that systems which lock rows do not deadlock.
+    let mut distinct = |count: usize| {
+        let mut items = BTreeSet::from([item]);
+        while items.len() < count {
+            items.insert(random.uniform(item_count));
+        }
+        Vec::from_iter(items)
+    };
+    match kind {
+        Kind::Put => Operation::Put { item, version, bytes },
+        Kind::Get => Operation::Get { item, is_consistent: true },
+        Kind::Update => Operation::Update { item, version },
+        Kind::Query => {
+            Operation::Query { item: item - item % u64::from(QUERY_ITEMS), items_max: QUERY_ITEMS }
+        }
+        Kind::BatchPut => Operation::BatchPut { items: distinct(BATCH_ITEMS), version, bytes },
+        Kind::Transaction => Operation::Transaction { items: distinct(TRANSACTION_ITEMS), version, bytes },
+        Kind::GetAny | Kind::ReadModifyWrite | Kind::Scan | Kind::BatchGet => {
+            unreachable!("no plan has {kind}")
+        }
     }
 }
 
@@ -195,6 +260,7 @@ impl Plan {
             format!("the load stopped at {times:.1} times its memory: {reason} ({about})")
         })?;
         let load_seconds = began.elapsed().as_secs_f64();
+        self.limit_drives().map_err(|error| format!("cannot limit the servers' drive: {error}"))?;
         self.run(driver, Kind::Put, WARM_UP_SHARE * self.put_seconds).await?;
         let before = self.watch(STUCK_AFTER, background()).await?;
         let puts = self.window(driver, Kind::Put, self.put_seconds).await?;
@@ -204,10 +270,9 @@ impl Plan {
         let gets = self.window(driver, Kind::Get, self.get_seconds).await?;
         let mut open_loops = Vec::new();
         // Gets go first, because puts leave background work behind.
-        for (kind, rate, seconds) in
-            [(Kind::Get, self.get_rate, self.get_seconds), (Kind::Put, self.put_rate, self.put_seconds)]
-        {
-            let Some(offered_per_second) = rate else { continue };
+        let get_loads = gets.sustained(&self.get_rates).map(|rate| (Kind::Get, rate, self.get_seconds));
+        let put_loads = puts.sustained(&self.put_rates).map(|rate| (Kind::Put, rate, self.put_seconds));
+        for (kind, offered_per_second, seconds) in get_loads.chain(put_loads) {
             let before = self.watch(STUCK_AFTER, background()).await?;
             let lasts = Duration::from_secs_f64(seconds);
             let run = open_loop::run(driver.workers(kind), offered_per_second.into(), lasts);
@@ -215,6 +280,11 @@ impl Plan {
             let result = self.watch(lasts + STUCK_AFTER, run).await?;
             let background = increase(&before, self.watch(STUCK_AFTER, background()).await?);
             open_loops.push(OpenLoop { kind, offered_per_second, result, background });
+        }
+        let mut others = Vec::new();
+        for &kind in &self.other_kinds {
+            self.run(driver, kind, WARM_UP_SHARE * self.get_seconds).await?;
+            others.push((kind, self.window(driver, kind, self.get_seconds).await?));
         }
         let memory_peak_bytes = self.cgroups.iter().filter_map(Cgroup::peak_bytes).max();
         Ok(Measurement {
@@ -225,7 +295,14 @@ impl Plan {
             background: during_puts,
             memory_peak_bytes,
             open_loops,
+            others,
         })
+    }
+
+    fn limit_drives(&self) -> std::io::Result<()> {
+        let Some((limit, directory)) = self.drive_limit.zip(self.directory.as_deref()) else { return Ok(()) };
+        let device = disk_number(directory)?;
+        self.cgroups.iter().try_for_each(|cgroup| cgroup.limit_drive(&device, limit))
     }
 
     async fn window<S: Session>(
@@ -323,6 +400,13 @@ mod tests {
                     assert!(self.versions.borrow_mut().insert(item, version).is_some())
                 }
                 Operation::Get { item, .. } => assert!(self.versions.borrow().contains_key(&item)),
+                Operation::Update { item, .. } => assert!(self.versions.borrow().contains_key(&item)),
+                Operation::Query { item, items_max } => {
+                    assert_eq!(self.versions.borrow().range(item..).take(20).count(), items_max as usize)
+                }
+                Operation::Transaction { ref items, .. } => {
+                    assert!(matches!(items[..], [one, other] if one < other && other < 100))
+                }
                 _ => unreachable!(),
             }
             Ok(())
@@ -337,8 +421,10 @@ mod tests {
             load_seconds_max: 0.01,
             put_seconds: 0.2,
             get_seconds: 0.2,
-            put_rate: Some(500),
-            get_rate: None,
+            put_rates: vec![500, u32::MAX],
+            get_rates: Vec::new(),
+            other_kinds: OTHER_KINDS.to_vec(),
+            drive_limit: None,
             cgroups: Vec::new(),
             directory: None,
         };
@@ -351,14 +437,20 @@ mod tests {
 
     #[test]
     fn background_work_counts_only_within_the_measured_overwrites() {
-        let measured = measure(100).unwrap();
+        let measured = measure(usize::MAX).unwrap();
         assert_eq!(measured.background["puts"], measured.puts.result.successes);
+    }
+
+    #[test]
+    fn each_other_kind_has_its_window() {
+        let measured = measure(usize::MAX).unwrap();
+        assert!(measured.windows().skip(2).map(|(kind, _)| kind).eq(OTHER_KINDS));
     }
 
     #[test]
     fn an_open_loop_keeps_to_its_rate() {
         let began = Instant::now();
-        let measured = measure(100).unwrap();
+        let measured = measure(usize::MAX).unwrap();
         let due_at_most = 500.0 * began.elapsed().as_secs_f64();
         let [open_loop] = &measured.open_loops[..] else { panic!("{:?}", measured.open_loops) };
         assert_eq!((open_loop.kind, open_loop.offered_per_second), (Kind::Put, 500));

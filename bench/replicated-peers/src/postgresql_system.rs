@@ -27,8 +27,11 @@ const TABLE: &str = "CREATE TABLE items (key bytea PRIMARY KEY, value bytea NOT 
 const PUT: &str = "INSERT INTO items VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET value = EXCLUDED.value";
 /// Free space in each page lets an update stay there and leave the index alone (a heap-only tuple).
 const FILL_FACTOR: &str = "fillfactor=90";
-const PUT_ALL: &str =
-    "INSERT INTO items SELECT * FROM unnest($1::bytea[], $2::bytea[]) ON CONFLICT DO NOTHING";
+/// One statement is atomic, so it serves batches and transactions alike.
+const PUT_ALL: &str = "INSERT INTO items SELECT * FROM unnest($1::bytea[], $2::bytea[]) \
+                       ON CONFLICT (key) DO UPDATE SET value = EXCLUDED.value";
+const UPDATE: &str = "UPDATE items SET value = overlay(value PLACING $2 FROM 1) WHERE key = $1";
+const QUERY: &str = "SELECT value FROM items WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3";
 const GET: &str = "SELECT value FROM items WHERE key = $1";
 /// PostgreSQL 17 moved the counts to another view.
 const CHECKPOINTS: [&str; 2] = [
@@ -55,6 +58,8 @@ pub struct PostgresqlSession {
     connection: Connection,
     get: Statement,
     put_all: Statement,
+    update: Statement,
+    query: Statement,
     records: Rc<Records>,
 }
 
@@ -109,12 +114,12 @@ impl Peer for Postgresql {
     async fn sessions(&self, dataset: &Dataset) -> Result<Vec<Rc<PostgresqlSession>>, Fault> {
         let (records, mut sessions) = (Rc::new(Records::new(dataset)), Vec::new());
         for connection in self.connect(IN_FLIGHT).await? {
-            let (get, put_all) =
-                (connection.client.prepare(GET).await?, connection.client.prepare(PUT_ALL).await?);
             sessions.push(Rc::new(PostgresqlSession {
+                get: connection.client.prepare(GET).await?,
+                put_all: connection.client.prepare(PUT_ALL).await?,
+                update: connection.client.prepare(UPDATE).await?,
+                query: connection.client.prepare(QUERY).await?,
                 connection,
-                get,
-                put_all,
                 records: Rc::clone(&records),
             }));
         }
@@ -157,7 +162,14 @@ fn steady_settings(plan: &Plan) -> [String; 5] {
 
 impl Session for PostgresqlSession {
     async fn execute(&self, operation: &Operation) -> Result<(), evenkeel_load::Fault> {
-        let PostgresqlSession { connection: Connection { client, put }, get, put_all, records } = self;
+        let PostgresqlSession {
+            connection: Connection { client, put },
+            get,
+            put_all,
+            update,
+            query,
+            records,
+        } = self;
         let executed = match *operation {
             Operation::Get { item, .. } => match client.query_opt(get, &[&records.key(item)]).await {
                 Ok(None) => return records.missing(item),
@@ -167,7 +179,24 @@ impl Session for PostgresqlSession {
                 .execute(put, &[&records.key(item), &records.value(item, version, bytes)])
                 .await
                 .map(drop),
-            Operation::BatchPut { ref items, version, bytes } => {
+            Operation::Update { item, version } => {
+                match client
+                    .execute(update, &[&records.key(item), &records::version(version).as_bytes()])
+                    .await
+                {
+                    Ok(0) => return records.missing(item),
+                    updated => updated.map(drop),
+                }
+            }
+            Operation::Query { item, items_max } => {
+                let (from, end) = (records.key(item), records.partition_end(item));
+                match client.query(query, &[&from, &end, &i64::from(items_max)]).await {
+                    Ok(rows) if rows.is_empty() => return records.missing(item),
+                    found => found.map(drop),
+                }
+            }
+            Operation::BatchPut { ref items, version, bytes }
+            | Operation::Transaction { ref items, version, bytes } => {
                 let (keys, values): (Vec<_>, Vec<_>) = items
                     .iter()
                     .map(|&item| (records.key(item), records.value(item, version, bytes)))

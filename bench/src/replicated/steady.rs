@@ -9,9 +9,11 @@ use crate::error::{BenchError, InPhase};
 use crate::harness::{check_seconds, temporary_directory, until_interrupted, write_report};
 use crate::servers::{NodeSettings, Nodes};
 use clap::{Args, value_parser};
-use evenkeel_load::cgroup::{Cgroup, OwnedCgroup};
-use evenkeel_load::steady::{Background, IN_FLIGHT, Measurement, OpenLoop, Plan, Window};
-use evenkeel_load::{Dataset, Shape};
+use evenkeel_load::cgroup::{Cgroup, DriveLimit, OwnedCgroup};
+use evenkeel_load::steady::{
+    Background, IN_FLIGHT, Measurement, OTHER_KINDS, OpenLoop, Plan, QUERY_ITEMS, SystemReport, Window,
+};
+use evenkeel_load::{Dataset, Kind, Shape};
 use evenkeel_local::launcher::Process;
 use serde::Serialize;
 use std::fmt;
@@ -24,8 +26,6 @@ const SYSTEMS: [&str; 4] = [OWN, "etcd", "redis", "postgresql"];
 /// No system has more servers.
 const SERVERS: u16 = 3;
 const LOAD_BATCH_ITEMS: usize = 8;
-/// One for each replica of the table's three partitions. With fewer, the puts have not paid for their folds yet.
-const FOLDS_MIN: u64 = 9;
 
 /// The arguments of the steady-state mode.
 #[derive(Args, Clone, Debug)]
@@ -59,21 +59,29 @@ pub struct SteadyArguments {
     /// Duration of the gets, likewise.
     #[arg(long, value_name = "SECONDS", default_value_t = 20.0, requires = "steady")]
     get_seconds: f64,
-    /// Also offer this many puts per second in an open loop, for the same duration.
-    #[arg(long, value_name = "N", requires = "steady", value_parser = value_parser!(u32).range(1..))]
-    put_rate: Option<u32>,
+    /// Also offer this many puts per second in an open loop, for the same duration; several are separated by commas. A
+    /// rate above that of the closed loop is left out.
+    #[arg(long, value_name = "N", requires = "steady", value_delimiter = ',', value_parser = value_parser!(u32).range(1..))]
+    put_rate: Vec<u32>,
     /// The same for gets.
-    #[arg(long, value_name = "N", requires = "steady", value_parser = value_parser!(u32).range(1..))]
-    get_rate: Option<u32>,
+    #[arg(long, value_name = "N", requires = "steady", value_delimiter = ',', value_parser = value_parser!(u32).range(1..))]
+    get_rate: Vec<u32>,
+    /// Also measure updates, queries, batches and transactions, each for as long as the gets. Only Evenkeel and PostgreSQL
+    /// run them.
+    #[arg(long, requires = "steady")]
+    all_operations: bool,
+    /// After the load, limit each server's reads, and likewise its writes, to this many per second.
+    #[arg(long, value_name = "N", requires_all = ["steady", "drive_mb"], value_parser = value_parser!(u64).range(1..))]
+    drive_operations: Option<u64>,
+    /// The same in megabytes per second.
+    #[arg(long, value_name = "MB", requires = "drive_operations", value_parser = value_parser!(u64).range(1..=1_000_000))]
+    drive_mb: Option<u64>,
     /// Give up on a system whose load takes longer.
     #[arg(long, value_name = "SECONDS", default_value_t = 3600.0, requires = "steady")]
     load_timeout: f64,
     /// Binary that runs Evenkeel's nodes [default: this one].
     #[arg(long, value_name = "FILE", requires = "steady")]
     pub(crate) binary: Option<PathBuf>,
-    /// Also write the results to this file as JSON.
-    #[arg(long, value_name = "FILE", requires = "steady")]
-    json: Option<PathBuf>,
 }
 
 #[derive(Serialize)]
@@ -82,20 +90,10 @@ struct Report {
     systems: Vec<SystemReport>,
 }
 
-#[derive(Serialize)]
-struct SystemReport {
-    system: String,
-    #[serde(flatten)]
-    measurement: Option<Measurement>,
-    /// Why there is no measurement.
-    failure: Option<String>,
-}
-
 /// Measures all systems and prints the report. Only a failure of Evenkeel fails the command.
 pub(super) fn run(arguments: &ReplicatedArguments) -> Result<(), BenchError> {
     let steady = &arguments.steady;
     let mut report = Report { plan: steady.plan()?, systems: Vec::new() };
-    steady.json.as_deref().map(crate::results::check).transpose()?;
     let binary = steady.binary.clone().map_or_else(std::env::current_exe, Ok).phase(PHASE)?;
     let binary = binary.canonicalize().map_err(|source| BenchError::File { path: binary.clone(), source })?;
     let directory = arguments.data.create()?;
@@ -105,7 +103,9 @@ pub(super) fn run(arguments: &ReplicatedArguments) -> Result<(), BenchError> {
             let create = |server| Cgroup::create(&format!("{system}-{server}"), report.plan.memory_bytes);
             let cgroups: Vec<OwnedCgroup> =
                 (0..SERVERS).map(create).collect::<Result<_, _>>().phase(PHASE)?;
+            let has_other_kinds = [OWN, "postgresql"].contains(&system.as_str());
             let plan = Plan {
+                other_kinds: if has_other_kinds { report.plan.other_kinds.clone() } else { Vec::new() },
                 cgroups: cgroups.iter().map(|owned| Cgroup::clone(owned)).collect(),
                 directory: Some(directory.path().to_owned()),
                 ..report.plan.clone()
@@ -124,9 +124,9 @@ pub(super) fn run(arguments: &ReplicatedArguments) -> Result<(), BenchError> {
         Ok(())
     })?;
     print!("{report}");
-    write_report(steady.json.as_deref(), &report)?;
+    write_report(arguments.json.as_deref(), &report)?;
     let own = report.systems.iter().filter(|report| report.system == OWN);
-    BenchError::check(own.flat_map(SystemReport::faults).collect())
+    BenchError::check(own.flat_map(faults).collect())
 }
 
 impl SteadyArguments {
@@ -138,15 +138,26 @@ impl SteadyArguments {
         let memory_bytes = self.memory_mib << 20;
         let items = self.ratio * memory_bytes / u64::from(item_bytes);
         crate::harness::check_items(items)?;
+        let other_kinds = if self.all_operations { OTHER_KINDS.to_vec() } else { Vec::new() };
+        let group = if other_kinds.contains(&Kind::Query) { QUERY_ITEMS } else { 1 };
+        let drive_limit = self.drive_operations.zip(self.drive_mb).map(|(operations_per_second, mb)| {
+            DriveLimit { operations_per_second, bytes_per_second: mb * 1_000_000 }
+        });
         Ok(Plan {
-            dataset: Dataset { shape: self.shape, ..Dataset::new(crate::items::TABLE, items, item_bytes) },
+            dataset: Dataset {
+                shape: self.shape,
+                group,
+                ..Dataset::new(crate::items::TABLE, items, item_bytes)
+            },
             item_bytes,
             memory_bytes,
             load_seconds_max: self.load_timeout,
             put_seconds: self.put_seconds,
             get_seconds: self.get_seconds,
-            put_rate: self.put_rate,
-            get_rate: self.get_rate,
+            put_rates: self.put_rate.clone(),
+            get_rates: self.get_rate.clone(),
+            other_kinds,
+            drive_limit,
             cgroups: Vec::new(),
             directory: None,
         })
@@ -184,11 +195,10 @@ async fn measure_peer(
     serde_json::from_str(&text).map_err(|_| text.trim()).phase(PHASE)
 }
 
-impl SystemReport {
-    fn faults(&self) -> Vec<String> {
-        let windows = self.measurement.iter().flat_map(|measured| [&measured.puts, &measured.gets]);
-        windows.flat_map(|window| window.result.faults()).chain(self.failure.clone()).collect()
-    }
+/// Transactions on random items conflict now and then, so only failed puts and gets count.
+fn faults(report: &SystemReport) -> Vec<String> {
+    let windows = report.measurement.iter().flat_map(|measured| [&measured.puts, &measured.gets]);
+    windows.flat_map(|window| window.result.faults()).chain(report.failure.clone()).collect()
 }
 
 impl fmt::Display for Report {
@@ -201,40 +211,37 @@ impl fmt::Display for Report {
         )?;
         writeln!(
             f,
-            "system          per second    p50 us    p99 us  errors  CPU time of all servers, us  device operations  device bytes"
+            "system                  per second    p50 us    p99 us  errors  CPU time of all servers, us  device operations  device bytes"
         )?;
         for SystemReport { system, measurement, .. } in &self.systems {
-            let Some(Measurement { puts, gets, .. }) = measurement else {
+            let Some(measurement) = measurement else {
                 writeln!(f, "{system:<14}  NOT MEASURED")?;
                 continue;
             };
-            for (name, Window { result, cpu_us, device_operations, device_bytes }) in
-                [("put", puts), ("get", gets)]
-            {
+            for (name, Window { result, cpu_us, device_operations, device_bytes }) in measurement.windows() {
                 let operations = device_operations.map_or("-".to_owned(), |count| format!("{count:.2}"));
                 let bytes = device_bytes.map_or("-".to_owned(), |bytes| format!("{bytes:.0}"));
                 let (rate, p50, p99, errors) =
                     (result.per_second, result.p50_us, result.p99_us, result.errors);
                 writeln!(
                     f,
-                    "{system:<10} {name}  {rate:>10.0} {p50:>9.0} {p99:>9.0} {errors:>7} {cpu_us:>28.0} {operations:>18} {bytes:>13}"
+                    "{system:<10} {name:<11}  {rate:>10.0} {p50:>9.0} {p99:>9.0} {errors:>7} {cpu_us:>28.0} {operations:>18} {bytes:>13}"
                 )?;
             }
         }
         for report @ SystemReport { system, measurement, .. } in &self.systems {
-            if let Some(Measurement { about, load_seconds, background, memory_peak_bytes, .. }) = measurement
+            if let Some(measured @ Measurement { about, load_seconds, background, memory_peak_bytes, .. }) =
+                measurement
             {
                 let peak = memory_peak_bytes.map(|bytes| format!("; peak memory {} MiB", bytes >> 20));
                 writeln!(f, "{system}: {about}; loaded in {load_seconds:.0} s{}", peak.unwrap_or_default())?;
-                let is_steady = background.values().all(|count| *count > 0)
-                    && background.get("folds").is_none_or(|folds| *folds >= FOLDS_MIN);
-                let verdict = if is_steady { "" } else { "; NOT STEADY, raise --put-seconds" };
+                let verdict = if measured.is_steady() { "" } else { "; NOT STEADY, raise --put-seconds" };
                 writeln!(f, "{system}: during the measured puts: {}{verdict}", counts(background))?;
             }
             for open_loop in measurement.iter().flat_map(|measured| &measured.open_loops) {
                 writeln!(f, "{system}: {}", describe(open_loop))?;
             }
-            report.faults().iter().try_for_each(|fault| writeln!(f, "{system}: {fault}"))?;
+            faults(report).iter().try_for_each(|fault| writeln!(f, "{system}: {fault}"))?;
         }
         Ok(())
     }
@@ -261,7 +268,6 @@ mod tests {
     use super::*;
     use crate::tally::Tally;
     use clap::Parser;
-    use evenkeel_load::Kind;
     use evenkeel_load::open_loop::RateResult;
     use std::time::Duration;
 
@@ -285,6 +291,7 @@ mod tests {
             ("--steady --rounds 1", "--rounds"),
             ("--steady --put-seconds 0", "--put-seconds"),
             ("--steady --put-rate 0", "--put-rate"),
+            ("--steady --drive-operations 3000", "--drive-mb"),
             ("--steady --systems mysql", "postgresql"),
             ("--steady --memory-mib 65536 --ratio 100", "--ratio"),
         ] {
@@ -307,6 +314,7 @@ mod tests {
             gets: window,
             background: [("flushes".to_owned(), 3), ("folds".to_owned(), 2)].into(),
             memory_peak_bytes: None,
+            others: Vec::new(),
             open_loops: vec![OpenLoop {
                 kind: Kind::Put,
                 offered_per_second: 900,

@@ -6,8 +6,8 @@ use super::items::{self, Template, Templates};
 use super::ownership::{self, Page, TAG};
 use crate::error::BenchError;
 use evenkeel_client_core::{
-    Blame, Change, Client, ClientConfig, Consistency, CreateTable, Error, Quota, RangeRequest, ReasonCode,
-    Transact, TransactKind, TransactOutcome, WriteOptions,
+    Blame, Change, Client, ClientConfig, Consistency, CreateTable, EncodedWrite, Error, Quota, RangeRequest,
+    ReasonCode, Transact, TransactKind, TransactOutcome, WriteOptions,
 };
 use evenkeel_expression::{Action, Condition, Path, SetOperand, Test, Update};
 use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Target, ThreadIndex};
@@ -241,7 +241,7 @@ impl Session for NativeSession {
                 concurrently(items.iter().map(|item| self.get(*item, Consistency::Strong))).await
             }
             Operation::BatchPut { ref items, version, bytes } => {
-                concurrently(items.iter().map(|item| self.put(*item, version, bytes))).await
+                Box::pin(self.put_batch(items, version, bytes)).await
             }
             Operation::Transaction { ref items, version, bytes } => {
                 Box::pin(self.put_atomically(items, version, bytes)).await
@@ -287,6 +287,19 @@ impl NativeSession {
         let image = self.put.write(&self.dataset, item, version, bytes);
         let put = self.client().put_encoded(&self.table, &self.key(item), &image, false).await;
         put.map(drop).map_err(fault)
+    }
+
+    /// Puts all items with one message per partition, as BatchWriteItem does.
+    async fn put_batch(&self, items: &[u64], version: u32, bytes: u32) -> Result<(), Fault> {
+        let encode = |&item: &u64| (self.key(item), self.put.write(&self.dataset, item, version, bytes));
+        let rows = Vec::from_iter(items.iter().map(encode));
+        let writes = rows.iter().map(|(key, item)| EncodedWrite {
+            key,
+            item: Some(item),
+            options: WriteOptions::default(),
+        });
+        let results = self.client().write_all(&self.table, &Vec::from_iter(writes), None).await;
+        results.into_iter().try_for_each(|result| result.map(drop).map_err(fault))
     }
 
     /// Puts all items in one transaction.

@@ -115,7 +115,7 @@ async fn settings_that_panic_in_every_partition_quarantine_their_table_and_statu
     let directory = data_directory();
     let (data, path) = (directory.path(), directory.path().to_str().unwrap());
     let dev = Dev::start_with(data, &["--cores-per-node", "1"]);
-    dev.text_of(&["table", "create", TABLE, "--partition-key=k", "--write-units=11000", "--read-units=100"]);
+    dev.text_of(&["table", "create", TABLE, "--partition-key=k", "--write-units=12000", "--read-units=100"]);
     fill(&dev, "other").await;
     let listed = partitions(&dev).await;
     let of_table = listed.iter().filter(|partition| partition["table"] == TABLE);
@@ -125,7 +125,7 @@ async fn settings_that_panic_in_every_partition_quarantine_their_table_and_statu
         fs::write(injection(data, node).with_file_name("inject-settings-panic"), ids.join("\n")).unwrap();
     }
     let dev = Dev::try_start_with_faults(data, &["--processes"]).unwrap();
-    let units = json!({"ReadCapacityUnits": 200, "WriteCapacityUnits": 11000});
+    let units = json!({"ReadCapacityUnits": 200, "WriteCapacityUnits": 12000});
     let update = json!({"TableName": TABLE, "ProvisionedThroughput": units});
     // The nodes may exit before they respond.
     drop(dev.http().await.try_call("UpdateTable", &update).await);

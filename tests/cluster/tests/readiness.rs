@@ -120,10 +120,10 @@ int fdatasync(int fd) {
 #[tokio::test]
 async fn a_slow_drive_is_named_and_one_that_hangs_fails_readyz_but_not_livez() {
     let directory = data_directory();
-    let data = directory.path();
-    let (source, library, delay) = (data.join("delay.c"), data.join("delay.so"), data.join("delay"));
-    std::fs::write(&source, DELAY_LIBRARY).expect("a file of the test");
-    let compiled = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status();
+    let [data, source, library, delay] =
+        &["cluster", "delay.c", "delay.so", "delay"].map(|name| directory.path().join(name));
+    std::fs::write(source, DELAY_LIBRARY).expect("a file of the test");
+    let compiled = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([library, source]).status();
     assert!(compiled.expect("there is a C compiler").success());
     let dev = Dev::start_with(data, &["--nodes", "1", "--cores-per-node", "1"]);
     dev.http().await.create_table("ships", &[("k", "S")]).await;
@@ -137,11 +137,11 @@ async fn a_slow_drive_is_named_and_one_that_hangs_fails_readyz_but_not_livez() {
         );
     });
     let mut command = binary::command(&["node", "--config"]);
-    command.arg(file).env("LD_PRELOAD", library).env("SYNC_DELAY", &delay);
+    command.arg(file).env("LD_PRELOAD", library).env("SYNC_DELAY", delay);
     let node = Process { child: ChildGuard::spawn(&mut command), admin }.ready();
     let client = native::connect(&data.join("client.toml")).await;
     let (items, item) = (client.items("ships"), serde_json::json!({"k": "a"}));
-    let set_delay_ms = |ms: u32| std::fs::write(&delay, ms.to_string()).expect("a file of the test");
+    let set_delay_ms = |ms: u32| std::fs::write(delay, ms.to_string()).expect("a file of the test");
     let drive = format!("the drive of {}", data.join("node-1/data/shard-0000").display());
 
     set_delay_ms(1300);
