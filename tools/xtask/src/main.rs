@@ -8,6 +8,7 @@ mod ci;
 mod compile_times;
 mod deny;
 mod failure;
+mod figures;
 mod layers;
 mod long;
 mod package;
@@ -61,6 +62,8 @@ enum Command {
     /// Run an experiment on a release build; `cargo xtask bench --help` lists them
     #[command(disable_help_flag = true)]
     Bench(bench::Arguments),
+    /// Take the published figures with the build that a release ships, and write their tables and charts
+    Figures(figures::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -88,5 +91,6 @@ fn run(line: CommandLine) -> Result<(), Failure> {
         Command::Release(arguments) => release::run(&workspace, arguments),
         Command::Long(arguments) => long::run(&workspace, arguments),
         Command::Bench(arguments) => bench::run(&workspace, arguments),
+        Command::Figures(arguments) => figures::run(&workspace, arguments),
     }
 }

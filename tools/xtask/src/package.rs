@@ -148,6 +148,11 @@ impl Packages {
     }
 }
 
+/// Builds the binary as a release ships it, and returns its path.
+pub fn build_shipped_binary(workspace: &Workspace, target: &Path) -> Result<PathBuf, Failure> {
+    build_binary(workspace, target, &Arguments { pgo: true, no_pgo: false, binary: None })
+}
+
 /// Builds the binary with its commit, and returns its path.
 fn build_binary(workspace: &Workspace, target: &Path, arguments: &Arguments) -> Result<PathBuf, Failure> {
     let has_tools = || Call::new("bash tools/package/pgo.sh --check").run(&workspace.root).is_ok();

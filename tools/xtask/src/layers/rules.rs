@@ -86,6 +86,7 @@ pub const RULES: Rules = Rules {
         level(7, "local", "evenkeel-local"),
         level(3, "bench/load", "evenkeel-load"),
         level(0, "bench/report", "evenkeel-report"),
+        level(4, "bench/figures", "evenkeel-figures"),
         level(8, "bench", "evenkeel-bench"),
         level(9, "bench/experiments", "evenkeel-experiments"),
         level(0, "tools/machines", "evenkeel-machines"),
