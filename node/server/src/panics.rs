@@ -98,7 +98,15 @@ fn describe(panic: &PanicHookInfo<'_>) -> Record {
         None => (PartitionId::CATALOGUE, None, None),
     };
     let location = panic.location().map(ToString::to_string).unwrap_or_default();
-    Record { partition, table, operation, count: 1, last_seconds: now_seconds(), rebuild: false, location }
+    Record {
+        partition,
+        table,
+        operation,
+        count: 1,
+        last_seconds: now_seconds(),
+        location,
+        ..Record::default()
+    }
 }
 
 /// With several nodes in one process, the panic has crashed all of them. A request counts once per node.

@@ -9,7 +9,7 @@ use crate::json_view::{is_unreplicated, present};
 use crate::names::partitions;
 use crate::outage::RECOVER;
 use crate::{archive, problems, regions, restorable};
-use evenkeel_client_core::health::WaitCause;
+use evenkeel_client_core::health::{Problems, WaitCause};
 use evenkeel_client_core::{ClusterState, MetadataReport, NodeState};
 use evenkeel_model::NodeStatus;
 use evenkeel_model::catalogue::zones::check_zones;
@@ -21,6 +21,9 @@ use serde::Serialize;
 pub const SILENT_MS: u64 = 10_000;
 /// The command that records the consent to a single replica.
 pub const ACCEPT_SINGLE_REPLICA: &str = "evenkeel node replication --single-replica";
+/// What to do about quarantined replicas.
+pub const RELEASE: &str =
+    "quarantined replicas wait for a fix and `evenkeel partition release`; see docs/health.md#quarantine";
 /// The WAL version from which that consent is required. Scripts wait for `status --check` during an upgrade.
 const CONSENT_FROM: u16 = 10;
 const NODES_NAMED_MAX: usize = 5;
@@ -68,7 +71,7 @@ impl Finding {
 /// All findings, causes before their effects. A healthy cluster has none.
 pub fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = [
-        Vec::from_iter(lost_quorum(&facts.state)),
+        Vec::from_iter(lost_quorum(&facts.state, &facts.problems)),
         absent_nodes(&facts.state),
         problems::findings(&facts.problems),
         missing_replicas(facts),
@@ -88,14 +91,17 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// What to do about partitions without a quorum.
-pub fn quorum_remedy(state: &ClusterState) -> &'static str {
+/// What to do about partitions without a quorum. The other remedies give up writes, which a quarantined replica still has.
+pub fn quorum_remedy(state: &ClusterState, problems: &Problems) -> &'static str {
+    if problems::has_quarantine(problems) {
+        return RELEASE;
+    }
     let is_node_down =
         state.nodes.iter().any(|node| matches!(node.life, NodeStatus::Down | NodeStatus::Gone));
     if is_node_down { RECOVER } else { "all nodes are up; see docs/drives.md#two-replicas-are-lost" }
 }
 
-fn lost_quorum(state: &ClusterState) -> Option<Finding> {
+fn lost_quorum(state: &ClusterState, problems: &Problems) -> Option<Finding> {
     // Only some under-replicated partitions are listed.
     let count = partitions(state.without_quorum() as u64);
     let summary = match state.partitions {
@@ -103,8 +109,9 @@ fn lost_quorum(state: &ClusterState) -> Option<Finding> {
         _ => replica_summary(state),
     };
     let evidence = format!("no quorum in at least {count}");
-    (state.without_quorum() > 0)
-        .then(|| Finding::new("quorum", &summary, &evidence, quorum_remedy(state)).critical_if(true))
+    (state.without_quorum() > 0).then(|| {
+        Finding::new("quorum", &summary, &evidence, quorum_remedy(state, problems)).critical_if(true)
+    })
 }
 
 fn absent_nodes(state: &ClusterState) -> Vec<Finding> {

@@ -34,6 +34,11 @@ pub fn lines(problems: &Problems) -> Vec<String> {
     lines
 }
 
+/// Whether a replica waits for an operator to release it.
+pub fn has_quarantine(problems: &Problems) -> bool {
+    problems.replicas.iter().any(|replica| replica.condition == ReplicaCondition::Quarantined)
+}
+
 pub(crate) fn findings(problems: &Problems) -> Vec<Finding> {
     [full_disks(problems), other_findings(problems)].concat()
 }

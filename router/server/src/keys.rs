@@ -102,7 +102,7 @@ const HTTP: &[Key] = &[
         "memory_bytes",
         ValueKind::Number,
         "1073741824",
-        "Memory of the router. Requests and responses in flight get half of it, and at least \
+        "Memory of the router: a budget, not a hard limit. Requests and responses in flight get half of it, and at least \
          64 MiB. If omitted, that of the machine or cgroup.",
     ),
     Key::default(

@@ -75,6 +75,9 @@ async fn quarantine_all(data: &Path) -> (Dev, String) {
     }
     let dev = Dev::try_start_with_faults(data, &[]).unwrap();
     until_quarantined(&dev, 3).await;
+    let status = String::from_utf8(dev.run(&["status"]).stdout).unwrap();
+    assert!(status.contains("`evenkeel partition release`"), "{status}");
+    assert!(!status.contains("two-replicas-are-lost") && !status.contains("rebuilt"), "{status}");
     fill(&dev, "other").await;
     assert_eq!(dev.http().await.count("other").await, ITEMS);
     (dev, id)

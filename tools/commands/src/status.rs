@@ -144,11 +144,15 @@ fn text(state: &ClusterState, problems: &Problems) -> String {
             partitions(state.stand_ins)
         ));
     }
-    lines.extend(state.healing.as_ref().map(progress));
+    // Quarantined replicas count as missing, and no rebuild will bring them back.
+    let has_quarantine = problems::has_quarantine(problems);
+    lines.extend(state.healing.as_ref().filter(|_| !has_quarantine).map(progress));
     lines.extend(state.endangered.iter().map(|partition| endangered(state, problems, partition)));
     lines.extend(unlisted(state));
     if state.without_quorum() > 0 {
-        lines.push(format!("some partitions have no quorum: {}", findings::quorum_remedy(state)));
+        lines.push(format!("some partitions have no quorum: {}", findings::quorum_remedy(state, problems)));
+    } else if has_quarantine {
+        lines.push(findings::RELEASE.to_owned());
     }
     lines.extend(problems::lines(problems));
     lines.extend(state.waiting.iter().cloned());

@@ -7,8 +7,8 @@
 //! | in requests of one kind to one table | those requests, on the node |
 //!
 //! Each shard directory has a text file with one line per partition and kind of request. A line has the partition, the
-//! number of panics, the Unix time of the last one, `keep` or `rebuild`, `panicked at` and the location. The partition is
-//! followed by `/TABLE` if that is known, and then by `/KIND` for a request. Work for no partition counts as the catalogue's,
+//! number of panics, the Unix time of the last one, the operator's decision, `panicked at` and the location. The decision
+//! is `keep`, `rebuild`, or `released=` and a Unix time. The partition is followed by `/TABLE` if that is known, and then by `/KIND` for a request. Work for no partition counts as the catalogue's,
 //! which is never quarantined. The file is padded and overwritten in place, so recording works on a full disk.
 //! No data depends on it: if a line is lost, the replica runs again and is quarantined again.
 
@@ -42,6 +42,8 @@ pub struct Record {
     pub last_seconds: u64,
     /// An operator wants the replica replaced.
     pub rebuild: bool,
+    /// When an operator has released it. The next panic counts from then.
+    pub released_seconds: Option<u64>,
     /// Where the last one was. Its message may quote an item, and is not recorded.
     pub location: String,
 }
@@ -71,6 +73,11 @@ impl Record {
         }
     }
 
+    /// Whether a panic at this time closely follows its last one, or its release.
+    fn is_recent_at(&self, seconds: u64) -> bool {
+        seconds.saturating_sub(self.released_seconds.unwrap_or(self.last_seconds)) <= WINDOW_SECONDS
+    }
+
     /// Whether its panics add up with those of another record.
     fn has_cause_of(&self, other: &Record) -> bool {
         let is_same_table = self.table.is_some() && self.table == other.table;
@@ -87,23 +94,30 @@ impl Record {
             None => None,
         };
         let (count, last_seconds) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
-        let rebuild = fields.next()? == "rebuild";
+        let decision = fields.next()?;
+        let rebuild = decision == "rebuild";
+        let released_seconds = decision.strip_prefix("released=").and_then(|seconds| seconds.parse().ok());
         let location = fields.nth(2).unwrap_or_default().trim_end_matches(':').to_owned();
-        Some(Record { partition, table, operation, count, last_seconds, rebuild, location })
+        Some(Record { partition, table, operation, count, last_seconds, rebuild, released_seconds, location })
     }
 }
 
 impl fmt::Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Record { partition, table, operation, count, last_seconds, rebuild, location } = self;
+        let Record { partition, table, operation, count, last_seconds, rebuild, released_seconds, location } =
+            self;
         let table = table.map_or(String::new(), |table| table.0.to_string());
         let subject = match operation {
             Some(kind) => format!("{partition}/{table}/{}", *kind as u16),
             None if table.is_empty() => partition.to_string(),
             None => format!("{partition}/{table}"),
         };
-        let action = if *rebuild { "rebuild" } else { "keep" };
-        write!(f, "{subject} {count} {last_seconds} {action} panicked at {location}")
+        let decision = match released_seconds {
+            _ if *rebuild => "rebuild".to_owned(),
+            Some(seconds) => format!("released={seconds}"),
+            None => "keep".to_owned(),
+        };
+        write!(f, "{subject} {count} {last_seconds} {decision} panicked at {location}")
     }
 }
 
@@ -151,7 +165,7 @@ impl NodeRecords {
             counted().take(*index).any(|earlier| {
                 earlier.partition != record.partition
                     && earlier.has_cause_of(record)
-                    && record.last_seconds - earlier.last_seconds <= WINDOW_SECONDS
+                    && earlier.is_recent_at(record.last_seconds)
             })
         };
         counted().enumerate().filter(is_repeated).map(|(_, record)| record)
@@ -175,9 +189,14 @@ impl NodeRecords {
 /// # Errors
 /// A file cannot be read or written.
 pub fn release_quarantine(shards: &[PathBuf], id: PartitionId, rebuild: bool) -> io::Result<Vec<PathBuf>> {
-    let mut causes = NodeRecords::read(shards.iter().map(PathBuf::as_path))?.causes(id);
+    let all = NodeRecords::read(shards.iter().map(PathBuf::as_path))?;
+    let mut causes = all.causes(id);
     causes.retain(|cause| !rebuild || cause.operation.is_none());
     let is_released = |record: &Record| causes.iter().any(|cause| cause.has_cause_of(record));
+    // Each cause keeps its last panic, which `status` shows.
+    let last_of =
+        |cause: &Record| all.0.iter().rfind(|record| record.count > 0 && cause.has_cause_of(record));
+    let kept: Vec<&Record> = causes.iter().filter_map(last_of).collect();
     let mut changed = Vec::new();
     for shard in shards {
         if !NodeRecords::read([shard.as_path()])?
@@ -188,12 +207,15 @@ pub fn release_quarantine(shards: &[PathBuf], id: PartitionId, rebuild: bool) ->
             continue;
         }
         update(shard, |records| {
-            records.retain(|record| rebuild || record.partition == id || !is_released(record));
-            for record in records.iter_mut().filter(|record| record.partition == id && is_released(record)) {
-                record.rebuild = rebuild;
-                if !rebuild {
-                    (record.count, record.last_seconds) = (QUARANTINE_PANICS - 1, now_seconds());
-                }
+            if rebuild {
+                let own = records.iter_mut().filter(|record| record.partition == id && is_released(record));
+                return own.for_each(|record| record.rebuild = true);
+            }
+            records.retain(|record| !is_released(record) || kept.contains(&record));
+            for record in records.iter_mut().filter(|record| is_released(record)) {
+                record.count = QUARANTINE_PANICS - 1;
+                record.rebuild = false;
+                record.released_seconds = Some(now_seconds());
             }
         })?;
         changed.push(shard.clone());
@@ -206,10 +228,10 @@ pub fn add(shard: &Path, panic: &Record) -> io::Result<()> {
     update(shard, |records| {
         let is_same =
             |record: &mut Record| (record.partition, record.operation) == (panic.partition, panic.operation);
-        let earlier = records.extract_if(.., is_same).last().filter(|earlier| {
-            earlier.is_quarantined()
-                || panic.last_seconds.saturating_sub(earlier.last_seconds) <= WINDOW_SECONDS
-        });
+        let earlier = records
+            .extract_if(.., is_same)
+            .last()
+            .filter(|earlier| earlier.is_quarantined() || earlier.is_recent_at(panic.last_seconds));
         let Record { count, rebuild, .. } = earlier.unwrap_or_default();
         records.push(Record { count: count.saturating_add(1), rebuild, ..panic.clone() });
     })
@@ -324,8 +346,9 @@ mod tests {
             assert_eq!((node.quarantined().as_str(), node.release(11)), ("", 0));
             node.panic(second, operation, 3);
             assert_eq!(node.quarantined(), expected);
+            let last = node.records().last();
             assert_eq!(node.release(11), 1 + usize::from(second != 11));
-            assert_eq!(node.quarantined(), "");
+            assert_eq!((node.quarantined().as_str(), node.records().last()), ("", last));
             node.panic(second, operation, now_seconds());
             assert_eq!(node.quarantined(), expected);
         }
