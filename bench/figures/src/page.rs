@@ -207,7 +207,7 @@ fn closed_loops(systems: &[Steady], runs: Runs, is_shown: fn(Kind) -> bool) -> S
             for (heading, better, figure) in WINDOW_COLUMNS {
                 row.push(spread(system, figure).with_range());
                 if better.is_ahead(spread(system, figure).median, spread(&systems[0], figure).median) {
-                    ahead.push(format!("{} for {kind}, in {heading}", system.name));
+                    ahead.push((format!("{} for {kind}", system.name), heading));
                 }
             }
             rows.push(row);
@@ -217,14 +217,16 @@ fn closed_loops(systems: &[Steady], runs: Runs, is_shown: fn(Kind) -> bool) -> S
             let (failed, attempts) =
                 (total(|result| result.errors + result.wrong), total(|result| result.attempts));
             if failed > 0 {
-                notes +=
-                    &format!("\n{}: {failed} of {attempts} requests of the kind {kind} failed.", system.name);
+                notes += &format!(
+                    "\n\n{}: {failed} of {attempts} requests of the kind {kind} failed.",
+                    system.name
+                );
             }
         }
     }
     for system in systems.iter().filter(|system| !runs(system).iter().all(Measurement::is_steady)) {
         notes += &format!(
-            "\n{}'s puts ended before a whole cycle of its background work, so they may overstate its rate.",
+            "\n\n{}'s puts ended before a whole cycle of its background work, so they may overstate its rate.",
             system.name
         );
     }
@@ -232,11 +234,17 @@ fn closed_loops(systems: &[Steady], runs: Runs, is_shown: fn(Kind) -> bool) -> S
     format!("{}\n\n{}{notes}", table(&headings, 2, rows), peers_ahead(&ahead))
 }
 
-fn peers_ahead(figures: &[String]) -> String {
-    match figures {
-        [] => "No peer is ahead in this table.".to_owned(),
-        _ => format!("**Where a peer is ahead:** {}.", figures.join("; ")),
+/// One line per peer, with the headings of its better figures.
+fn peers_ahead(figures: &[(String, &str)]) -> String {
+    if figures.is_empty() {
+        return "No peer is ahead in this table.".to_owned();
     }
+    let line = |of_peer: &[(String, &str)]| {
+        let headings = Vec::from_iter(of_peer.iter().map(|(_, heading)| *heading));
+        format!("\n- {}: {}", of_peer[0].0, headings.join("; "))
+    };
+    let lines = figures.chunk_by(|(one, _), (other, _)| one == other).map(line);
+    format!("**Where a peer is ahead:**\n{}", String::from_iter(lines))
 }
 
 fn device_io(systems: &[Steady]) -> String {
@@ -263,7 +271,7 @@ fn bursts(report: &BurstReport) -> String {
     for (name, label) in PEER_BURSTS {
         for column @ (_, heading, better, _) in BURST_COLUMNS {
             if better.is_ahead(median(name, column), median(OWN_BURSTS[0].0, column)) {
-                ahead.push(format!("{label} in {heading}"));
+                ahead.push((label.to_owned(), heading));
             }
         }
     }
@@ -293,7 +301,7 @@ fn engine(report: &EngineReport) -> String {
         let Some((own, peer)) = value(name, "evenkeel").zip(value(name, "rocksdb")) else { continue };
         rows.push(vec![label.to_owned(), number(own), number(peer)]);
         if better.is_ahead(peer, own) {
-            ahead.push(format!("RocksDB in {label}"));
+            ahead.push(("RocksDB".to_owned(), label));
         }
     }
     format!("{}\n\n{}", table(&["", "Evenkeel", "RocksDB"], 1, rows), peers_ahead(&ahead))
@@ -317,9 +325,6 @@ mod tests {
         let columns = vec!["evenkeel".to_owned(), "rocksdb".to_owned()];
         let text = engine(&EngineReport { columns, rows: ENGINE_ROWS.map(row).into() });
         assert!(text.contains("\n| MB per second of a scan | 100 | 200 |\n"), "{text}");
-        assert!(
-            text.ends_with("** RocksDB in KiB read per cold get; RocksDB in MB per second of a scan."),
-            "{text}"
-        );
+        assert!(text.ends_with("\n- RocksDB: KiB read per cold get; MB per second of a scan"), "{text}");
     }
 }
