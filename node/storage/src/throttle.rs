@@ -23,9 +23,12 @@ const OPEN_BYTES_MAX: u64 = 64 * 1024;
 const CLOSED_NS_MIN: u64 = 1_000_000;
 /// The gate opens at least this often, however much was written at once.
 const CLOSED_NS_MAX: u64 = 500_000_000;
-/// Writes that arrive this soon after the gate has closed were on their way, and are charged. Later ones ignore the gate,
-/// as a leader does whose quorum can do without this follower. Their debt would stall it once it needs the follower again.
+/// Writes that arrive this soon after the gate has closed were on their way, and are charged.
 const IN_FLIGHT_NS: u64 = 2_000_000;
+/// Later ones ignore the gate, as a leader does whose quorum can do without this follower. Their whole debt would stall it once
+/// it needs the follower again. But a core follows two partitions for each that it leads, so this multiple of what has passed
+/// is charged. Otherwise the memtables would fill at three times the allowed rate, and stop the core's own writers.
+const LATE_BYTES_PER_PASSED_BYTE: u64 = 2;
 /// The flush rate is an average over about 1/N of the budget.
 const WINDOW_PART: u64 = 8;
 
@@ -52,6 +55,8 @@ pub(crate) struct Throttle {
     opens_ns: u64,
     /// Bytes since the gate opened.
     passed_bytes: u64,
+    /// How much of the writes that ignore the closed gate is still charged.
+    late_bytes_left: u64,
     /// The gate has closed since a flush last ended.
     is_delaying: bool,
 }
@@ -71,9 +76,10 @@ impl Throttle {
     }
 
     /// Charges `bytes` that the memtables have grown by, and closes the gate if writers are ahead of the rate.
-    pub(crate) fn charge(&mut self, now_ns: u64, bytes: u64, backlog: Backlog) {
+    pub(crate) fn charge(&mut self, now_ns: u64, mut bytes: u64, backlog: Backlog) {
         if (self.closed_ns + IN_FLIGHT_NS..self.opens_ns).contains(&now_ns) {
-            return;
+            bytes = bytes.min(self.late_bytes_left);
+            self.late_bytes_left -= bytes;
         }
         let ns_per_byte = self.ns_per_byte(backlog);
         let burst_bytes = backlog.budget / BURST_PART;
@@ -90,6 +96,7 @@ impl Throttle {
         {
             self.closed_ns = now_ns;
             self.opens_ns = self.paid_until_ns;
+            self.late_bytes_left = LATE_BYTES_PER_PASSED_BYTE * self.passed_bytes;
             self.passed_bytes = 0;
             self.is_delaying = true;
         }
@@ -183,8 +190,23 @@ mod tests {
         for now_ns in times_ns {
             throttle.charge(now_ns, WRITE_BYTES, STEADY);
             let wait_ns = throttle.closed_until_ns(now_ns).map_or(0, |opens_ns| opens_ns - now_ns);
-            assert!(wait_ns <= 2 * OPEN_BYTES_MAX * FLUSH_NS_PER_BYTE, "{wait_ns} ns at {now_ns}");
+            let charged_bytes_max = (2 + LATE_BYTES_PER_PASSED_BYTE) * OPEN_BYTES_MAX;
+            assert!(wait_ns <= charged_bytes_max * FLUSH_NS_PER_BYTE, "{wait_ns} ns at {now_ns}");
         }
+    }
+
+    #[test]
+    fn the_entries_of_two_other_leaders_count_towards_the_rate() {
+        let (mut throttle, mut now_ns, mut bytes) = (measured(), 0, 0);
+        while bytes < 16 << 20 {
+            now_ns = throttle.closed_until_ns(now_ns).unwrap_or(now_ns);
+            throttle.charge(now_ns, OPEN_BYTES_MAX, STEADY);
+            // The same writers go on to other partitions, after the gate has closed.
+            now_ns += 2 * IN_FLIGHT_NS;
+            throttle.charge(now_ns, 2 * OPEN_BYTES_MAX, STEADY);
+            bytes += 3 * OPEN_BYTES_MAX;
+        }
+        assert!(now_ns / bytes >= FLUSH_NS_PER_BYTE * 9 / 10, "{} ns per byte", now_ns / bytes);
     }
 
     #[test]

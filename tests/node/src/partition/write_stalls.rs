@@ -31,6 +31,9 @@ const BURST_WRITES: u64 = 2000;
 const SLICE_COST: Duration = Duration::from_micros(200);
 /// The CPU time of a request on its leader.
 const REQUEST_COST: Duration = Duration::from_micros(10);
+/// The disks are in memory. With these limits, three replicas of the largest case fit into 24 GiB.
+const WAL_BYTES_MAX: u64 = 2 << 30;
+const KEY_COUNT_MAX: u64 = 1_500_000;
 /// A router's default.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The rate of the open loop, as a share of the closed loop's.
@@ -70,8 +73,7 @@ impl Case {
         let runs =
             if self.has_runs { runs } else { RunLimits { base_bytes_min: u64::MAX, ..RunLimits::DEFAULT } };
         engine.memtable_bytes_max = bytes;
-        // The disks are in memory. With a larger WAL, three replicas of the largest case would need more than 24 GiB.
-        engine.wal = WalConfig::new((bytes / 16).max(8 << 20), (4 * bytes).clamp(128 << 20, 2 << 30));
+        engine.wal = WalConfig::new((bytes / 16).max(8 << 20), (4 * bytes).clamp(128 << 20, WAL_BYTES_MAX));
         engine.pages = PageSettings {
             step_bytes: 16 << 20,
             bytes_max: 64 * bytes,
@@ -290,7 +292,7 @@ fn start(case: Case, runs: RunLimits, seed: u64, mutants: &'static [Mutant]) -> 
     let load = Rc::new(Load {
         leaders,
         items,
-        key_count: case.writes(),
+        key_count: case.writes().min(KEY_COUNT_MAX),
         unwritten: Cell::new(0),
         flush_ends: RefCell::default(),
     });
