@@ -164,7 +164,11 @@ impl Outbox for Link {
             let Link { runtime, network, delivery, .. } = self.clone();
             let due_ns = runtime.now_ns() + delay.as_nanos() as u64;
             self.runtime.spawn(async move {
-                runtime.sleep(Duration::from_nanos(due_ns.saturating_sub(runtime.now_ns()))).await;
+                // Without a timer of its own, an overdue message would overtake those that are in order before it.
+                let least_ns = u64::from(!network.work.get().is_zero());
+                runtime
+                    .sleep(Duration::from_nanos(due_ns.saturating_sub(runtime.now_ns()).max(least_ns)))
+                    .await;
                 let is_lost = network.cut.borrow().contains(&(from, to))
                     || matches!(delivery, Delivery::IfConnected(_)) && !network.connects(from, to);
                 if let Some(shard) = network.shard(to).filter(|_| !is_lost) {
