@@ -90,10 +90,14 @@ fn load(world: &mut World, leaders: [usize; 3]) -> Counts {
         });
     }
     world.pass(SECOND);
+    counts(world, written.get())
+}
+
+fn counts(world: &World, written: u64) -> Counts {
     let shards = || (0..3).filter(|&core| world.is_up(core)).map(|core| world.shard(core));
     let statistics = shards().map(|shard| shard.statistics());
     let counts = Counts {
-        written: written.get(),
+        written,
         stalls: shards().map(|shard| shard.follower_stalls()).sum(),
         refusals: statistics.map(|engine| engine.refused_memtable_full + engine.refused_above_share).sum(),
     };
@@ -146,13 +150,15 @@ fn slow_leaders_that_follow_each_other_make_progress() {
     let all = [0, 1, 2];
     let [paced, unpaced] = [&[][..], &[FOLLOWER_SPACE_IGNORED]].map(|mutants| {
         let mut world = cluster(all, &all, mutants);
-        let counts = load(&mut world, all);
+        let first = load(&mut world, all);
         // No leader waits for the slowest core while the other two have room, so only that one may be overrun.
         let slowest = world.shard(2).statistics();
-        assert_eq!(counts.refusals, slowest.refused_memtable_full + slowest.refused_above_share);
-        counts
+        assert_eq!(first.refusals, slowest.refused_memtable_full + slowest.refused_above_share);
+        // The memtables take most of the first second to fill.
+        world.pass(2 * SECOND);
+        counts(&world, first.written)
     });
-    assert!(paced.refusals * 3 < unpaced.refusals && paced.stalls * 3 < unpaced.stalls);
+    assert!(paced.refusals * 10 < unpaced.refusals && paced.stalls * 10 < unpaced.stalls);
     assert!(paced.written * 10 > unpaced.written * 7);
 }
 
