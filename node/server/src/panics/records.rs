@@ -349,7 +349,7 @@ mod tests {
             let last = node.records().last();
             assert_eq!(node.release(11), 1 + usize::from(second != 11));
             assert_eq!((node.quarantined().as_str(), node.records().last()), ("", last));
-            node.panic(second, operation, now_seconds());
+            node.panic(11, operation, now_seconds());
             assert_eq!(node.quarantined(), expected);
         }
     }
