@@ -10,6 +10,7 @@ pub(crate) mod features;
 pub(crate) mod head;
 mod index_space;
 pub(crate) mod lag;
+mod shared_entry;
 mod streams;
 pub(crate) mod workers;
 

@@ -6,6 +6,7 @@
 //! A batch that also ends at the cursor carries deletes from further on in the feed, which overtake puts that do not fit.
 //! The cursor stays, so the feed later repeats them in their place, followed by any newer put of the same row.
 
+use super::shared_entry::{self, SharedEntry};
 use crate::error::{NotReady, ReadError, WriteError};
 use crate::mutants;
 use crate::partition::batch::ValidatedWrite;
@@ -20,6 +21,7 @@ use evenkeel_storage::{Operation, RangeQuery, Source};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Maximum cursors per engine read.
 const PAGE_ROWS: usize = 10_000;
@@ -29,6 +31,8 @@ const PAGE_ROWS: usize = 10_000;
 pub(crate) struct Cursors {
     /// By feed; `None` until read in this tenure.
     known: RefCell<Option<BTreeMap<u64, Cursor>>>,
+    /// The batches that are accepted, but not yet proposed.
+    waiting: RefCell<Option<Rc<SharedEntry>>>,
 }
 
 /// A partition's position in a feed.
@@ -56,6 +60,12 @@ impl Cursors {
     /// Clears the cache at the start of a tenure.
     pub fn begin_tenure(&self) {
         self.known.take();
+        self.waiting.take();
+    }
+
+    /// How many other feeds have sent rows here.
+    fn count_others(&self, feed: u64) -> usize {
+        self.known.borrow().as_ref().map_or(0, |known| known.len() - usize::from(known.contains_key(&feed)))
     }
 
     fn are_loaded(&self) -> bool {
@@ -110,7 +120,12 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
             return Err(NotReady::NotAnIndex.into());
         }
         self.load_cursors().await?;
-        // Nothing is awaited from here to the proposal.
+        // Nothing is awaited from here until the batch is proposed or waits in a shared entry.
+        let earlier = self.cursors.waiting.borrow().clone();
+        if let Some(earlier) = earlier.filter(|earlier| earlier.must_precede(batch.feed)) {
+            // Its own batches report a failure.
+            let _ = self.propose_shared(&earlier);
+        }
         let known = self.partition.tenure().zip(self.cursors.of(batch.feed));
         let Some((tenure, cursor)) = known else { return Err(self.partition.redirect().into()) };
         let are_deletes = !rows.is_empty() && rows.iter().all(|(_, item)| item.is_none());
@@ -128,29 +143,64 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
             }
             return Ok(cursor.upto);
         }
-        let proposal = self.propose_batch(rows, batch, tenure)?;
-        self.cursors.record(batch.feed, Cursor { upto: batch.upto, at: proposal.slot });
+        // On a full disk, the puts of other feeds would get this one's deletes rejected.
+        let may_share = self.cursors.count_others(batch.feed) > 0
+            && shared_entry::bytes_of(&rows) < shared_entry::BYTES_MAX
+            && !self.partition.rejects_puts();
+        let proposal = if may_share {
+            self.share_entry(rows, batch, tenure).await?
+        } else {
+            self.propose_rows(rows, &[(batch.feed, batch.upto)], tenure)?
+        };
         if !self.mutant_enabled(mutants::CURSOR_BEFORE_CHOSEN) {
             self.partition.committed(proposal).await?;
         }
         Ok(batch.upto)
     }
 
-    /// Proposes a batch's rows and the new cursor in one entry.
-    fn propose_batch(
+    /// Proposes a batch together with those of other feeds that arrive at about the same time.
+    async fn share_entry(
         self,
         rows: Vec<ValidatedWrite<'_>>,
         batch: &Batch<'_>,
         tenure: u64,
     ) -> Result<Proposal, WriteError> {
-        let (key, image) = row(&self.partition.system, batch.feed, batch.upto);
-        let cursor = (key, Some((image.as_slice().into(), header_of(&image))));
+        let runtime = &self.hub().runtime;
+        let now_ns = runtime.now_ns();
+        let open = || Rc::new(SharedEntry::new(tenure, now_ns, self.cursors.count_others(batch.feed)));
+        let entry = Rc::clone(self.cursors.waiting.borrow_mut().get_or_insert_with(open));
+        entry.add(batch.feed, batch.upto, rows);
+        runtime.sleep(Duration::from_nanos(entry.due_ns.saturating_sub(now_ns))).await;
+        self.propose_shared(&entry)
+    }
+
+    /// Proposes a shared entry, unless that has been tried.
+    fn propose_shared(self, entry: &Rc<SharedEntry>) -> Result<Proposal, WriteError> {
+        self.cursors.waiting.borrow_mut().take_if(|waiting| Rc::ptr_eq(waiting, entry));
+        let propose = || self.propose_rows(entry.rows.take(), &entry.cursors.take(), entry.tenure);
+        entry.proposal.get_or_init(propose).clone()
+    }
+
+    /// Proposes rows and the new cursors of their feeds in one entry.
+    fn propose_rows(
+        self,
+        mut rows: Vec<ValidatedWrite<'_>>,
+        cursors: &[(u64, Slot)],
+        tenure: u64,
+    ) -> Result<Proposal, WriteError> {
         if self.mutant_enabled(mutants::CURSOR_APART) {
-            self.partition.propose_all(Source::Upstream, &rows, tenure)?;
-            return self.partition.propose_all(Source::Upstream, &[cursor], tenure);
+            self.partition.propose_all(Source::Upstream, &std::mem::take(&mut rows), tenure)?;
         }
-        let all: Vec<ValidatedWrite<'_>> = rows.into_iter().chain([cursor]).collect();
-        self.partition.propose_all(Source::Upstream, &all, tenure)
+        for &(feed, upto) in cursors {
+            let (key, image) = row(&self.partition.system, feed, upto);
+            let header = header_of(&image);
+            rows.push((key, Some((image.into(), header))));
+        }
+        let proposal = self.partition.propose_all(Source::Upstream, &rows, tenure)?;
+        for &(feed, upto) in cursors {
+            self.cursors.record(feed, Cursor { upto, at: proposal.slot });
+        }
+        Ok(proposal)
     }
 
     /// Loads the cursors once per tenure, after all adopted entries are applied.
