@@ -17,6 +17,8 @@ const SIZE_UNIT_BYTES: u64 = 128;
 /// A field is read with one load of eight bytes, and may start at any bit of the first.
 const FIELD_BITS_MAX: u32 = 57;
 const WORD_BYTES: usize = 8;
+/// A search first tries the children this far on either side of its guess.
+const GUESS_MARGIN: usize = 4;
 
 /// The number and the recorded size of the items in a leaf, approximately. Neither includes system rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,6 +154,9 @@ pub(crate) struct Condensed {
     checksums_at: usize,
     texts_at: usize,
     columns: [Column; FIELDS],
+    /// The head of the first separator, and the mean distance between heads.
+    first_head: u64,
+    head_step: u64,
 }
 
 impl Condensed {
@@ -199,7 +204,11 @@ impl Condensed {
             }
         }
         let texts_at = bytes.len() - texts.len();
-        Some(Condensed { bytes: bytes.into(), count, row_bits, checksums_at, texts_at, columns })
+        let [first_head, last_head] =
+            [1.min(count - 1), count - 1].map(|index| head_of(view.page().entry(index).0));
+        let head_step = (last_head.saturating_sub(first_head) / count.saturating_sub(2).max(1) as u64).max(1);
+        let bytes = bytes.into();
+        Some(Condensed { bytes, count, row_bits, checksums_at, texts_at, columns, first_head, head_step })
     }
 
     pub fn memory_bytes(&self) -> usize {
@@ -241,13 +250,20 @@ impl Condensed {
             return if key < self.prefix() { 0 } else { self.count - 1 };
         };
         let head = head_of(rest);
-        let mut first = 0;
-        let mut count = self.count;
+        let is_before = |index: usize| {
+            let own = self.head(index);
+            if own == head { self.key(index).cmp(rest) <= most } else { own < head }
+        };
+        // Keys start with a hash, so they are usually spread evenly. Each step of a bisection would miss the CPU cache twice.
+        let steps = head.saturating_sub(self.first_head) / self.head_step;
+        let guess = steps.saturating_add(1).min(self.count as u64 - 1) as usize;
+        let (low, high) = (guess.saturating_sub(GUESS_MARGIN), guess + GUESS_MARGIN);
+        let mut first = if low > 0 && is_before(low) { low } else { 0 };
+        let end = if high < self.count && !is_before(high) { high } else { self.count };
+        let mut count = end - first;
         while count > 1 {
             let middle = first + count / 2;
-            let own = self.head(middle);
-            let is_before = if own == head { self.key(middle).cmp(rest) <= most } else { own < head };
-            first = select_unpredictable(is_before, middle, first);
+            first = select_unpredictable(is_before(middle), middle, first);
             count -= count / 2;
         }
         first
