@@ -131,19 +131,16 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
         let ReplicaRole::Follower(Some(peer)) = group.replica.role() else { return };
         let at = self.hub().now();
-        if available_bytes != Some(0) && at < group.space_reports.held_until() {
-            // The task that the last report has started will lift it.
-            return;
-        }
+        let is_held = available_bytes != Some(0) && at < group.space_reports.held_until();
         let is_known = |sent: Report| {
             (sent.peer, Some(sent.bytes)) == (peer, available_bytes) && at < sent.at.after(REPEAT_NS)
         };
-        if !group.space_reports.sent.is_some_and(is_known) {
+        if !is_held && !group.space_reports.sent.is_some_and(is_known) {
             group.space_reports.sent = available_bytes.map(|bytes| Report { peer, bytes, at });
             self.send_body(&group, peer, Body::Space { bytes: available_bytes });
         }
-        // With any space, the leader sends another entry, and that triggers the next report.
-        if available_bytes == Some(0) && !group.space_reports.is_watched {
+        // A leader that knows of any space sends another entry, and that triggers the next report.
+        if (is_held || available_bytes == Some(0)) && !group.space_reports.is_watched {
             group.space_reports.is_watched = true;
             self.report_when_free(at.after(REPEAT_NS));
         }
