@@ -40,10 +40,10 @@ start() {
     done
 }
 
-# load TARGET CONCURRENCY
+# load TARGET CONCURRENCY [ITEMS]
 load() {
-    "$binary" bench run --plain --cluster "$data" --target "$1" --items 20000 --rate max --concurrency "$2" \
-        --workload get=50,put=30,update=10,query=5,batch-get=2,batch-put=2,scan=1
+    "$binary" bench run --plain --cluster "$data" --target "$1" --items "${3:-20000}" --rate max --concurrency "$2" \
+        --workload get=47,put=30,update=10,query=5,batch-get=2,batch-put=2,transaction=3,scan=1
 }
 
 # The server writes its profile when it exits.
@@ -64,6 +64,10 @@ stop
 # Code that training misses is optimised for size, so this run adds encryption, flushes and page reads.
 start encrypted --encrypt --cores-per-node 1 --memory-mib 96
 load quic:// 64
+stop
+# This one has more data than memory, which adds blind runs, folds and cold gets.
+start large --nodes 1 --cores-per-node 1 --memory-mib 64
+load quic:// 64 400000
 stop
 
 "$profdata" merge --output "$work/merged.profdata" "$work"/*.profraw
