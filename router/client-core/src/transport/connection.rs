@@ -31,9 +31,9 @@ use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// A node's handshake information about itself and its cluster.
 #[derive(Clone, Debug)]
@@ -427,14 +427,14 @@ async fn watch(line: Arc<SharedConnection>, started: Instant) {
         if !line.pending.is_waiting() {
             tokio::select! {
                 () = line.pending.until_waiting() => (received, silent) = (line.received(), 0),
-                () = sleep_until(next_keep_alive(started, Instant::now()).into()) => {
+                () = sleep_until(next_keep_alive(started, Instant::now())) => {
                     ping();
                     continue;
                 }
             }
         }
         sleep(WATCH_TICK).await;
-        line.pending.tick(tokio::time::Instant::now());
+        line.pending.tick(Instant::now());
         let now = line.received();
         if now != received || !line.pending.is_waiting() {
             (received, silent) = (now, 0);

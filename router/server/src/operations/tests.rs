@@ -64,7 +64,9 @@ async fn run_as(
     operation: Operation,
     body: &str,
 ) -> (u16, String) {
-    let (forbidden, subject, began) = (Cell::new(0), RequestTarget::default(), Instant::now());
+    // Some tests pause tokio's clock, which deadlines are compared with.
+    let began = tokio::time::Instant::now().into_std();
+    let (forbidden, subject) = (Cell::new(0), RequestTarget::default());
     let in_flight =
         InFlight::begin(throughput.consumption(), &subject, operation, Attempts::default(), began);
     let call = Call {

@@ -1,6 +1,6 @@
 //! What each operation asks of the nodes, once its routes are cached.
 //!
-//! Time passes in rounds here: the nodes hold all requests until the router has nothing more to send, and then answer
+//! Time is virtual, and passes in rounds: the nodes hold all requests until the router has nothing more to send, and then answer
 //! them together. The simulator's tests confirm that real nodes need one durable round and one log entry for each write.
 
 use super::{add_table, answer};
@@ -21,6 +21,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 const SHIPS_ARN: &str = "arn:aws:dynamodb:eu-west-1:000000000000:table/ships";
+const CHANGED_ARN: &str = "arn:aws:dynamodb:eu-west-1:000000000000:table/changed";
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Cost {
@@ -119,19 +120,30 @@ fn row(operation: Operation, stream: &Stream) -> Vec<(Value, Cost)> {
         DescribeLimits | DescribeEndpoints | ListBulkOperations | ListGlobalTables => {
             one(json!({}), reads(0))
         }
-        // These report that something does not exist.
-        DescribeTableReplicaAutoScaling
-        | DescribeBulkOperation
-        | DescribeGlobalTable
-        | DescribeGlobalTableSettings => Vec::new(),
-        // The control plane or the archive does the work of these, and they are too rare for their cost to matter.
-        CreateTable
-        | UpdateTable
-        | DeleteTable
-        | TagResource
-        | UntagResource
-        | UpdateTimeToLive
-        | PutResourcePolicy
+        DescribeTableReplicaAutoScaling => one(ships, reads(1)),
+        DescribeBulkOperation => one(json!({"BulkOperationArn": format!("{SHIPS_ARN}/bulk/1")}), reads(0)),
+        DescribeGlobalTable | DescribeGlobalTableSettings => {
+            one(json!({"GlobalTableName": "ships"}), reads(0))
+        }
+        // The control plane makes the writes of these, so only their round trips count.
+        CreateTable => one(
+            json!({"TableName": "new", "BillingMode": "PAY_PER_REQUEST",
+                "KeySchema": [{"AttributeName": "pk", "KeyType": "HASH"}],
+                "AttributeDefinitions": [{"AttributeName": "pk", "AttributeType": "S"}]}),
+            reads(1),
+        ),
+        UpdateTable => one(json!({"TableName": "changed", "DeletionProtectionEnabled": true}), reads(1)),
+        DeleteTable => one(json!({"TableName": "deleted"}), reads(1)),
+        TagResource => {
+            one(json!({"ResourceArn": CHANGED_ARN, "Tags": [{"Key": "a", "Value": "b"}]}), reads(1))
+        }
+        UntagResource => one(json!({"ResourceArn": CHANGED_ARN, "TagKeys": ["a"]}), reads(1)),
+        UpdateTimeToLive => one(
+            json!({"TableName": "changed", "TimeToLiveSpecification": {"Enabled": true, "AttributeName": "t"}}),
+            reads(1),
+        ),
+        // These nodes have neither policies nor an archive. The operations are too rare for their cost to matter.
+        PutResourcePolicy
         | GetResourcePolicy
         | DeleteResourcePolicy
         | DescribeContinuousBackups
@@ -149,6 +161,12 @@ fn row(operation: Operation, stream: &Stream) -> Vec<(Value, Cost)> {
         | DescribeImport
         | ListImports => Vec::new(),
     }
+}
+
+/// Whether the operation describes something that Evenkeel never has.
+fn reports_absence(operation: Operation) -> bool {
+    use Operation::{DescribeBulkOperation, DescribeGlobalTable, DescribeGlobalTableSettings};
+    matches!(operation, DescribeBulkOperation | DescribeGlobalTable | DescribeGlobalTableSettings)
 }
 
 /// What requests need to know of the stream of `ships`.
@@ -226,28 +244,28 @@ impl Rounds {
         has_write
     }
 
-    async fn measure(&mut self, request: impl Future) -> Cost {
+    async fn measure<T>(&mut self, request: impl Future<Output = T>) -> (Cost, T) {
         self.until_quiet().await;
         self.write_messages.store(0, Ordering::Relaxed);
         self.records.store(0, Ordering::Relaxed);
         self.is_holding.store(true, Ordering::Relaxed);
         let (mut request, mut cost) = (pin!(request), Cost::default());
-        loop {
+        let response = loop {
             tokio::select! {
                 biased;
-                _ = &mut request => break,
+                response = &mut request => break response,
                 () = self.until_quiet() => {}
             }
             let has_write = self.release();
             cost.round_trips += usize::from(has_write.is_some());
             cost.durable_rounds += usize::from(has_write == Some(true));
-        }
+        };
         self.until_quiet().await;
         self.is_holding.store(false, Ordering::Relaxed);
         self.release();
         cost.write_messages = self.write_messages.load(Ordering::Relaxed);
         cost.records = self.records.load(Ordering::Relaxed);
-        cost
+        (cost, response)
     }
 }
 
@@ -286,7 +304,9 @@ async fn prepare(cluster: &Cluster, client: &Client) -> Stream {
     });
     let arn =
         send(client, Operation::CreateTable, &ships).await["TableDescription"]["LatestStreamArn"].take();
-    for (name, partitions) in [("three", 3), ("forty-eight", 48), ("hundred", 100)] {
+    for (name, partitions) in
+        [("three", 3), ("forty-eight", 48), ("hundred", 100), ("changed", 5), ("deleted", 6)]
+    {
         add_table(cluster, client, name, partitions).await;
     }
     add_drained_queue(cluster, client).await;
@@ -314,11 +334,17 @@ async fn each_operation_has_its_cost() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     let stream = prepare(&cluster, &client).await;
+    tokio::time::pause();
     let mut rounds = Rounds::of(&cluster);
     let mut wrong = Vec::new();
     for &operation in Operation::ALL {
         for (number, (body, expected)) in row(operation, &stream).into_iter().enumerate() {
-            let cost = rounds.measure(send(&client, operation, &body)).await;
+            let text = body.to_string();
+            let (cost, (status, response)) = rounds.measure(answer(&client, operation, &text)).await;
+            let is_absent = response.contains("NotFoundException");
+            if (status == 200, is_absent) != (!reports_absence(operation), reports_absence(operation)) {
+                wrong.push(format!("{operation:?} {number}: {response}"));
+            }
             if cost != expected {
                 wrong.push(format!("{operation:?} {number}: {cost:?}, not {expected:?}"));
             }
