@@ -120,7 +120,7 @@ fn row(operation: Operation, stream: &Stream) -> Vec<(Value, Cost)> {
         DescribeLimits | DescribeEndpoints | ListBulkOperations | ListGlobalTables => {
             one(json!({}), reads(0))
         }
-        DescribeTableReplicaAutoScaling => one(ships, reads(1)),
+        DescribeTableReplicaAutoScaling => one(ships, reads(2)),
         DescribeBulkOperation => one(json!({"BulkOperationArn": format!("{SHIPS_ARN}/bulk/1")}), reads(0)),
         DescribeGlobalTable | DescribeGlobalTableSettings => {
             one(json!({"GlobalTableName": "ships"}), reads(0))
@@ -130,9 +130,9 @@ fn row(operation: Operation, stream: &Stream) -> Vec<(Value, Cost)> {
             json!({"TableName": "new", "BillingMode": "PAY_PER_REQUEST",
                 "KeySchema": [{"AttributeName": "pk", "KeyType": "HASH"}],
                 "AttributeDefinitions": [{"AttributeName": "pk", "AttributeType": "S"}]}),
-            reads(1),
+            reads(2),
         ),
-        UpdateTable => one(json!({"TableName": "changed", "DeletionProtectionEnabled": true}), reads(1)),
+        UpdateTable => one(json!({"TableName": "changed", "DeletionProtectionEnabled": true}), reads(8)),
         DeleteTable => one(json!({"TableName": "deleted"}), reads(1)),
         TagResource => {
             one(json!({"ResourceArn": CHANGED_ARN, "Tags": [{"Key": "a", "Value": "b"}]}), reads(1))
@@ -140,7 +140,7 @@ fn row(operation: Operation, stream: &Stream) -> Vec<(Value, Cost)> {
         UntagResource => one(json!({"ResourceArn": CHANGED_ARN, "TagKeys": ["a"]}), reads(1)),
         UpdateTimeToLive => one(
             json!({"TableName": "changed", "TimeToLiveSpecification": {"Enabled": true, "AttributeName": "t"}}),
-            reads(1),
+            reads(2),
         ),
         // These nodes have neither policies nor an archive. The operations are too rare for their cost to matter.
         PutResourcePolicy
