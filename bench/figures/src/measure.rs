@@ -13,7 +13,7 @@ pub const RUNS: usize = 3;
 /// The default quotas of an Amazon EBS gp3 volume.
 pub const VOLUME_OPERATIONS: u32 = 3000;
 pub const VOLUME_MB: u32 = 125;
-const RATES: &str = "--put-rate 1000,2000,4000,8000,16000 --get-rate 2500,5000,10000,20000,40000,80000";
+const RATES: &str = "--put-rate 1000,2000,4000,8000,16000 --get-rate 2500,5000,10000,20000,40000";
 const VOLUME_RATES: &str = "--put-rate 250,1000,4000 --get-rate 500,1000,2000,4000";
 /// The systems that can hold more data than memory, each with its flag and the memory of a server in MiB. PostgreSQL runs out
 /// of memory with less.
@@ -35,10 +35,10 @@ pub struct Scale {
 impl Scale {
     pub const FULL: Scale = Scale {
         ratio: 10,
-        steady: "--put-seconds 100 --get-seconds 10",
+        steady: "--put-seconds 80 --get-seconds 6 --rate-seconds 12",
         bursts: "",
-        engine: "--ratio 100 --overwrite-seconds 60 --seconds 2",
-        cost: "",
+        engine: "--ratio 100 --overwrite-seconds 60 --seconds 1",
+        cost: "--rounds 3",
         requires_steady_state: true,
     };
     pub const QUICK: Scale = Scale {

@@ -56,6 +56,8 @@ pub struct Plan {
     pub put_rates: Vec<u32>,
     /// The same for gets.
     pub get_rates: Vec<u32>,
+    /// The duration of each open loop, if not that of its closed loop.
+    pub rate_seconds: Option<f64>,
     /// Some of [`OTHER_KINDS`], each measured for as long as the gets.
     pub other_kinds: Vec<Kind>,
     /// The limit on each server's drive, from the end of the load.
@@ -274,7 +276,7 @@ impl Plan {
         let put_loads = puts.sustained(&self.put_rates).map(|rate| (Kind::Put, rate, self.put_seconds));
         for (kind, offered_per_second, seconds) in get_loads.chain(put_loads) {
             let before = self.watch(STUCK_AFTER, background()).await?;
-            let lasts = Duration::from_secs_f64(seconds);
+            let lasts = Duration::from_secs_f64(self.rate_seconds.unwrap_or(seconds));
             let run = open_loop::run(driver.workers(kind), offered_per_second.into(), lasts);
             let run = async { run.await.map_err(|error| error.to_string()) };
             let result = self.watch(lasts + STUCK_AFTER, run).await?;
@@ -421,6 +423,7 @@ mod tests {
             load_seconds_max: 0.01,
             put_seconds: 0.2,
             get_seconds: 0.2,
+            rate_seconds: None,
             put_rates: vec![500, u32::MAX],
             get_rates: Vec::new(),
             other_kinds: OTHER_KINDS.to_vec(),

@@ -66,6 +66,9 @@ pub struct SteadyArguments {
     /// The same for gets.
     #[arg(long, value_name = "N", requires = "steady", value_delimiter = ',', value_parser = value_parser!(u32).range(1..))]
     get_rate: Vec<u32>,
+    /// Run each of those open loops for this long instead.
+    #[arg(long, value_name = "SECONDS", requires = "steady")]
+    rate_seconds: Option<f64>,
     /// Also measure updates, queries, batches and transactions, each for as long as the gets. Only Evenkeel and PostgreSQL
     /// run them.
     #[arg(long, requires = "steady")]
@@ -133,6 +136,7 @@ impl SteadyArguments {
     fn plan(&self) -> Result<Plan, BenchError> {
         check_seconds("--put-seconds", self.put_seconds)?;
         check_seconds("--get-seconds", self.get_seconds)?;
+        self.rate_seconds.map_or(Ok(()), |seconds| check_seconds("--rate-seconds", seconds))?;
         check_seconds("--load-timeout", self.load_timeout)?;
         let item_bytes = self.shape.item_bytes().map_or(self.item_bytes, |bytes| bytes as u32);
         let memory_bytes = self.memory_mib << 20;
@@ -154,6 +158,7 @@ impl SteadyArguments {
             load_seconds_max: self.load_timeout,
             put_seconds: self.put_seconds,
             get_seconds: self.get_seconds,
+            rate_seconds: self.rate_seconds,
             put_rates: self.put_rate.clone(),
             get_rates: self.get_rate.clone(),
             other_kinds,
@@ -290,6 +295,7 @@ mod tests {
             ("--ratio 3", "--steady"),
             ("--steady --rounds 1", "--rounds"),
             ("--steady --put-seconds 0", "--put-seconds"),
+            ("--steady --rate-seconds 0", "--rate-seconds"),
             ("--steady --put-rate 0", "--put-rate"),
             ("--steady --drive-operations 3000", "--drive-mb"),
             ("--steady --systems mysql", "postgresql"),
