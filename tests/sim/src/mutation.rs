@@ -154,7 +154,7 @@ pub static TABLE: [Row; 84] = [
     row(partition::NAME_IN_FIRST_GROUP_ONLY, Scenario::Crashes, "not linearizable")
         .focus(Focus::Transactions),
     row(partition::CURSOR_BEFORE_CHOSEN, Scenario::SlowDisks, "wrong: * of an index had feed")
-        .focus(Focus::Indexes),
+        .focus(Focus::Zones),
     row(changes::CHILD_READ_EARLY, Scenario::SlowSplits, "tables differ: index").focus(Focus::IndexLag),
     row(changes::REFILL_BESIDE_FEED, Scenario::SlowDisks, "tables differ: index").focus(Focus::IndexLag),
     row(changes::TRIMMED_EARLY, Scenario::Crashes, "tables differ: index").focus(Focus::Trimming),
@@ -193,5 +193,5 @@ pub static TABLE: [Row; 84] = [
         .focus(Focus::Retries),
     row(partition::LEASE_NOT_CONFIRMED, Scenario::HiddenPauses, "not linearizable").trap(12),
     row(partition::MARKER_IGNORED, Scenario::LostResponses, "not linearizable"),
-    row(caller::SPARE_ROW_REUSED, Scenario::Quiet, "tables differ: transaction").focus(Focus::Transactions),
+    row(caller::SPARE_ROW_REUSED, Scenario::Quiet, "tables differ: transaction").focus(Focus::Replays),
 ];

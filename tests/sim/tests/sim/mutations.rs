@@ -30,8 +30,10 @@ const FIRST_SEEDS: &[(usize, u64)] = &[
     (32, 13),
     (36, 9),
     (37, 2),
+    (45, 3),
     (47, 3),
-    (50, 5),
+    (49, 1),
+    (50, 7),
     (53, 1),
     (55, 3),
     (57, 15),
@@ -43,12 +45,12 @@ const FIRST_SEEDS: &[(usize, u64)] = &[
     (70, 7),
     (71, 8),
     (76, 3),
-    (77, 1),
-    (79, 1),
+    (77, 2),
+    (79, 4),
     (80, 3),
     (81, 1),
     (82, 1),
-    (83, 6),
+    (83, 2),
 ];
 
 /// Checks the selected mutants. Other violations than the named one do not count.
