@@ -163,7 +163,7 @@ fn data(Figures { steady, scale, .. }: &Figures) -> String {
     let (own, peer, ratio) = (steady[0].memory_mib, steady[1].memory_mib, scale.ratio);
     format!(
         "Each server has {ratio} times its memory in data. Evenkeel has three replicas with {own} MiB each, and its native client.\n\
-         PostgreSQL has two synchronous replicas with {peer} MiB each."
+         PostgreSQL has a primary and one synchronous standby with {peer} MiB each. Redis and etcd cannot hold this much data."
     )
 }
 
