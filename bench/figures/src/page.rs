@@ -146,7 +146,7 @@ Servers and load shared {machine}. With {IN_FLIGHT} requests in flight, as the m
 
 {sustained}
 
-[Benchmarks](docs/benchmarks.md) has other operations, cloud volumes, and bursts beside Redis and etcd.
+[Benchmarks](docs/benchmarks.md) has other operations, cloud volumes, bursts beside Redis and etcd, and the cases in which a peer is ahead.
 "
     )
 }
