@@ -93,15 +93,17 @@ Items are 1 KiB and incompressible. [Benchmark methods](benchmark-methods.md) ha
 
 ## Latency against load
 
-{data} Requests arrive at random times, and their latency counts from then. A line ends
-at the last rate that its system sustains.
+{data}
+Requests arrive at random times, and their latency counts from then. The rate at least doubles at each step, and a line ends at the
+last step that was sustained in one run, so it understates the capacity.
 
 ![{CHART_TEXT}](images/{LATENCY_CHART})
 
 ## Steady state
 
 The same servers have {IN_FLIGHT} requests in flight. Figures are the median and range of {RUNS} runs. CPU time is that of all servers,
-flushes and checkpoints included. A query reads {QUERY_ITEMS} items, a batch puts {BATCH_ITEMS}, and a transaction {TRANSACTION_ITEMS}.
+flushes and checkpoints included. Only the puts run long enough to include all background work, so other writes may cost more.
+A query reads {QUERY_ITEMS} items, a batch puts {BATCH_ITEMS}, and a transaction {TRANSACTION_ITEMS}.
 
 {sustained}
 
@@ -142,7 +144,9 @@ pub fn headline(figures: &Figures) -> String {
         "![{CHART_TEXT}](docs/images/{LATENCY_CHART})
 
 {data}
-Servers and load shared {machine}. With {IN_FLIGHT} requests in flight, as the median and range of {RUNS} runs:
+The binary is the packaged one, and items are 1 KiB. Servers and load shared {machine}.
+In the chart, requests arrive at random times, so latency includes queueing. The table has a closed loop of {IN_FLIGHT} requests,
+as the median and range of {RUNS} runs:
 
 {sustained}
 
@@ -163,7 +167,7 @@ fn data(Figures { steady, scale, .. }: &Figures) -> String {
     let (own, peer, ratio) = (steady[0].memory_mib, steady[1].memory_mib, scale.ratio);
     format!(
         "Each server has {ratio} times its memory in data. Evenkeel has three replicas with {own} MiB each, and its native client.\n\
-         PostgreSQL has a primary and one synchronous standby with {peer} MiB each. Redis and etcd cannot hold this much data."
+         PostgreSQL has a primary and one synchronous standby with {peer} MiB each. Redis and etcd cannot hold as many small items."
     )
 }
 
