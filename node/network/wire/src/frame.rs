@@ -33,7 +33,7 @@ pub const HEADER_BYTES: usize = 48;
 /// Largest body: a page of items at DynamoDB's page limit, in its worst archive, with keys.
 pub const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The versions of requests and responses.
-pub const REQUESTS: VersionSupport = VersionSupport { lowest: 2, highest: 10, written: 2 };
+pub const REQUESTS: VersionSupport = VersionSupport { lowest: 2, highest: 11, written: 2 };
 /// The highest protocol version that this program speaks.
 pub const PROTOCOL_VERSION: u16 = REQUESTS.highest;
 /// A peer whose highest request version is lower is rejected in the handshake. This is not [`REQUESTS`]`.lowest`, because
@@ -46,7 +46,7 @@ pub const LINKS: VersionSupport = VersionSupport { lowest: 3, highest: 3, writte
 
 /// The previous release's [`REQUESTS`] and [`LINKS`]. Both releases must interoperate during an upgrade.
 const PREVIOUS: [VersionSupport; 2] = [
-    VersionSupport { lowest: 2, highest: 9, written: 2 },
+    VersionSupport { lowest: 2, highest: 10, written: 2 },
     VersionSupport { lowest: 3, highest: 3, written: 3 },
 ];
 
@@ -87,7 +87,7 @@ impl VersionSupport {
 /// A peer whose release is too old to work with this one. Its text continues a sentence that names the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "runs release {} (request version {version}), but release {} works only with 0.4.0 (request version \
+    "runs release {} (request version {version}), but release {} works only with 0.5.0 (request version \
      {PROTOCOL_VERSION_MIN}) or later",
     self.release(),
     env!("CARGO_PKG_VERSION")
@@ -97,7 +97,7 @@ pub struct OldPeer {
     pub version: u16,
 }
 
-const _: () = assert!(PROTOCOL_VERSION_MIN == 9, "update the releases that `OldPeer` names");
+const _: () = assert!(PROTOCOL_VERSION_MIN == 10, "update the releases that `OldPeer` names");
 
 impl OldPeer {
     /// What to do about an old node.
@@ -117,7 +117,8 @@ impl OldPeer {
         match self.version {
             ..=5 => "0.1",
             6 | 7 => "0.2.0",
-            8.. => "0.3.0",
+            8 => "0.3.0",
+            9.. => "0.4.0",
         }
     }
 }
@@ -322,13 +323,13 @@ mod tests {
             assert!(open(frame.into()).is_ok(), "{kind:#x}");
         }
         let mut frame = sealed();
-        for (version, understood) in [(0, false), (1, false), (2, true), (3, true), (10, true), (11, false)] {
+        for (version, understood) in [(0, false), (1, false), (2, true), (3, true), (11, true), (12, false)] {
             frame[4..6].copy_from_slice(&u16::to_le_bytes(version));
             let header = parse_header(frame[..HEADER_BYTES].try_into().unwrap());
             assert_eq!(header.is_ok(), understood, "{version}");
             let error = header.err().map(|error| error.to_string()).unwrap_or_default();
             let expected =
-                format!("frame of protocol version {version}; this program speaks versions 2 to 10");
+                format!("frame of protocol version {version}; this program speaks versions 2 to 11");
             assert!(understood || error == expected, "{error}");
         }
     }

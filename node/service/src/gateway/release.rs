@@ -9,15 +9,13 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ClusterId;
 use evenkeel_model::catalogue::pairing::Pairings;
 use evenkeel_wire::message::{AskVersions, RegionError};
-use evenkeel_wire::{PROTOCOL_VERSION_MIN, Refusal, encode, frame};
+use evenkeel_wire::{Refusal, encode, frame};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// A refused region is probed again after this time.
 const PROBE_INTERVAL_NS: u64 = 1_000_000_000;
-
-const _: () = assert!(PROTOCOL_VERSION_MIN == 9, "the probe does not recognize release 0.4.0");
 
 #[derive(Clone)]
 enum Release {

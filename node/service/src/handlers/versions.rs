@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 // Nodes report the WAL version that they write. Clients infer the one that they can read from the request version.
 const _: () =
-    assert!(LOG_VERSION == 10, "raise `REQUESTS.highest` with each WAL version, then update this check");
+    assert!(LOG_VERSION == 11, "raise `REQUESTS.highest` with each WAL version, then update this check");
 
 pub(super) fn versions<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
     decode::<AskVersions>(frame)?;

@@ -29,7 +29,7 @@
 //! recycled file is never mistaken for a current one. A later version may change everything except magic, version,
 //! session, segment, frame bytes and checksum, which distinguish an unsupported frame from a torn one.
 //!
-//! A WAL of version 9 keeps it until explicitly upgraded, so that the previous release can still open it.
+//! A WAL of version 10 keeps it until explicitly upgraded, so that the previous release can still open it.
 
 use crate::{
     bytes::{u16_at, u32_at, u64_at, u128_at},
@@ -45,9 +45,9 @@ pub const FRAME_HEADER_BYTES: usize = 128;
 /// The first four bytes of a frame.
 pub const FRAME_MAGIC: u32 = 0x454B_5746;
 /// The latest version, used for new WALs.
-pub const FRAME_VERSION: u16 = 10;
+pub const FRAME_VERSION: u16 = 11;
 /// The earliest version that this release writes. An older WAL continues in the latest version when it is opened.
-pub const FRAME_VERSION_MIN: u16 = 9;
+pub const FRAME_VERSION_MIN: u16 = 10;
 /// The version of the first release. Every version since is read.
 pub const FRAME_VERSION_FIRST: u16 = 2;
 /// The first version in which the record of a dropped partition has its description.

@@ -1,5 +1,5 @@
 apiVersion: v2
 name: evenkeel
 description: A DynamoDB-compatible store
-version: 0.5.0
+version: 0.6.0
 kubeVersion: ">=1.27.0-0"
