@@ -118,6 +118,8 @@ enum Part {
     Prometheus,
     /// An aarch64 build under QEMU: the demo, the tests of formats and SIMD kernels, and data written on x86-64
     Arm,
+    /// Every lock file against RustSec's security advisories; needs cargo-deny and the network
+    Advisories,
 }
 
 /// Runs one part and prints how many tests ran.
@@ -257,6 +259,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
             let seeds = arguments.configure(Call::new(line).with("EVENKEEL_LONG", 1));
             [vec![seeds], on_program(Call::new("bash tests/cluster/regions/run.sh"))].concat()
         }
+        Part::Advisories => vec![Call::new("bash tools/xtask/advisories.sh")],
         Part::Powercut => on_program(Call::new("bash tests/cluster/powercut/run.sh")),
     }
 }
