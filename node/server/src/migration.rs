@@ -29,7 +29,7 @@ use std::time::Duration;
 
 /// What an operator must do with a cluster that is too old for a rolling upgrade.
 pub const MIGRATION_STEPS: &str = "Stop all nodes of the cluster, then start them with this release, which migrates \
-    their data and cannot be rolled back. Or, if no node has migrated yet, finish the upgrade with 0.4.0 first: run it on \
+    their data and cannot be rolled back. Or, if no node has migrated yet, finish the upgrade with 0.5.0 first: run it on \
     all nodes, then run its `evenkeel rollout --finish`. See docs/upgrades.md";
 
 /// A node counts as stopped after this long without a connection. It covers several retransmissions.

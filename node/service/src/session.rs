@@ -255,9 +255,9 @@ mod tests {
     #[test]
     fn a_version_mismatch_says_which_side_to_upgrade() {
         let choose = |lowest, highest| choose_version(ClusterId(1), lowest, highest);
-        assert_eq!((choose(2, 9), choose(2, 99)), (Ok(9), Ok(PROTOCOL_VERSION)));
-        let old = choose(2, 8).unwrap_err();
-        for part in ["runs release 0.3.0 (request version 8)", "upgrade that program", "belongs to cluster"] {
+        assert_eq!((choose(2, 10), choose(2, 99)), (Ok(10), Ok(PROTOCOL_VERSION)));
+        let old = choose(2, 9).unwrap_err();
+        for part in ["runs release 0.4.0 (request version 9)", "upgrade that program", "belongs to cluster"] {
             assert!(old.contains(part), "{old}");
         }
         assert!(choose(99, 99).unwrap_err().ends_with("the client supports 99 to 99; upgrade the server"));

@@ -34,7 +34,6 @@ WORK = Path(os.environ["EVENKEEL_WORK"])
 # The operator's working directory.
 DESK = Path.home() / "desk"
 IMAGE = "localhost/evenkeel"
-PLAIN_ADMIN = "adminPorts.tls=false"
 SERVERS = "evenkeel/zone"
 NODES = "app.kubernetes.io/component=node"
 ROUTERS = "app.kubernetes.io/component=router"
@@ -532,17 +531,16 @@ def lose_quorum():
 
 
 def install_release() -> None:
-    """The chart and the image of 0.4.0, with two shards per node where one would be derived."""
+    """The chart and the image of 0.5.0, with two shards per node where one would be derived."""
     prepare()
     values = f"image={IMAGE}:released,serviceAccountAnnotations.role=archive,admin.enabled=true"
     helm_install(f"--set {values},console.tableBrowser=true,node.shards=2", released_chart(DESK))
     start_load()
     equal(shard_counts(), [2] * 3)
-    contains(helm_upgrade(f"image={IMAGE}:new", fails=True), PLAIN_ADMIN)
 
 
 def automatic_rollback_to_release() -> None:
-    helm_upgrade(f"image={IMAGE}:broken,{PLAIN_ADMIN}", fails=True)
+    helm_upgrade(f"image={IMAGE}:broken", fails=True)
     contains(run("kubectl logs job/db-rollout"), "injected crash", f"were rolled back to {IMAGE}:released")
     equal((images(), shard_counts()), ({f"{IMAGE}:released"}, [2] * 3))
     check_console()
@@ -550,7 +548,7 @@ def automatic_rollback_to_release() -> None:
 
 def upgrade_release() -> None:
     account = objects("serviceaccounts")["db"]["metadata"]["uid"]
-    helm_upgrade(f"image={IMAGE}:new,{PLAIN_ADMIN}")
+    helm_upgrade(f"image={IMAGE}:new")
     contains(run("kubectl logs job/db-drain"), "can be upgraded node by node")
     equal((images(), shard_counts()), ({f"{IMAGE}:new"}, [2] * 3))
     equal(objects("serviceaccounts")["db"]["metadata"]["uid"], account)
@@ -568,7 +566,7 @@ def helm_rollback_to_release() -> None:
 def upgrade_chart_then_image() -> None:
     """--reuse-values also hides the defaults of values that the released chart lacked."""
     for flags in ["", f"--set image={IMAGE}:new"]:
-        run(f"helm upgrade db --reuse-values --timeout 15m --set {PLAIN_ADMIN} {flags}", CHART)
+        run(f"helm upgrade db --reuse-values --timeout 15m {flags}", CHART)
         equal(shard_counts(), [2] * 3)
         check_console()
     eventually(check_separation)

@@ -9,8 +9,8 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 PACKAGE = ROOT / "tools/package"
 CHART = PACKAGE / "helm/evenkeel"
-# 0.4.0. run.sh reads this line.
-RELEASED = "403cd2e3"
+# 0.5.0. run.sh reads this line.
+RELEASED = "a37c62cb"
 
 Manifest = dict[str, Any]
 

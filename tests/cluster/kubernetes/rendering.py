@@ -244,7 +244,7 @@ def the_released_defaults_give_the_released_configuration() -> None:
         old, mixed = released_chart(Path(name)), Path(name, "mixed")
         run("cp --recursive", CHART, mixed)
         (mixed / "values.yaml").write_text(run("helm show values", old))
-        before, after = pods(render(old)), pods(render(mixed, adminPorts={"tls": False}))
+        before, after = pods(render(old)), pods(render(mixed))
     for component in ("node", "router", "canary"):
         equal(after[component]["metadata"], before[component]["metadata"])
 

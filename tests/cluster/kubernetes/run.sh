@@ -3,7 +3,7 @@
 #
 #   tests/cluster/kubernetes/run.sh [EVENKEEL]
 #
-# EVENKEEL is the binary to test, also taken from EVENKEEL_BINARY. EVENKEEL_FORMER is the binary of 0.4.0, which is
+# EVENKEEL is the binary to test, also taken from EVENKEEL_BINARY. EVENKEEL_FORMER is the binary of 0.5.0, which is
 # otherwise built. Installs Kubernetes and Helm from conda-forge. Logs stay in target/kubernetes/logs. The last line is
 # `N passed, M failed`.
 #

@@ -1,4 +1,4 @@
-//! A node serves what release 0.4.0 sends, and rejects earlier releases in the handshake.
+//! A node serves what release 0.5.0 sends, and rejects earlier releases in the handshake.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -13,20 +13,20 @@ use evenkeel_wire::message::{AskVersions, Detoured, Get, GetResponse, Put, Welco
 use evenkeel_wire::{Cause, Kind, Refusal, decode};
 
 #[tokio::test]
-async fn release_0_4_0_is_served_even_on_a_detour_and_earlier_ones_are_rejected() {
+async fn release_0_5_0_is_served_even_on_a_detour_and_earlier_ones_are_rejected() {
     let dev = Dev::temporary(&ONE_SHARD);
     let mut http = dev.http().await;
     http.call("CreateTable", create_table("orders", &[("pk", "S")])).await;
     http.wait_until_active("orders").await;
 
-    let (old, response) = Peer::greet(&dev.client_file(), 1, 8).await.unwrap();
+    let (old, response) = Peer::greet(&dev.client_file(), 1, 9).await.unwrap();
     let refusal = Refusal::read(&response).unwrap();
     assert_eq!(refusal.cause(), Some(Cause::VersionMismatch));
-    assert!(refusal.message.contains("runs release 0.3.0"), "{}", refusal.message);
+    assert!(refusal.message.contains("runs release 0.4.0"), "{}", refusal.message);
     assert_eq!(old.call(&request(&AskVersions {})).await.header.kind, Kind::Refusal as u16);
 
-    let (previous, response) = Peer::greet(&dev.client_file(), 1, 9).await.unwrap();
-    assert_eq!(decode::<Welcome>(&response).unwrap().version, 9);
+    let (previous, response) = Peer::greet(&dev.client_file(), 1, 10).await.unwrap();
+    assert_eq!(decode::<Welcome>(&response).unwrap().version, 10);
     let key = &encode_key(&KeyValue::S("a".to_owned()), None);
     let (partition, generation) = previous.route("orders", key).await;
     let attributes = Attributes::from_iter([("pk", AttributeValue::S("a".to_owned()))]);
@@ -44,7 +44,7 @@ async fn release_0_4_0_is_served_even_on_a_detour_and_earlier_ones_are_rejected(
         };
         node.call(&request(&detoured)).await
     };
-    // On a detour, that release sends version 1 items.
+    // That release passes on the version 1 items of the clients that it still admits.
     let put =
         Put { partition, generation, options: WriteOptions::default(), key, item: &encode_item(&attributes) };
     until!(detour(&request(&put)).await.header.kind == Kind::Written as u16);

@@ -93,6 +93,12 @@ async fn data_of_403cd2e3_opens_after_a_kill() {
     opens_with_vector_index("403cd2e3").await;
 }
 
+/// Its table `blind` has blind runs with overwrites, inserts and deletions.
+#[tokio::test]
+async fn data_of_a37c62cb_opens_after_a_kill_with_blind_runs() {
+    opens_with_vector_index("a37c62cb").await;
+}
+
 /// The data has compact items, and a vector index whose last changes are only in the WAL.
 async fn opens_with_vector_index(commit: &str) {
     opens_intact_and(commit, "killed.tar.zst", async |http| {

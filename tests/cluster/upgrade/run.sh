@@ -5,7 +5,7 @@
 #
 # EVENKEEL is the program to upgrade to, also taken from EVENKEEL_BINARY. EVENKEEL_FORMER names the program to upgrade
 # from. Without it that of the newest tag is built and kept under target; while there is no tag, that of the released
-# commit 403cd2e3. EVENKEEL_MINUTES: how long it goes up and down, at least once.
+# commit a37c62cb. EVENKEEL_MINUTES: how long it goes up and down, at least once.
 # The last line is `N passed, M failed`. What cannot run says NOT RUN and exits 1.
 set -Eeuo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -23,7 +23,7 @@ binary=${1:-${EVENKEEL_BINARY:-}}
 # shellcheck source=SCRIPTDIR/former.sh
 . "$here/former.sh"
 tag=$(git -C "$root" tag --sort=-creatordate | head -n 1)
-former=${EVENKEEL_FORMER:-$(build_former "$root" "${tag:-403cd2e3}")}
+former=${EVENKEEL_FORMER:-$(build_former "$root" "${tag:-a37c62cb}")}
 [ -x "$former" ] || not_run "$former is no program"
 
 cd "$root"

@@ -6,14 +6,17 @@ use crate::manual_names::has_metric;
 use clap::{Arg, Command, CommandFactory};
 use evenkeel_process::keys::find;
 
-/// The names of release 0.4.0, one per line.
-const RELEASED: &str = include_str!("../surface/403cd2e3.txt");
+/// The names of release 0.5.0, one per line.
+const RELEASED: &str = include_str!("../surface/a37c62cb.txt");
 const CHANGELOG: &str = include_str!("../../../CHANGELOG.md");
+const RELEASE_HEADING: &str = "\n## 0.5.0\n";
 const HEADING: &str = "\n### Removed names\n";
 
 /// The lines of a surface file that neither the program nor the changelog's tables of removed names account for.
 fn unexplained<'a>(surface: &'a str, changelog: &str) -> Vec<&'a str> {
-    let (_, section) = changelog.split_once(HEADING).unwrap_or_default();
+    // What an earlier release has removed does not excuse a name of the latest one.
+    let (unreleased, _) = changelog.split_once(RELEASE_HEADING).unwrap_or((changelog, ""));
+    let (_, section) = unreleased.split_once(HEADING).unwrap_or_default();
     let rows = section.lines().take_while(|line| !line.starts_with('#'));
     let removed: Vec<Vec<&str>> =
         rows.filter_map(|row| Some(row.split('|').nth(1)?.split(['`', ' ']).collect())).collect();

@@ -580,18 +580,18 @@ mod tests {
     #[tokio::test]
     async fn an_old_node_is_reported_with_its_version_although_another_seed_is_invalid() {
         let cluster = Cluster::start().await;
-        cluster.data().version = 8;
+        cluster.data().version = 9;
         let mut config = cluster.config();
         config.seeds.insert(0, "no port".to_owned());
         let error = crate::Client::connect(config).await.unwrap_err();
         assert!(
-            matches!(error, Error::Mismatch { node_version: Some(8), .. }) && !error.is_retry_safe(),
+            matches!(error, Error::Mismatch { node_version: Some(9), .. }) && !error.is_retry_safe(),
             "{error:?}"
         );
-        for part in [&cluster.config().seeds[0], "node 1 runs release 0.3.0", "stop all its nodes"] {
+        for part in [&cluster.config().seeds[0], "node 1 runs release 0.4.0", "stop all its nodes"] {
             assert!(error.to_string().contains(part), "{error}");
         }
-        cluster.data().version = 9;
+        cluster.data().version = 10;
         cluster.client().await;
     }
 

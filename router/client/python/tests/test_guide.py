@@ -1,4 +1,4 @@
-"""A program that follows the README of release 0.4.0. Do not edit it to make a change pass: applications would fail too.
+"""A program that follows the README of release 0.5.0. Do not edit it to make a change pass: applications would fail too.
 
 EVENKEEL_TEST_CLIENT_FILE names the `client.toml` of `evenkeel dev`.
 """

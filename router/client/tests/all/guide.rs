@@ -1,9 +1,10 @@
-//! A program that follows the manual of release 0.4.0, and uses each of its names as the manual does.
+//! A program that follows the manual of release 0.5.0, and uses each of its names as the manual does.
 //!
 //! This is the promise to applications (docs/internals/versions.md), so an error here is an error in their programs. Do
 //! not edit it to make a change compile. It may use no other crate of the workspace.
 
 use evenkeel_client::KeyType::{N, S};
+use evenkeel_client::admin::{NodeId, RecoveryChange};
 use evenkeel_client::testing::{Cluster, Failure, Request};
 use evenkeel_client::{
     Attributes, Batch, Binary, Blame, Cause, ChangeKind, ChangeStream, Checkpoint, Client, ClientConfig,
@@ -211,6 +212,13 @@ async fn in_production(error: Error) -> Outcome {
     for start in [StreamStart::Latest, StreamStart::At(SystemTime::now())] {
         drop(client.items("berths").changes(start).await?);
     }
+
+    let admin = client.admin();
+    for node in admin.cluster_state().await?.nodes {
+        println!("node {} in {} is {}", node.address.id, node.address.zone, node.life.name());
+    }
+    admin.drain_nodes(&[NodeId(4)]).await?;
+    admin.recovery("berths", Some(RecoveryChange::On(None))).await?;
 
     let regions = [("us-east-1", "us/client.toml"), ("eu-west-1", "eu/client.toml")];
     let client = FailoverClient::from_files(regions).await?;

@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Its WAL has version 8.
-const COMMIT: &str = "583b6268";
-const INSTRUCTIONS: [&str; 2] = ["Stop all nodes", "finish the upgrade with 0.4.0 first"];
+/// Its WAL has version 9.
+const COMMIT: &str = "403cd2e3";
+const INSTRUCTIONS: [&str; 2] = ["Stop all nodes", "finish the upgrade with 0.5.0 first"];
 const ALL: [u32; 3] = [1, 2, 3];
 
 /// The three nodes of a sample, each run by a program of the test's choice.
@@ -93,11 +93,11 @@ async fn a_running_old_cluster_rejects_nodes_dev_and_rollouts_and_stays_untouche
     let mut nodes = Nodes::new(unpack(stored(COMMIT, "killed.tar.zst"), directory.path()));
     let data = nodes.data.clone();
     nodes.start(&former, &ALL);
-    assert_eq!(nodes.wal_versions().await, [8; 3]);
+    assert_eq!(nodes.wal_versions().await, [9; 3]);
     let package = data.join("client.toml").display().to_string();
     for line in ["rollout --check-versions".to_owned(), format!("rollout {package} --rollback-to {package}")]
     {
-        assert_instructs(&command(&line, &data).await.unwrap_err(), "with WAL version 8");
+        assert_instructs(&command(&line, &data).await.unwrap_err(), "with WAL version 9");
     }
 
     nodes.stop(&[1]);
@@ -117,14 +117,14 @@ async fn a_running_old_cluster_rejects_nodes_dev_and_rollouts_and_stays_untouche
     // The second way out: finish the upgrade with the former release.
     fs::write(&file, original).unwrap();
     nodes.start(&former, &[1]);
-    assert_eq!(nodes.wal_versions().await, [8; 3]);
+    assert_eq!(nodes.wal_versions().await, [9; 3]);
     let finish = ["rollout".as_ref(), "--finish".as_ref(), "--cluster".as_ref(), data.as_os_str()];
     let finished = output(&former, &finish).await;
     assert!(finished.status.success(), "{finished:?}");
     command("rollout --check-versions", &data).await.expect("the cluster is recent enough");
     nodes.stop(&[1]);
     nodes.start(binary::evenkeel(), &[1]);
-    assert_eq!(nodes.wal_versions().await, [9; 3], "it can still roll back");
+    assert_eq!(nodes.wal_versions().await, [10; 3], "it can still roll back");
     until_synced(&nodes.client().await).await;
 }
 
@@ -137,13 +137,13 @@ async fn stopped_nodes_migrate_and_a_late_old_node_is_kept_out_until_it_is_upgra
     nodes.stop(&ALL);
     nodes.start(binary::evenkeel(), &[1, 2]);
     nodes.start(&former, &[3]);
-    nodes.running[0].as_ref().expect("it runs").until_logged("cannot replicate: node 3 has WAL version 8");
+    nodes.running[0].as_ref().expect("it runs").until_logged("cannot replicate: node 3 has WAL version 9");
     let (plain, key) = (nodes.client().await.items("plain"), json!({ "pk": "written without node 3" }));
     plain.put(&key).await.expect("the migrated nodes are a quorum");
 
     nodes.stop(&[3]);
     nodes.start(binary::evenkeel(), &[3]);
-    assert_eq!(nodes.wal_versions().await, [10; 3]);
+    assert_eq!(nodes.wal_versions().await, [11; 3]);
     until_synced(&nodes.client().await).await;
     command("rollout --finish", &nodes.data).await.expect("all nodes are upgraded");
     nodes.stop(&ALL);
@@ -168,7 +168,7 @@ async fn nodes_that_are_killed_during_their_migration_resume_it() {
         assert!(lifetime < crate::TIMEOUT, "{:?}", children.map(|child| child.logged()));
     }
     nodes.start(binary::evenkeel(), &ALL);
-    assert_eq!(nodes.wal_versions().await, [10; 3]);
+    assert_eq!(nodes.wal_versions().await, [11; 3]);
     nodes.stop(&ALL);
     nodes.assert_intact().await;
 }
@@ -218,7 +218,7 @@ async fn paired_regions_that_migrate_in_turn_lose_no_write() {
         regions[own].stop(&ALL);
         write(&regions[other]).await;
         regions[own].start(binary::evenkeel(), &ALL);
-        assert_eq!(regions[own].wal_versions().await, [10; 3]);
+        assert_eq!(regions[own].wal_versions().await, [11; 3]);
         write(&regions[own]).await;
         write(&regions[other]).await;
         // The regions exchange what they can while their releases differ.

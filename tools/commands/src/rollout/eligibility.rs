@@ -1,4 +1,4 @@
-//! Rejects the rolling upgrade of a cluster that is older than a finalized 0.4.0.
+//! Rejects the rolling upgrade of a cluster that is older than a finalized 0.5.0.
 //!
 //! Its first upgraded node would exit anyway, but only after its machine has been changed.
 
@@ -46,12 +46,12 @@ fn check(nodes: Result<&[NodeVersions], &Error>) -> Result<(), String> {
     };
     let evidence = match nodes {
         Ok(nodes) => nodes.iter().find_map(outdated),
-        // Releases before 0.4.0 fail the handshake.
+        // Releases before 0.5.0 fail the handshake.
         Err(error) => (error.cause() == Some(Cause::VersionMismatch)).then(|| error.to_string()),
     };
     let Some(evidence) = evidence else { return Ok(()) };
     Err(format!(
-        "only a cluster that has run `rollout --finish` under 0.4.0 can be upgraded node by node.\n  \
+        "only a cluster that has run `rollout --finish` under 0.5.0 can be upgraded node by node.\n  \
          {evidence}\n{MIGRATION_STEPS}"
     ))
 }
@@ -71,8 +71,8 @@ mod tests {
             };
             check(Ok(&(1..).zip(logs).map(node).collect::<Vec<_>>()))
         };
-        assert_eq!([with([Some(9), Some(10)]), with([None, Some(9)])], [Ok(()), Ok(())]);
-        let error = with([Some(9), Some(8)]).unwrap_err();
+        assert_eq!([with([Some(10), Some(11)]), with([None, Some(10)])], [Ok(()), Ok(())]);
+        let error = with([Some(10), Some(9)]).unwrap_err();
         assert!(error.contains("node 2 runs") && error.ends_with(MIGRATION_STEPS), "{error}");
     }
 
