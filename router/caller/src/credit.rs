@@ -36,6 +36,10 @@ struct State {
     /// Requests that have left the queue and do not know it yet, each with the time of its grant, if any.
     decided: BTreeMap<u64, Option<u64>>,
     next_ticket: u64,
+    newest_first_until_us: u64,
+    keeps_to_window_until_us: u64,
+    /// How many requests have left the queue ahead of older ones.
+    overtaking_count: u64,
     backlog_us: u64,
     completed_us: u64,
     /// The latest time that a caller has passed.
@@ -52,6 +56,8 @@ struct Waiter {
     stale_us: u64,
     /// The length of the queue when it arrived, including itself.
     position: u64,
+    /// The queue's `overtaking_count` when it arrived.
+    overtaking_count: u64,
     waker: Option<Waker>,
 }
 
@@ -81,6 +87,9 @@ impl Credit {
             waiting: BTreeMap::new(),
             decided: BTreeMap::new(),
             next_ticket: 0,
+            newest_first_until_us: 0,
+            keeps_to_window_until_us: 0,
+            overtaking_count: 0,
             backlog_us: 0,
             completed_us: 0,
             now_us: 0,
@@ -100,13 +109,24 @@ impl Credit {
             let ticket = state.next_ticket;
             let position = state.waiting.len() as u64 + 1;
             let stale_us = now_us.midpoint(deadline_us);
-            state
-                .waiting
-                .insert(ticket, Waiter { bytes, arrived_us: now_us, stale_us, position, waker: None });
+            let overtaking_count = state.overtaking_count;
+            let waiter =
+                Waiter { bytes, arrived_us: now_us, stale_us, position, overtaking_count, waker: None };
+            state.waiting.insert(ticket, waiter);
             state.next_ticket += 1;
             Stage::Waiting { ticket }
         };
         CreditPermit { credit: self, bytes, stage, completed_us: None, is_long_path: false }
+    }
+
+    /// Reverses the order of the queue until this time.
+    pub fn serve_newest_first(&self, until_us: u64) {
+        lock(&self.0).newest_first_until_us = until_us;
+    }
+
+    /// Until this time, a request that fills the window runs alone.
+    pub fn keep_to_window(&self, until_us: u64) {
+        lock(&self.0).keeps_to_window_until_us = until_us;
     }
 
     /// Records what a request has waited for at the destination.
@@ -128,7 +148,7 @@ impl Credit {
         lock(&self.0).waiting.len()
     }
 
-    /// How long a new request would wait, by the progress of the oldest one.
+    /// How long a new request would wait if all were served in order, by the progress since the oldest one arrived.
     pub fn expected_wait_us(&self, now_us: u64) -> u64 {
         lock(&self.0).expected_wait_us(now_us)
     }
@@ -143,12 +163,22 @@ impl Credit {
 impl State {
     fn expected_wait_us(&self, now_us: u64) -> u64 {
         self.waiting.values().next().map_or(0, |oldest| {
-            now_us.saturating_sub(oldest.arrived_us) * self.waiting.len() as u64 / oldest.position
+            let turns = oldest.position + self.overtaking_count - oldest.overtaking_count;
+            now_us.saturating_sub(oldest.arrived_us) * self.waiting.len() as u64 / turns
         })
     }
 
+    fn pop_next(&mut self) -> Option<(u64, Waiter)> {
+        if self.now_us >= self.newest_first_until_us {
+            return self.waiting.pop_first();
+        }
+        self.overtaking_count += 1;
+        self.waiting.pop_last()
+    }
+
     fn has_capacity(&self) -> bool {
-        self.used_bytes < self.window.bytes || self.in_flight < 2
+        self.used_bytes < self.window.bytes
+            || self.in_flight < 2 && self.now_us >= self.keeps_to_window_until_us
     }
 
     fn take(&mut self, bytes: u64) {
@@ -168,7 +198,7 @@ impl State {
         self.used_bytes -= bytes;
         self.in_flight -= 1;
         while self.has_capacity()
-            && let Some((ticket, waiter)) = self.waiting.pop_first()
+            && let Some((ticket, waiter)) = self.pop_next()
         {
             let is_granted = self.backlog_us < BACKLOG_US || self.now_us < waiter.stale_us;
             if is_granted {

@@ -6,8 +6,13 @@
 //!
 //! A queue may be long, so that a fixed number of clients is slowed and not rejected. But a request that outlasts its
 //! client's timeout is wasted. Clients do not send their timeouts, so a queue learns them from those that disconnect.
-//! A proxy may hide those. So a queue that overflows stays short for a while, and serves only its newest requests.
+//! A proxy may hide those. So a queue that [keeps growing](growth) serves its newest request first, and one that overflows
+//! stays short for a while. Neither helps if requests queue at the nodes instead, so slow ones [keep their credit](hold).
 
+mod growth;
+mod hold;
+#[cfg(test)]
+mod slow_node_tests;
 #[cfg(test)]
 mod tests;
 mod wait_limit;
@@ -18,10 +23,15 @@ use crate::ticket;
 use bytes::Bytes;
 use evenkeel_client_core::{Credit, CreditPermit, in_router_queue};
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
+use growth::{Growth, Trend};
+use hold::Hold;
 use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 pub use wait_limit::WaitLimit;
 
 const QUEUES: u64 = 256;
@@ -43,12 +53,8 @@ const PACED_REQUESTS_MAX: usize = 512;
 const UNPACED_WAIT_US_MAX: u64 = 200_000;
 /// A queue that has overflowed keeps that limit for this long. Then it tests again whether its clients can be slowed.
 const UNPACED_US: u64 = 5_000_000;
-/// A request returns its credit after this long if it waits for some partition. It must not hold up the table's other
-/// partitions.
-const HOLD_MIN: Duration = Duration::from_millis(250);
-/// A costlier request takes longer on a healthy cluster too. Returning its credit early would admit more than completes.
-const HOLD_PER_MIB: Duration = Duration::from_millis(500);
-const HOLD_MAX: Duration = Duration::from_secs(4);
+/// After a rejection or a timeout, a queue spares the nodes for this long, which covers several of those tests.
+const SPARE_NODES_US: u64 = 15_000_000;
 
 const _: () = assert!(WAIT_US_MAX < TIMEOUT.as_micros() as u64 / 2, "a request that joins gets its turn");
 
@@ -64,11 +70,24 @@ pub struct Admission {
     started: Instant,
 }
 
+/// Until when each queue [spares the nodes](Queue::spares_nodes). A router's workers share this, because a single one that
+/// does not would keep the nodes' backlog long for all.
+#[derive(Clone)]
+pub struct Overloads {
+    started: Instant,
+    until_us: Vec<Arc<AtomicU64>>,
+}
+
 struct Queue {
     credit: Credit,
     wait_limit: WaitLimit,
     overloaded_until_us: Cell<u64>,
     unpaced_until_us: Cell<u64>,
+    spares_nodes_until_us: Arc<AtomicU64>,
+    /// The running requests that have returned their credit.
+    overdue: Cell<usize>,
+    growth: Cell<Growth>,
+    hold: Hold,
 }
 
 /// A costly request that has not joined its queue yet.
@@ -77,6 +96,22 @@ pub struct CostlyRequest<'a> {
     cost: Cost,
     /// How long its body has waited for memory. That time counts towards its client's timeout too.
     waited_us: u64,
+}
+
+/// Tells a queue how long a request has run.
+struct Admitted<'a> {
+    admission: &'a Admission,
+    queue: &'a Queue,
+    began: Instant,
+    /// Whether it has returned its credit early.
+    is_overdue: bool,
+    end: End,
+}
+
+enum End {
+    Succeeded,
+    Failed,
+    Cancelled,
 }
 
 /// Tells a queue if the client of a request that has waited in it is gone when the request ends.
@@ -92,20 +127,30 @@ struct TimeoutWatch<'a, F: Fn() -> bool> {
 }
 
 impl Admission {
+    /// The admission of a router's only worker.
+    #[cfg(test)]
     pub fn new() -> Admission {
-        let queue = |_| Queue {
+        Admission::sharing(&Overloads::new())
+    }
+
+    pub fn sharing(overloads: &Overloads) -> Admission {
+        let queue = |until_us: &Arc<AtomicU64>| Queue {
             credit: Credit::new(CREDIT_BYTES_MIN),
             wait_limit: WaitLimit::new(WAIT_US_MIN..=WAIT_US_MAX),
             overloaded_until_us: Cell::new(0),
             unpaced_until_us: Cell::new(0),
+            spares_nodes_until_us: until_us.clone(),
+            overdue: Cell::new(0),
+            growth: Cell::default(),
+            hold: Hold::default(),
         };
         Admission {
-            queues: (0..QUEUES).map(queue).collect(),
+            queues: overloads.until_us.iter().map(queue).collect(),
             body_wait_limit: WaitLimit::new(BODY_WAIT_US_MIN..=BODY_WAIT_US_MAX),
             waiting_streams: Cell::new(0),
             costs: Costs::new(),
             became_cheap: Notify::new(),
-            started: Instant::now(),
+            started: overloads.started,
         }
     }
 
@@ -163,7 +208,7 @@ impl Admission {
         let joined_us = self.now_us();
         let mut permit = request.join(joined_us);
         if permit.is_granted() && request.waited_us == 0 {
-            return self.run_admitted(permit, request.cost, body, is_stretched, running).await;
+            return self.run_admitted(request.queue, permit, request.cost, body, is_stretched, running).await;
         }
         let arrived_us = joined_us.saturating_sub(request.waited_us);
         let watch = TimeoutWatch {
@@ -181,7 +226,7 @@ impl Admission {
         let result = match turn {
             Ok(Turn::Granted) if !request.queue.is_too_late(arrived_us, granted_us) => {
                 let cost = self.costs.estimate(operation, body);
-                self.run_admitted(permit, cost, body, is_stretched, running).await
+                self.run_admitted(request.queue, permit, cost, body, is_stretched, running).await
             }
             Ok(Turn::Unneeded) => {
                 drop(permit);
@@ -206,6 +251,7 @@ impl Admission {
 
     async fn run_admitted<T>(
         &self,
+        queue: &Queue,
         permit: CreditPermit<'_>,
         cost: Cost,
         body: &Bytes,
@@ -215,20 +261,71 @@ impl Admission {
         let body = body.clone();
         let request_bytes = sized(body.len(), move || parsed_bytes(&body)).await;
         ticket::reserve(request_bytes, cost.response_bytes).await;
-        let hold = (HOLD_PER_MIB * (cost.bytes >> 20) as u32).clamp(HOLD_MIN, HOLD_MAX);
+        let mut admitted = Admitted {
+            admission: self,
+            queue,
+            began: Instant::now(),
+            is_overdue: false,
+            end: End::Cancelled,
+        };
         let response = loop {
-            match timeout(hold, &mut running).await {
-                Ok(Err(error)) if error.status() >= 500 => return Err(error),
+            match timeout(Hold::least(cost.bytes), &mut running).await {
+                Ok(Err(error)) if error.status() >= 500 => return admitted.finish(Err(error)),
                 // A failed condition, for example, has been served like a success.
                 Ok(result) => break Some(result),
-                Err(_) if ticket::is_in_step() => {}
+                Err(_) if ticket::is_in_step() || admitted.holds_credit() => {}
                 Err(_) => break None,
             }
         };
         permit.complete_on_path(self.now_us(), is_stretched);
-        match response {
+        let response = match response {
             Some(response) => response,
-            None => running.await,
+            None => {
+                admitted.become_overdue();
+                running.await
+            }
+        };
+        admitted.finish(response)
+    }
+}
+
+impl Overloads {
+    pub fn new() -> Overloads {
+        Overloads { started: Instant::now(), until_us: (0..QUEUES).map(|_| Arc::default()).collect() }
+    }
+}
+
+impl Admitted<'_> {
+    /// Whether it keeps its credit beyond [`Hold::least`].
+    fn holds_credit(&self) -> bool {
+        self.queue.spares_nodes(self.admission.now_us()) && !self.queue.hold.is_stuck(self.began.elapsed())
+    }
+
+    fn become_overdue(&mut self) {
+        self.is_overdue = true;
+        self.queue.overdue.update(|count| count + 1);
+    }
+
+    fn finish<T>(mut self, result: Result<T, ApiError>) -> Result<T, ApiError> {
+        self.end = if result.is_ok() { End::Succeeded } else { End::Failed };
+        result
+    }
+}
+
+impl Drop for Admitted<'_> {
+    fn drop(&mut self) {
+        self.queue.overdue.update(|count| count - usize::from(self.is_overdue));
+        match self.end {
+            // An error can be quick however slow the nodes are.
+            End::Failed => {}
+            End::Succeeded => self.queue.hold.record(self.began.elapsed()),
+            End::Cancelled => {
+                // It would have taken at least this long.
+                self.queue.hold.record(self.began.elapsed());
+                if self.is_overdue {
+                    self.queue.spare_nodes(self.admission.now_us() + SPARE_NODES_US);
+                }
+            }
         }
     }
 }
@@ -243,6 +340,8 @@ enum Turn {
 impl<'a> CostlyRequest<'a> {
     fn join(&self, now_us: u64) -> CreditPermit<'a> {
         self.queue.wait_limit.record_arrival(now_us);
+        self.queue.watch_growth(now_us);
+        self.queue.credit.keep_to_window(self.queue.spares_nodes_until_us.load(Relaxed));
         self.queue.credit.request(self.cost.bytes as u64, now_us, now_us + TIMEOUT.as_micros() as u64)
     }
 }
@@ -267,6 +366,39 @@ impl Queue {
         if is_slow { Err(self.reject(now_us)) } else { Ok(()) }
     }
 
+    /// Reacts to a backlog that keeps growing. Clients that start one by one look the same for a while, so nothing is rejected.
+    fn watch_growth(&self, now_us: u64) {
+        let mut growth = self.growth.get();
+        let interval = growth.record_arrival(self.credit.waiting_count() + self.overdue.get(), now_us);
+        self.growth.set(growth);
+        let Some((trend, length_us)) = interval else { return };
+        let is_overload = match trend {
+            Trend::Flat => false,
+            // An overflow is known from the rejections here, or from the latency if the backlog is at the nodes.
+            Trend::Rising => {
+                self.spares_nodes(now_us) || self.hold.fastest().as_micros() > WAIT_US_MAX.into()
+            }
+            Trend::Steep => true,
+        };
+        if is_overload {
+            // The next trend is known after about one interval, unless arrivals end.
+            self.credit.serve_newest_first(now_us + 2 * length_us);
+            self.spare_nodes(now_us + 3 * length_us);
+        } else {
+            self.credit.serve_newest_first(0);
+        }
+    }
+
+    /// Whether the backlog stays in this queue. Otherwise slow nodes get it, which suits a fixed number of clients: a node
+    /// serves the requests of all workers in one fair order. But it cannot prefer those that are still awaited.
+    fn spares_nodes(&self, now_us: u64) -> bool {
+        now_us < self.spares_nodes_until_us.load(Relaxed)
+    }
+
+    fn spare_nodes(&self, until_us: u64) {
+        self.spares_nodes_until_us.fetch_max(until_us, Relaxed);
+    }
+
     fn wait_limit_us(&self, now_us: u64) -> u64 {
         let is_unpaced = now_us < self.unpaced_until_us.get();
         self.wait_limit.at(now_us).min(if is_unpaced { UNPACED_WAIT_US_MAX } else { WAIT_US_MAX })
@@ -275,7 +407,9 @@ impl Queue {
     fn reject(&self, now_us: u64) -> ApiError {
         // A queue of slow requests admits few, but is not idle.
         self.wait_limit.record_arrival(now_us);
-        self.overloaded_until_us.set(now_us + OVERLOAD_US_MIN);
+        self.record_overload(now_us);
+        // Rejections shorten the queue, and its next growth must not be measured against the old peak.
+        self.growth.set(Growth::restart(now_us));
         overloaded()
     }
 
@@ -284,9 +418,14 @@ impl Queue {
         self.overload_wait_us(now_us) > 0 && now_us - arrived_us > self.wait_limit_us(now_us) * 3 / 2
     }
 
+    fn record_overload(&self, now_us: u64) {
+        self.overloaded_until_us.set(now_us + OVERLOAD_US_MIN);
+        self.spare_nodes(now_us + SPARE_NODES_US);
+    }
+
     fn record_timeout(&self, waited_us: u64, now_us: u64) {
         self.wait_limit.record_timeout(waited_us, now_us);
-        self.overloaded_until_us.set(now_us + OVERLOAD_US_MIN);
+        self.record_overload(now_us);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Starts the router's workers and admin endpoint, and shuts them down gracefully.
 
 use crate::admin_access::{self, UserSource};
+use crate::admission::Overloads;
 use crate::archive::Archive;
 use crate::config::{AuthenticationMode, AuthenticationSection, ConfigError, HttpSection, RouterConfig};
 use crate::connection::ConnectionSlots;
@@ -138,6 +139,7 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
         .map_err(listen_error("admin.listen", config.admin.listen))?;
     let (reporter, archive) = (reporter(&config, http_address), archive(&config, stopped.clone())?);
     let slots = ConnectionSlots::new(config.connections_max(), config.http.idle_timeout());
+    let overloads = Overloads::new();
     let memory = MemoryBudget::new(config.budget_bytes(), config.http.response_bytes_max);
     let (live, windows) = (Arc::new(LiveSettings::new(&config)), Arc::<Mutex<Windows>>::default());
     let (labelled, activity) = (LabelledTables::default(), Arc::default());
@@ -178,6 +180,7 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
             slow_request: config.http.slow_request(),
             memory: memory.clone(),
             slots: slots.clone(),
+            overloads: overloads.clone(),
             health: handle.health.clone(),
             windows: windows.clone(),
             activity: Arc::clone(&activity),

@@ -2,7 +2,7 @@
 
 use crate::access::Access;
 use crate::admin_access::UserSource;
-use crate::admission::Admission;
+use crate::admission::{Admission, Overloads};
 use crate::archive::Archive;
 use crate::audit::{self, Audit};
 use crate::config::{AuthenticationMode, WebOrigin};
@@ -98,6 +98,7 @@ pub struct Worker {
     pub memory: MemoryBudget,
     /// The open connections of all workers.
     pub slots: ConnectionSlots,
+    pub overloads: Overloads,
     /// The router's health. The first worker probes it.
     pub health: Arc<Health>,
     /// The unreported request outcomes of all workers.
@@ -186,7 +187,7 @@ impl Worker {
             live: self.live.clone(),
             throughput: Throughput::new(self.live.clone(), self.labelled),
             access: Access::new(self.mode, self.live, self.key.clone()),
-            admission: Admission::new(),
+            admission: Admission::sharing(&self.overloads),
             resources: Rc::new(Resources::new(self.memory)),
             counts: Counts::default(),
             ids: RefCell::new(RequestIds::new()),

@@ -117,7 +117,7 @@ async fn run_without_memory(client: &Client, operation: Operation, body: &str) -
             Ok(ticket::cost(response.len()))
         });
         // No deadline passes on a slow machine.
-        let ticket = Ticket::new(&resources, Instant::now() + Duration::from_secs(600));
+        let ticket = Ticket::new(&resources, std::time::Instant::now() + Duration::from_secs(600));
         ticket.scope(|| false, request).await.0.unwrap_or_else(|error| panic!("{operation:?}: {error}"))
     };
     let costs: [Cost; 3] = tokio::join!(one(), one(), one()).into();
@@ -173,6 +173,13 @@ impl<'a> Simulation<'a> {
         }
     }
 
+    fn next_decision(&mut self) -> Option<(usize, bool)> {
+        self.waiting
+            .iter_mut()
+            .enumerate()
+            .find_map(|(at, (permit, _))| Some((at, poll_now(permit.granted())?)))
+    }
+
     fn advance(&mut self, now_us: u64) {
         let queue = self.admission.queue(class_of(self.operation, self.body));
         if now_us.is_multiple_of(self.service_ticks * TICK_US)
@@ -188,10 +195,8 @@ impl<'a> Simulation<'a> {
                 self.succeeded += 1;
             }
         }
-        while let Some(is_granted) =
-            self.waiting.front_mut().and_then(|(permit, _)| poll_now(permit.granted()))
-        {
-            let (permit, arrived_us) = self.waiting.pop_front().unwrap();
+        while let Some((at, is_granted)) = self.next_decision() {
+            let (permit, arrived_us) = self.waiting.remove(at).unwrap();
             let has_closed = !self.is_proxied && now_us - arrived_us > self.timeout_us;
             if has_closed {
                 queue.record_timeout(now_us - arrived_us, now_us);
