@@ -184,11 +184,13 @@ pub struct ApiError {
 }
 
 /// Details hidden from callers, such as an unreachable node's address.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ErrorCause {
     pub text: Box<str>,
     /// Whether the cluster denied the request to this process's own certificate.
     pub is_denial: bool,
+    /// Whether the failed write may have been applied.
+    pub is_outcome_unknown: bool,
 }
 
 impl ApiError {
@@ -289,7 +291,10 @@ impl ApiError {
     /// Adds a cause that appears only in the router's log.
     pub fn with_cause(self, cause: impl Into<String>) -> ApiError {
         ApiError {
-            cause: Some(Box::new(ErrorCause { text: cause.into().into_boxed_str(), is_denial: false })),
+            cause: Some(Box::new(ErrorCause {
+                text: cause.into().into_boxed_str(),
+                ..ErrorCause::default()
+            })),
             ..self
         }
     }

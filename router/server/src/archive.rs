@@ -1,6 +1,7 @@
 //! The router's archive access: an object store client per worker, and shared concurrency limits.
 
 use crate::config::ArchiveSection;
+use crate::effect::Effect;
 use crate::response::api_error;
 use bytes::Bytes;
 use evenkeel_archive_encryption::{EncryptedStore, Keyring};
@@ -312,6 +313,12 @@ pub fn store_error(error: ObjectError) -> ApiError {
         _ => "The archive's object store is unavailable; try again later",
     };
     ApiError::new(ErrorKind::ServiceUnavailable, format!("{text} ({error})")).with_cause(error.to_string())
+}
+
+/// Like [`store_error`], for the put or delete that carries out a request.
+pub fn store_write_error(error: ObjectError) -> ApiError {
+    let effect = if matches!(error, ObjectError::Transient(_)) { Effect::Unknown } else { Effect::None };
+    effect.report(store_error(error))
 }
 
 #[cfg(test)]

@@ -2,9 +2,10 @@
 //!
 //! SDKs give a request's attempts one ID, and most number them. The token derives from that ID and the request's content,
 //! so each write is applied once. A different request with the same ID gets different tokens. Forked processes can send
-//! equal requests with equal IDs, so the leader is also told which attempt a write is.
+//! equal requests with equal IDs, so the leader is also told which attempt a write is. [`crate::sdk`] has the exceptions.
 
 use crate::head::Head;
+use crate::sdk::{IdRule, Sdk};
 use evenkeel_authentication::RequestHead;
 use evenkeel_client_core::{Attempt, AttemptHint, WriteToken};
 use evenkeel_dynamodb::Operation;
@@ -18,11 +19,6 @@ const REQUEST: &str = "amz-sdk-request";
 /// What the SDKs for PHP, Android and older Java send instead: the number of earlier attempts, `/`, and delays.
 const RETRY_COUNTS: [&str; 2] = ["aws-sdk-retry", "amz-sdk-retry"];
 
-/// Begins the `User-Agent` of the SDK for Ruby. The minor version of its core follows.
-const RUBY_AGENT: &[u8] = b"aws-sdk-ruby3/3.";
-/// Cores before this one are taken to count from 0. If one counts from 1, its first attempts only cost a marker.
-const RUBY_COUNTS_FROM_1_SINCE: u32 = 248;
-
 /// The default attempt limit, as in the SDKs' standard retry mode.
 const ATTEMPTS_DEFAULT: u32 = 3;
 
@@ -31,25 +27,25 @@ pub struct Attempts {
     /// Counted from 1; 0 if an unknown SDK counts from there.
     number: Option<u32>,
     max: u32,
+    id_rule: IdRule,
 }
 
 impl Attempts {
     /// Parses the headers.
     pub fn of(head: &Head<'_>) -> Attempts {
+        let Sdk { id_rule, counts_from_0 } = Sdk::of(head);
         let fields = head.text(REQUEST).unwrap_or_default();
         let field = |name: &str| -> Option<u32> {
             let number = |text: &str| text.trim().strip_prefix(name)?.strip_prefix('=')?.parse().ok();
             fields.split(';').find_map(number)
         };
         if let Some(number) = field("attempt") {
-            let number = number.saturating_add(is_old_ruby(head).into());
-            return Attempts { number: Some(number), max: field("max").unwrap_or(ATTEMPTS_DEFAULT) };
+            let number = number.saturating_add(counts_from_0.into());
+            return Attempts { number: Some(number), max: field("max").unwrap_or(ATTEMPTS_DEFAULT), id_rule };
         }
         let earlier = |name: &&str| head.text(name)?.split_once('/')?.0.parse::<u32>().ok();
-        RETRY_COUNTS.iter().find_map(earlier).map_or_else(Attempts::default, |earlier| Attempts {
-            number: Some(earlier.saturating_add(1)),
-            max: ATTEMPTS_DEFAULT,
-        })
+        let number = RETRY_COUNTS.iter().find_map(earlier).map(|earlier| earlier.saturating_add(1));
+        Attempts { number, max: ATTEMPTS_DEFAULT, id_rule }
     }
 
     /// Whether the sender says that this is a retry.
@@ -65,19 +61,12 @@ impl Attempts {
     fn hint(self) -> AttemptHint {
         match self.number {
             None => AttemptHint::Unnumbered,
+            Some(1) if self.id_rule == IdRule::FirstAttemptMayRepeat => AttemptHint::Unnumbered,
             Some(1) => AttemptHint::First,
             // The retry of attempt 0 will look like a first attempt. As a retry, this one logs the marker that stops it.
             Some(_) => AttemptHint::Retry,
         }
     }
-}
-
-fn is_old_ruby(head: &Head<'_>) -> bool {
-    let minor = || {
-        let version = head.values("user-agent").next()?.strip_prefix(RUBY_AGENT)?;
-        str::from_utf8(version).ok()?.split_once('.')?.0.parse::<u32>().ok()
-    };
-    minor().is_some_and(|minor| minor < RUBY_COUNTS_FROM_1_SINCE)
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -95,8 +84,11 @@ pub struct Writes {
 }
 
 impl<'a> Invocation<'a> {
-    /// Parses the headers; `None` without an invocation ID.
+    /// Parses the headers; `None` without an invocation ID that identifies the call.
     pub fn of(head: &'a Head<'_>, attempts: Attempts) -> Option<Invocation<'a>> {
+        if attempts.id_rule == IdRule::Ignored {
+            return None;
+        }
         let id = head.values(ID).next().or_else(|| head.values(OTHER_ID).next())?;
         (!id.is_empty()).then(|| Invocation { id, attempt: attempts.hint() })
     }
@@ -134,10 +126,6 @@ impl<'a> Invocation<'a> {
 }
 
 impl Writes {
-    pub fn has_tokens(&self) -> bool {
-        self.session.is_some()
-    }
-
     pub fn attempt(&self, number: usize) -> Attempt {
         let Some(session) = self.session else { return Attempt::Unnamed };
         let attempt = Attempt::First(WriteToken { session, sequence: number as u64, lowest: 0 });

@@ -4,6 +4,7 @@
 //! `debug` log, under the request ID.
 
 use crate::date::DateText;
+use crate::effect::Effect;
 use crate::offload::sized;
 use crate::request_id::RequestId;
 use crate::scratch::SendBuffer;
@@ -168,18 +169,11 @@ pub fn api_error(error: Error) -> ApiError {
     caused_by(ApiError::new(kind, error_text(&error)), &error)
 }
 
-/// Keeps the cluster's error for the log, and for an application that embeds the handlers.
+/// Keeps the cluster's error for the log, and for an application that embeds the handlers. Its effect decides the status.
 pub fn caused_by(error: ApiError, cause: &Error) -> ApiError {
     let is_denial = matches!(cause, Error::Forbidden { .. });
-    ApiError { cause: Some(Box::new(ErrorCause { text: cause.to_string().into(), is_denial })), ..error }
-}
-
-/// Corrects the error of a step that follows a committed part of the request.
-pub fn after_commit(error: ApiError) -> ApiError {
-    ApiError {
-        message: error.message.replace("nothing was done", "the request was applied in part"),
-        ..error
-    }
+    let details = ErrorCause { text: cause.to_string().into(), is_denial, ..ErrorCause::default() };
+    Effect::of(cause).report(ApiError { cause: Some(Box::new(details)), ..error })
 }
 
 /// Corrects the error of an SDK's retry of a write, which says nothing about the earlier attempts.

@@ -19,6 +19,18 @@ const FIRST: Headers = &[(ID, "id"), (REQUEST, "attempt=1; max=3")];
 const RETRY: Headers = &[(ID, "id"), (REQUEST, "attempt=2; max=3")];
 const UNNUMBERED: Headers = &[(ID, "id"), OLD_RUBY];
 
+const PHP: (&str, &str) = ("user-agent", "aws-sdk-php/3.340.1 ua/2.1 lang/php#8.2.7 GuzzleHttp/7");
+const DOTNET: (&str, &str) = ("user-agent", "aws-sdk-dotnet-coreclr/4.0.1.0 ua/2.1 os/linux#6.1");
+const CPP: (&str, &str) = ("user-agent", "aws-sdk-cpp/1.11.833 ua/2.1 api/DynamoDB");
+const RUST: (&str, &str) = ("user-agent", "aws-sdk-rust/1.3.7 os/linux lang/rust/1.86.0");
+
+/// First attempts that the SDK's HTTP library can send twice.
+const RESENT: [(&str, Headers); 3] = [
+    ("resent-php", &[PHP, ("aws-sdk-invocation-id", "php"), ("aws-sdk-retry", "0/0")]),
+    ("resent-new-php", &[PHP, (ID, "new-php"), (REQUEST, "attempt=1; max=3")]),
+    ("resent-dotnet", &[DOTNET, (ID, "dotnet"), (REQUEST, "attempt=1; max=3")]),
+];
+
 /// The headers of each SDK's first attempt and retry.
 const SDKS: [(&str, Headers, Headers); 5] = [
     ("standard", FIRST, RETRY),
@@ -136,6 +148,42 @@ async fn first_attempts_with_equal_ids_are_different_calls() {
     assert_eq!(http.call("ListTables", json!({})).await["TableNames"], json!([TABLE]));
 }
 
+#[tokio::test]
+async fn the_user_agent_decides_whether_an_id_identifies_a_call() {
+    let dev = Dev::temporary(&["--nodes", "1", "--zones", "1"]);
+    let mut http = dev.http().await;
+    http.create_table(TABLE, &[("pk", "S")]).await;
+    let resent = RESENT.map(|(sdk, headers)| (sdk, [headers, headers], true));
+    // The retry of one forked worker, and the first attempt of another.
+    let forked: [(&str, [Headers; 2], bool); 2] = [
+        (
+            "cpp",
+            [&[CPP, (ID, "id"), (REQUEST, "attempt=2")], &[CPP, (ID, "id"), (REQUEST, "attempt=1")]],
+            false,
+        ),
+        (
+            "rust",
+            [&[RUST, (ID, "id"), (REQUEST, "attempt=1")], &[RUST, (ID, "id"), (REQUEST, "attempt=2")]],
+            false,
+        ),
+    ];
+    for (sdk, [earlier, later], is_one_call) in resent.into_iter().chain(forked) {
+        for operation in INCREMENTS.into_iter().chain(["PutItem", "BatchWriteItem"]) {
+            let name = format!("{sdk}-{operation}");
+            for (headers, expected) in [(earlier, 1), (later, u32::from(!is_one_call))] {
+                http.put(TABLE, &item(&name, 0)).await;
+                let answer = send(&mut http, headers, operation, &write(operation, &name)).await;
+                assert!(is_applied(&answer), "{name}: {}", answer.text());
+                assert_eq!(count(&mut http, &name).await, expected, "{name}");
+            }
+        }
+        let creation = create_table(sdk, &[("pk", "S")]);
+        assert_eq!(send(&mut http, earlier, "CreateTable", &creation).await.status, 200, "{sdk}");
+        let answer = send(&mut http, later, "CreateTable", &creation).await;
+        assert_eq!(answer.status, if is_one_call { 200 } else { 400 }, "{sdk}: {}", answer.text());
+    }
+}
+
 /// Applies each kind of write through `lenient`, and retries it through `rejecting`.
 async fn check_rejected_retries(lenient: &mut Http, rejecting: &mut Http, sdks: &[(&str, Headers, Headers)]) {
     for &(sdk, first, retry) in sdks {
@@ -170,6 +218,8 @@ async fn the_retry_of_an_applied_write_is_not_throttled_in_any_sdk() {
     // This uses up the capacity of six minutes.
     throttling.put(TABLE, &json!({ "pk": { "S": "large" }, "text": { "S": "x".repeat(380 << 10) } })).await;
     check_rejected_retries(&mut lenient, &mut throttling, &SDKS[..4]).await;
+    let (sdk, resent) = RESENT[0];
+    check_rejected_retries(&mut lenient, &mut throttling, &[(sdk, resent, resent)]).await;
 
     for (sdk, first, retry) in SDKS {
         // Throttling does not end a call.

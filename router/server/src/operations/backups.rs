@@ -5,7 +5,7 @@ use super::control_retries::{claim, claim_id, claimed, claimed_id};
 use super::recovery::{backup_error, exists, ms_of};
 use super::tables::counts;
 use super::{Call, respond};
-use crate::archive::{Archive, JobFilter, new_id, store_error};
+use crate::archive::{Archive, JobFilter, new_id, store_error, store_write_error};
 use crate::response::{ApiResponse, api_error, malformed};
 use bytes::Bytes;
 use evenkeel_archive_format::names::backups;
@@ -63,7 +63,7 @@ async fn take_backup(
         expires_ms: None,
         parts: cut.parts,
     };
-    archive.store.put(&object(archive, id), Bytes::from(backup.encode())).await.map_err(store_error)?;
+    archive.store.put(&object(archive, id), Bytes::from(backup.encode())).await.map_err(store_write_error)?;
     Ok(StoredBackup { backup, table: cut.table })
 }
 
@@ -149,7 +149,7 @@ pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     }
     // A retry cannot describe the backup once it is deleted.
     let response = claim(call, described(call, &found, true).body.to_vec()).await?;
-    archive.store.delete(&object(archive, found.backup.id)).await.map_err(store_error)?;
+    archive.store.delete(&object(archive, found.backup.id)).await.map_err(store_write_error)?;
     Ok(ApiResponse::done(response))
 }
 

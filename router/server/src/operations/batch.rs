@@ -3,6 +3,7 @@
 use super::batch_retry::is_disk_full;
 use super::items::{collection_size, item_bytes, selection, send_write, wanted_for, write_capacity};
 use super::{Call, OpenTable, RESPONSE_BYTES, batch_retry, consistency, injected, respond};
+use crate::effect::Effect;
 use crate::offload::{json_bytes, sized};
 use crate::response::{ApiResponse, api_error, caused_by, error_text, malformed};
 use evenkeel_client_core::{
@@ -26,10 +27,7 @@ use std::sync::Arc;
 /// if nothing succeeded or a retry cannot help.
 #[derive(Default)]
 struct Progress<'a> {
-    /// Whether the client retries a failed batch idempotently.
-    is_idempotent: bool,
-    /// Whether the caller may repeat the batch in another region. An unknown outcome or a conflict must then not be
-    /// reported as an outage.
+    /// Whether the caller may repeat the batch in another region. A conflict must then not be reported as an outage.
     may_fail_over: bool,
     done: usize,
     /// The table and error of the first throttled item.
@@ -45,10 +43,6 @@ impl<'a> Progress<'a> {
     /// If the whole batch must fail.
     fn take<T>(&mut self, table: &'a TableRow, outcome: Result<T, Error>) -> Result<Option<T>, ApiError> {
         match outcome {
-            // If this write were reported as unprocessed, the client would repeat it with a new token.
-            Err(error @ Error::OutcomeUnknown { .. }) if self.is_idempotent || self.may_fail_over => {
-                Err(api_error(error))
-            }
             Ok(done) => {
                 self.done += 1;
                 Ok(Some(done))
@@ -62,7 +56,7 @@ impl<'a> Progress<'a> {
                 | Error::Conflict { .. }
                 | Error::Unavailable { .. }
                 | Error::Expired { .. }
-                | Error::OutcomeUnknown { .. }
+                | Error::Closed
                 | Error::Damaged { .. }),
             ) => {
                 self.failed.get_or_insert(error);
@@ -150,12 +144,14 @@ async fn write_all(call: &Call<'_>) -> Result<ApiResponse, BatchError> {
     if call.is_batch_retry() {
         outcomes = Box::pin(conclude_full_disks(call, &items, outcomes)).await?;
     }
+    // Such an item is not unprocessed, because the client would write it again with a new token. No other item's error may
+    // hide it either.
+    let mut errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+    if let Some(error) = errors.find(|error| Effect::of(error) != Effect::None) {
+        return Err(api_error(error.clone()).into());
+    }
     let mut outcomes = outcomes.into_iter();
-    let mut progress = Progress {
-        is_idempotent: writes.has_tokens(),
-        may_fail_over: call.is_embedded,
-        ..Progress::default()
-    };
+    let mut progress = Progress { may_fail_over: call.is_embedded, ..Progress::default() };
     let mut results = Vec::with_capacity(tables.len());
     for (writes, table) in keys.iter().zip(&tables) {
         let mut result = TableResult::default();
@@ -537,18 +533,5 @@ mod tests {
         assert_eq!(outcome(vec![throttled(), throttled()]), Err(ErrorKind::ThroughputExceeded));
         assert_eq!(outcome(vec![throttled(), busy()]), Err(ErrorKind::ServiceUnavailable));
         assert_eq!(outcome(vec![throttled(), Ok(1), busy()]), Ok(2));
-    }
-
-    #[test]
-    fn unknown_outcome_is_not_unprocessed_in_an_idempotent_batch() {
-        let table = table(None);
-        let unknown = || {
-            Err::<u64, _>(Error::OutcomeUnknown { cause: Cause::OutcomeUnknown, message: "why".to_owned() })
-        };
-        let take = |is_idempotent| {
-            let mut progress = Progress { is_idempotent, ..Progress::default() };
-            progress.take(&table, unknown()).map_err(|error| error.kind)
-        };
-        assert_eq!((take(true), take(false)), (Err(ErrorKind::InternalServerError), Ok(None)));
     }
 }

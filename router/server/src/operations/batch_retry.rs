@@ -77,7 +77,7 @@ pub(super) fn outcome_unknown(obstacle: &Error) -> Error {
     Error::OutcomeUnknown { cause: Cause::OutcomeUnknown, message: obstacle.to_string() }
 }
 
-/// The error of a retry that cannot tell what became of an item, because of `obstacle`.
+/// The error of a batch that cannot tell what became of an item, because of `obstacle`.
 pub(super) fn unknown(obstacle: &ApiError) -> ApiError {
     ApiError { cause: obstacle.cause.clone(), ..ApiError::new(ErrorKind::InternalServerError, UNKNOWN) }
 }

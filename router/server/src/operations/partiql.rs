@@ -4,6 +4,7 @@ use super::batch::{TableKeys, all, is_omitted, read_all};
 use super::items::{self, GetResult, PageResult, Written};
 use super::transactions::{self, TransactResult};
 use super::{Call, OpenTable, RESPONSE_BYTES, batch_retry, is_schema_error, may_be_stale, respond};
+use crate::effect::is_outcome_unknown;
 use crate::offload::{INLINE_BYTES_MAX, Shared, json_bytes, parsed, sized};
 use crate::response::{ApiResponse, malformed};
 use bytes::Bytes;
@@ -309,8 +310,7 @@ pub async fn execute_batch(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         }
         done.push(one);
     }
-    let mut errors = done.iter().filter_map(|one| one.outcome.as_ref().err());
-    if needs_finality && let Some(error) = errors.find(|error| error.kind == ErrorKind::InternalServerError) {
+    if let Some(error) = unsettled(call, &done, needs_finality) {
         return Err(batch_retry::unknown(error));
     }
     let items = done.iter().filter_map(|one| one.outcome.as_ref().ok()?.as_deref());
@@ -324,6 +324,23 @@ pub async fn execute_batch(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         Ok(ApiResponse::done(out))
     };
     sized(bytes, answer).await
+}
+
+/// The error of a statement that may have been applied, if the whole call must fail because of it.
+fn unsettled<'a>(
+    call: &Call<'_>,
+    results: &'a [StatementResult<Bytes>],
+    needs_finality: bool,
+) -> Option<&'a ApiError> {
+    // The SDK would retry the call, and without tokens apply its successful statements again. As in DynamoDB, the others
+    // report InternalServerError instead.
+    if call.invocation.is_none() && results.iter().any(|result| result.outcome.is_ok()) {
+        return None;
+    }
+    let mut errors = results.iter().filter_map(|result| result.outcome.as_ref().err());
+    errors.find(|error| {
+        is_outcome_unknown(error) || needs_finality && error.kind == ErrorKind::InternalServerError
+    })
 }
 
 /// Checks that the statements all read or all write, on distinct items.

@@ -3,6 +3,7 @@
 use super::{Call, respond, strong_tables};
 use crate::archive::{store_error, unavailable};
 use crate::audit::now_ms;
+use crate::effect::Effect;
 use crate::response::{ApiResponse, api_error};
 use evenkeel_archive_format::gaps::{Gap, Span, gap_spans};
 use evenkeel_client_core::{Error, RecoveryChange};
@@ -33,10 +34,12 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(UpdateContinuousBackups::parse).await?;
     let table = exists(call, &request.table).await;
     let strong = table.as_ref().ok().filter(|table| table.region_roles().next().is_some());
+    let mut effect = Effect::None;
     // Terraform disables recovery on every new replica.
     if let Some(table) = strong.filter(|_| !request.is_on || call.archive.is_some()) {
         let was_on = is_enabled(call, &table.name).await?;
         let is_shared = strong_tables::choose_recovery(call, table, request.is_on, was_on).await?;
+        effect = Effect::Partial;
         if !request.is_on && (is_shared || !was_on) {
             return Ok(answer(&disabled(call)));
         }
@@ -44,14 +47,15 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let change = if request.is_on {
         let archive = call.archive()?;
         table?;
-        archive.enable(call.client).await?;
+        archive.enable(call.client).await.map_err(|error| effect.report(error))?;
         RecoveryChange::On(request.days)
     } else {
         // This needs no archive, because a table cannot be deleted without one until recovery is off.
         table?;
         RecoveryChange::Off
     };
-    let mut backups = pitr_status(call, &request.table, Some(change)).await?;
+    let mut backups =
+        pitr_status(call, &request.table, Some(change)).await.map_err(|error| effect.report(error))?;
     // The window opens once the table is archived.
     while backups.days.is_some() && backups.window.is_none() && call.began.elapsed() < CHANGE_TIMEOUT {
         tokio::time::sleep(WINDOW_POLL_INTERVAL).await;

@@ -2,7 +2,8 @@
 
 use super::Call;
 use super::tables::change_error;
-use crate::response::{after_commit, api_error};
+use crate::effect::after_commit;
+use crate::response::api_error;
 use evenkeel_client_core::global_tables::{GlobalTableRow, Overrides, ReplicaChange};
 use evenkeel_client_core::{Cause, Error, control_tokens};
 use evenkeel_dynamodb::request::{IndexUpdate, ReplicaAction, ReplicaUpdate, UpdateTable};

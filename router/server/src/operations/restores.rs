@@ -6,6 +6,7 @@ use super::recovery::{self, backup_error, exists, ms_of, timestamp};
 use super::tables::created;
 use super::{Call, encryption};
 use crate::archive::unavailable;
+use crate::effect::after_commit;
 use crate::response::{ApiResponse, api_error};
 use evenkeel_archive_format::gaps::{Gap, Span};
 use evenkeel_client_core::control_tokens::Step;
@@ -180,7 +181,7 @@ async fn finish(
     overrides: &Overrides,
     source: RestoreSource<'_>,
 ) -> Result<ApiResponse, ApiError> {
-    encryption::store(call, &row, overrides.encryption.as_ref()).await?;
+    encryption::store(call, &row, overrides.encryption.as_ref()).await.map_err(after_commit)?;
     // A small table may already be active, but clients expect CREATING.
     let begun = TableRow { status: TableStatus::Creating, ..row };
     created(call, &begun, source).await

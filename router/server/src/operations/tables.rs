@@ -4,7 +4,8 @@ use super::batch::all;
 use super::control_retries::{is_resumed, written_table};
 use super::stream_tags::StreamTags;
 use super::{Call, encryption, policies, replicas, respond, restores, strong_tables};
-use crate::response::{ApiResponse, after_commit, api_error};
+use crate::effect::after_commit;
+use crate::response::{ApiResponse, api_error};
 use evenkeel_client_core::control_tokens::Step;
 use evenkeel_client_core::{
     Cause, Client, CreateTable, Error, FeaturesChange, IndexCapacity, IndexChange, StreamChange, TableChange,

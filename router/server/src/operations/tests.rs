@@ -7,6 +7,7 @@ mod costly_items;
 mod costs;
 mod full_disks;
 mod ranges;
+mod unknown_outcomes;
 mod write_retries;
 
 use super::{Call, effective_op, exceeded_limit, run, run_forwarded};

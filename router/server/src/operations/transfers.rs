@@ -6,6 +6,7 @@ use super::restores::require_pitr;
 use super::{Call, respond, tables};
 use crate::archive::{Archive, new_id};
 use crate::buckets::{ARCHIVE_DENIED, reaches_archive};
+use crate::effect::after_commit;
 use crate::response::{ApiResponse, api_error};
 use crate::transfers::{ExportJob, ImportJob, Jobs, begin};
 use evenkeel_archive_format::gaps::Gap;
@@ -262,7 +263,7 @@ pub async fn import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let permit = archive.job_permit()?;
     let row = tables::create_row(call, table, true).await?;
     let id = new_id();
-    claim_job(call, id).await?;
+    claim_job(call, id).await.map_err(after_commit)?;
     let state = ImportState {
         import_arn: ArnKind::Import.arn(call.region, &row.name, id),
         import_status: JobStatus::InProgress,
@@ -283,8 +284,8 @@ pub async fn import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         Ok(begun) => Ok(described(JobKind::Import, begun)),
         Err(error) => {
             // Delete the table, so that a new request can create it.
-            let _ = call.client.delete_table(&row.name).await;
-            Err(error)
+            let is_deleted = call.client.delete_table(&row.name).await.is_ok();
+            Err(if is_deleted { error } else { after_commit(error) })
         }
     }
 }

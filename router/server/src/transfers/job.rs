@@ -2,7 +2,7 @@
 
 use super::export::failure;
 use super::record::{HEARTBEAT_TIMEOUT, Jobs, Record};
-use crate::archive::{Archive, store_error};
+use crate::archive::{Archive, store_write_error};
 use evenkeel_archive_format::names::JobKind;
 use evenkeel_archive_format::{RetryStore, StoreLimits};
 use evenkeel_dynamodb::reply::{EpochMillis, ExportState, Failure, ImportState, JobStatus, described};
@@ -85,7 +85,7 @@ pub async fn begin<S: State>(
     let description = described(&params, &state);
     let record = Record { params: params.clone(), description: description.clone(), updated_ms: now_ms() };
     let name = Jobs::new(archive, S::KIND).object(id);
-    archive.store.put(&name, record.encode().into()).await.map_err(store_error)?;
+    archive.store.put(&name, record.encode().into()).await.map_err(store_write_error)?;
     let table = description.get("TableArn").and_then(|arn| arn.as_str()?.rsplit('/').next());
     let label = archive.track_job(format!("{:?} of {}", S::KIND, table.unwrap_or("a table")));
     let heartbeat_ms = Cell::new(Some(record.updated_ms));

@@ -214,7 +214,7 @@ impl<'a> Table<'a> {
                         return Ok(());
                     }
                     pending = unprocessed.to_string();
-                    // Evenkeel also returns writes with an unknown outcome as unprocessed.
+                    // Routers up to 0.5.0 also return writes with an unknown outcome as unprocessed.
                     writer.uncertain(self.keys(&pending));
                     backoff.retry(format!("writes to {} are throttled", self.name)).await;
                 }
