@@ -78,6 +78,8 @@ enum Part {
     Proxies,
     /// boto3's retries of batches and table changes through lost responses, throttling and kills
     Retries,
+    /// The SDKs of five languages behind a proxy that loses responses
+    SdkRetries,
     /// OpenTofu applies encryption, resource policies and replicas without drift
     Opentofu,
     /// Encryption at rest with the root key in a real Vault or OpenBao
@@ -212,6 +214,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
         Part::Clients => on_program(Call::new("bash tests/cluster/clients/run.sh")),
         Part::Proxies => on_program(Call::new("bash tests/cluster/proxies/run.sh")),
         Part::Retries => on_program(Call::new("bash tests/cluster/retries/run.sh")),
+        Part::SdkRetries => on_program(Call::new("bash tests/cluster/retries/sdks.sh")),
         Part::Opentofu => on_program(Call::new("bash tests/cluster/opentofu/run.sh")),
         Part::Vault => on_program(Call::new("bash tests/cluster/vault/run.sh")),
         Part::Kubernetes => on_program(Call::new("bash tests/cluster/kubernetes/run.sh")),
@@ -407,6 +410,7 @@ mod tests {
                 "clients",
                 "proxies",
                 "retries",
+                "sdk-retries",
                 "opentofu",
                 "vault",
                 "migrate",
