@@ -46,7 +46,7 @@ pub(crate) type ScopeCache = Mutex<Option<(Arc<Scope>, Instant)>>;
 impl Scope {
     /// The scope that these settings define.
     pub fn from_rows(rows: &SecurityRows) -> Scope {
-        let home = rows.get(HOME_SETTING).and_then(|row| serde_json::from_slice(&row.value).ok());
+        let home = rows.get(HOME_SETTING).and_then(|row| evenkeel_json::from_slice(&row.value).ok());
         let Home { region, checks_region, account } = home.unwrap_or_default();
         let pairings = rows.pairings();
         let region = pairings.name().map(str::to_owned).or(region.filter(|_| checks_region));

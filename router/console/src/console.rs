@@ -170,7 +170,7 @@ impl Console {
 
     async fn outage(&self) -> Option<Value> {
         let probe = async { health::probe(&self.config).await.map(|nodes| Outage::new(nodes).as_json()) };
-        serde_json::from_slice(&self.outage.get(probe).await.ok()?).ok()
+        evenkeel_json::from_slice(&self.outage.get(probe).await.ok()?).ok()
     }
 }
 

@@ -36,7 +36,7 @@ impl Traffic {
 
     /// Adds up encoded details. Several nodes keep each sample of a router.
     pub fn of(details: &[String]) -> Traffic {
-        let samples = details.iter().filter_map(|json| serde_json::from_str::<Sample<Detail>>(json).ok());
+        let samples = details.iter().filter_map(|json| evenkeel_json::from_str::<Sample<Detail>>(json).ok());
         let distinct: BTreeMap<_, _> =
             samples.map(|sample| ((sample.source.clone(), sample.sequence), sample)).collect();
         // Only the last sample of each source counts for this.

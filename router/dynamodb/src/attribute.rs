@@ -2,6 +2,7 @@
 //!
 //! A null member of a value is absent: Go and .NET programs write one for each type that the value does not have.
 
+use crate::abbreviation::{QUOTE_BYTES_MAX, abbreviated, listed};
 use crate::decode::{BATCH_TAG, Flag, TOO_DEEP, VALIDATION_TAG, VERBATIM_TAG};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -140,7 +141,7 @@ impl<'de> Deserialize<'de> for JsonValue {
 
 /// Decodes one typed value; `None` if the API rejects it. It may nest one level deeper than [`check_attribute`] allows.
 pub fn decode_value(json: &str) -> Option<AttributeValue> {
-    serde_json::from_str::<JsonValue>(json).ok().map(|value| value.0)
+    evenkeel_json::with_items::<JsonValue>(json.as_bytes()).ok().map(|value| value.0)
 }
 
 /// Decodes a value in which lists and maps may nest `levels` deep.
@@ -278,7 +279,7 @@ impl<'de> Visitor<'de> for EntriesVisitor<'_> {
             let value = map.next_value_seed(self.0)?;
             entries.push(Attribute { name, value });
         }
-        Ok(entries)
+        Ok(compacted(entries))
     }
 }
 
@@ -297,8 +298,16 @@ impl<'de> Visitor<'de> for ElementsVisitor<'_> {
             self.0.size.add(1);
             elements.push(element);
         }
-        Ok(AttributeValue::L(elements))
+        Ok(AttributeValue::L(compacted(elements)))
     }
+}
+
+/// A vector starts with room for four. In a chain of nested containers, that would take 24 times the size of their JSON.
+fn compacted<T>(mut members: Vec<T>) -> Vec<T> {
+    if members.len() == 1 {
+        members.shrink_to_fit();
+    }
+    members
 }
 
 fn number<E: Error>(text: &str) -> Result<Number, E> {
@@ -323,10 +332,10 @@ fn string_set<E: Error>(texts: Vec<String>) -> Result<AttributeValue, E> {
         return Err(malformed(format_args!("{INVALID_VALUES}An string set  may not be empty")));
     }
     let fault = |texts: &[String]| {
-        let usual: Vec<String> = error_order(texts).into_iter().map(|text| quoted(text)).collect();
+        let usual = error_order(texts).into_iter().map(|text| quoted(text));
         let text =
             |members: String| format!("{INVALID_VALUES}Input collection [{members}] contains duplicates.");
-        format!("{}{BATCH_TAG}{}", text(usual.join(", ")), text(texts.join(", ")))
+        format!("{}{BATCH_TAG}{}", text(listed(usual, ", ")), text(listed(texts, ", ")))
     };
     sorted_set(texts, fault).map(AttributeValue::Ss)
 }
@@ -349,12 +358,11 @@ fn binary_set<E: Error>(texts: &[String]) -> Result<AttributeValue, E> {
     }
     let blobs = texts.iter().map(|text| binary(text)).collect::<Result<Vec<Vec<u8>>, E>>()?;
     let fault = |blobs: &[Vec<u8>]| {
-        let usual: Vec<String> =
-            error_order(blobs).into_iter().map(|blob| quoted(&STANDARD.encode(blob))).collect();
+        let usual = error_order(blobs).into_iter().map(|blob| quoted(&STANDARD.encode(blob)));
         let text = |members: String| {
             format!("{INVALID_VALUES}Input collection [{members}]of type BS contains duplicates.")
         };
-        format!("{}{BATCH_TAG}{}", text(usual.join(",")), text(texts.join(", ")))
+        format!("{}{BATCH_TAG}{}", text(listed(usual, ",")), text(listed(texts, ", ")))
     };
     sorted_set(blobs, fault).map(AttributeValue::Bs)
 }
@@ -374,7 +382,7 @@ fn error_order<T: Ord>(sent: &[T]) -> Vec<&T> {
 }
 
 fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
+    serde_json::Value::from(abbreviated(text, QUOTE_BYTES_MAX)).to_string()
 }
 
 #[cfg(test)]

@@ -1,13 +1,19 @@
 //! The multi-constraint form of validation errors: "N validation errors detected: …".
 
+use crate::abbreviation::{MESSAGE_BYTES_MAX, QUOTE_BYTES_MAX, abbreviated, formatted};
 use crate::error::{ApiError, ValidationKind};
 use crate::table_name::{TableName, arn_format, is_arn, is_name};
 use evenkeel_model::limits::{TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN};
+use std::fmt::Display;
 use std::ops::RangeInclusive;
+
+/// Beyond this length, violations are only counted. It leaves room in a message for one more, with its quote.
+const DESCRIBED_BYTES_MAX: usize = MESSAGE_BYTES_MAX - QUOTE_BYTES_MAX - 512;
 
 #[derive(Default)]
 pub struct Constraints {
-    violation: Vec<String>,
+    count: usize,
+    described: Vec<String>,
     /// The prefix of member names.
     path: &'static str,
 }
@@ -19,16 +25,27 @@ impl Constraints {
     }
 
     /// Records a violation; `value` is formatted as DynamoDB prints it.
-    pub fn violation(&mut self, value: &str, member: &str, constraint: &str) {
+    pub fn violation(&mut self, value: impl Display, member: &str, constraint: &str) {
         let path = self.path;
-        self.violation
-            .push(format!("Value {value} at '{path}{member}' failed to satisfy constraint: {constraint}"));
+        self.record(|| {
+            let value = formatted(value, QUOTE_BYTES_MAX);
+            let member = abbreviated(member, QUOTE_BYTES_MAX);
+            format!("Value {value} at '{path}{member}' failed to satisfy constraint: {constraint}")
+        });
     }
 
     /// Records a violation without the value.
     pub fn violated(&mut self, member: &str, constraint: &str) {
         let path = self.path;
-        self.violation.push(format!("Value at '{path}{member}' failed to satisfy constraint: {constraint}"));
+        self.record(|| format!("Value at '{path}{member}' failed to satisfy constraint: {constraint}"));
+    }
+
+    /// Counts a violation, and describes it unless the message is full.
+    fn record(&mut self, describe: impl FnOnce() -> String) {
+        self.count += 1;
+        if self.described.iter().map(String::len).sum::<usize>() < DESCRIBED_BYTES_MAX {
+            self.described.push(describe());
+        }
     }
 
     /// Records a number below its minimum, without the value.
@@ -38,7 +55,7 @@ impl Constraints {
 
     /// Records a violation for which DynamoDB names no member.
     pub fn bare_violation(&mut self, constraint: &str) {
-        self.violation.push(format!("Failed to satisfy constraint: {constraint}"));
+        self.record(|| format!("Failed to satisfy constraint: {constraint}"));
     }
 
     pub fn required<T>(&mut self, member: &str, value: Option<T>) -> Option<T> {
@@ -67,7 +84,7 @@ impl Constraints {
         if let Some(value) = value.filter(|value| !words.contains(value)) {
             let set = words.join(", ");
             self.violation(
-                &format!("'{value}'"),
+                format_args!("'{value}'"),
                 member,
                 &format!("Member must satisfy enum value set: [{set}]"),
             );
@@ -83,7 +100,7 @@ impl Constraints {
     /// Checks a string's length in characters.
     pub fn length(&mut self, member: &str, text: &str, characters: RangeInclusive<usize>) {
         if let Some(constraint) = length_violation(text, &characters) {
-            self.violation(&format!("'{text}'"), member, &constraint);
+            self.violation(format_args!("'{text}'"), member, &constraint);
         }
     }
 
@@ -100,17 +117,16 @@ impl Constraints {
         if is_arn(&name) {
             return self.table_arn(member, name);
         }
-        let printed = || format!("'{name}'");
         let characters = name.chars().count();
         if characters == 0 {
             let text = "Value at 'TableName' failed to satisfy constraint: Member must have length greater than or equal to 1";
-            self.violation.push(text.to_owned());
+            self.record(|| text.to_owned());
         } else if characters < TABLE_NAME_BYTES_MIN {
             let text = format!("Member must have length greater than or equal to {TABLE_NAME_BYTES_MIN}");
-            self.violation(&printed(), member, &text);
+            self.violation(format_args!("'{name}'"), member, &text);
         } else if characters > TABLE_NAME_BYTES_MAX {
             let text = format!("Member must have length less than or equal to {TABLE_NAME_BYTES_MAX}");
-            self.violation(&printed(), member, &text);
+            self.violation(format_args!("'{name}'"), member, &text);
         } else {
             self.name_pattern(member, &name);
         }
@@ -125,7 +141,7 @@ impl Constraints {
         TableName::in_arn(name.clone()).unwrap_or_else(|_| {
             let format = arn_format();
             self.violation(
-                &format!("'{name}'"),
+                format_args!("'{name}'"),
                 "requestItems",
                 &format!("Map keys must satisfy constraint: [Valid resource name or resource arn must be given. Valid resource arn format is {format}]"),
             );
@@ -161,7 +177,7 @@ impl Constraints {
     }
 
     fn table_arn(&mut self, member: &str, arn: String) -> TableName {
-        let printed = format!("'{arn}'");
+        let printed = formatted(format_args!("'{arn}'"), QUOTE_BYTES_MAX);
         TableName::in_arn(arn).unwrap_or_else(|fault| {
             self.violation(&printed, member, &fault);
             TableName::default()
@@ -171,25 +187,26 @@ impl Constraints {
     fn name_pattern(&mut self, member: &str, name: &str) {
         if !is_name(name) {
             let pattern = "Member must satisfy regular expression pattern: [a-zA-Z0-9_.-]+";
-            self.violation(&format!("'{name}'"), member, pattern);
+            self.violation(format_args!("'{name}'"), member, pattern);
         }
     }
 
     /// Fails with only the first violation.
     pub fn check_first(mut self) -> Result<(), ApiError> {
-        self.violation.truncate(1);
+        self.count = self.count.min(1);
         self.check()
     }
 
-    /// Fails with all violations in one error.
+    /// Fails with one error, which counts all violations and describes the first ones.
     pub fn check(self) -> Result<(), ApiError> {
-        let count = self.violation.len();
-        match count {
+        match self.count {
             0 => Ok(()),
-            1 => Err(ApiError::violation(&self.violation[0])),
-            _ => {
-                let all = self.violation.join("; ");
-                let text = format!("{count} validation errors detected: {all}");
+            1 => Err(ApiError::violation(&self.described[0])),
+            count => {
+                let mut text = format!("{count} validation errors detected: {}", self.described.join("; "));
+                if count > self.described.len() {
+                    text += &format!("; and {} more", count - self.described.len());
+                }
                 Err(ApiError::validation(text).classified(ValidationKind::Constraint))
             }
         }

@@ -3,8 +3,9 @@
 //! A validation failure inside a value travels as a custom decoder error prefixed with [`VALIDATION_TAG`]. Every other
 //! decoder error is a SerializationException. Tags stand in for types because a serde error carries nothing but text.
 
+use crate::abbreviation::{MESSAGE_BYTES_MAX, formatted};
 use crate::error::{ApiError, ErrorKind, ValidationKind};
-use crate::list_lengths;
+use crate::member_counts;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Deserializer, Error, Unexpected, Visitor};
 use std::fmt;
@@ -16,17 +17,25 @@ pub(crate) const VERBATIM_TAG: char = '\u{E002}';
 /// Precedes BatchWriteItem's variant of the message.
 pub(crate) const BATCH_TAG: char = '\u{E001}';
 
-/// Decodes the body of a request.
+/// Decodes the body of a request that has no attribute values.
 ///
 /// # Errors
 /// SerializationException for malformed JSON (without a text) and for values of the wrong JSON type,
-/// ValidationException for attribute values that break a rule.
+/// ValidationException for too many members, and for attribute values that break a rule.
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    member_counts::check(body)?;
     decode_with(body, |text, _| text)
 }
 
-/// Like [`decode`], with BatchWriteItem's messages.
+/// Like [`decode`], for a request about items. Its attribute values do not count as members.
+pub(crate) fn decode_items<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    member_counts::check_with_items(body)?;
+    decode_with(body, |text, _| text)
+}
+
+/// Like [`decode_items`], with BatchWriteItem's messages.
 pub(crate) fn decode_batch<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    member_counts::check_with_items(body)?;
     decode_with(body, |_, text| text)
 }
 
@@ -35,9 +44,9 @@ fn decode_with<T: DeserializeOwned>(
     body: &[u8],
     choose: for<'t> fn(&'t str, &'t str) -> &'t str,
 ) -> Result<T, ApiError> {
-    list_lengths::check(body)?;
-    serde_json::from_slice(body).map_err(|error| {
-        let text = error.to_string();
+    evenkeel_json::with_items(body).map_err(|error| {
+        // It may quote a whole string. A tagged text has two messages, and must keep its middle.
+        let text = formatted(&error, 8 * MESSAGE_BYTES_MAX);
         let text = text.rsplit_once(" at line ").map_or(text.as_str(), |(text, _)| text);
         if let Some(at) = text.find(VALIDATION_TAG) {
             let text = &text[at + VALIDATION_TAG.len_utf8()..];

@@ -1,7 +1,9 @@
 //! Errors as DynamoDB clients see them: type, status and message.
 
+use crate::abbreviation::{MESSAGE_BYTES_MAX, abbreviated, formatted};
 use crate::reply::{ACCOUNT, write_string};
 use evenkeel_policy::Resource;
+use std::borrow::Cow;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
@@ -194,11 +196,16 @@ pub struct ErrorCause {
 }
 
 impl ApiError {
+    /// A long message loses its middle.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> ApiError {
+        let mut message = message.into();
+        if let Cow::Owned(shorter) = abbreviated(&message, MESSAGE_BYTES_MAX) {
+            message = shorter;
+        }
         ApiError {
             kind,
             validation: ValidationKind::General,
-            message: message.into(),
+            message,
             item: None,
             reasons: None,
             has_invalid_action: false,
@@ -217,7 +224,9 @@ impl ApiError {
 
     /// The error for one violated constraint; `text` has the form "Value … at 'member' failed …".
     pub(crate) fn violation(text: impl std::fmt::Display) -> ApiError {
-        ApiError::validation(text.to_string()).enveloped().classified(ValidationKind::Constraint)
+        ApiError::validation(formatted(text, MESSAGE_BYTES_MAX))
+            .enveloped()
+            .classified(ValidationKind::Constraint)
     }
 
     /// Wraps a validation error, at most once, in the form used by single-item writes.
@@ -230,7 +239,8 @@ impl ApiError {
     }
 
     pub fn invalid_values(message: impl std::fmt::Display) -> ApiError {
-        ApiError::validation(format!("One or more parameter values were invalid: {message}"))
+        let text = format_args!("One or more parameter values were invalid: {message}");
+        ApiError::validation(formatted(text, MESSAGE_BYTES_MAX))
     }
 
     /// Rejects the first unsupported parameter that is present.
@@ -315,7 +325,8 @@ impl ApiError {
                 _ => b",\"message\":",
             };
             out.extend_from_slice(name);
-            write_string(out, &self.message);
+            // It may have grown since the error was created.
+            write_string(out, &abbreviated(&self.message, MESSAGE_BYTES_MAX));
         }
         if let Some(item) = &self.item {
             out.extend_from_slice(b",\"Item\":");

@@ -24,6 +24,7 @@ pub use key_condition::{KeyComparison, KeyCondition, parse_key_condition};
 pub use operators::bounds_out_of_order;
 pub(crate) use parser::{InClause, overlap};
 pub use placeholders::Placeholders;
+pub(crate) use projection::ProjectionTotal;
 pub use projection::{Part, Projection, parse_projection};
 pub use search_condition::SearchCondition;
 pub use update::parse_update;

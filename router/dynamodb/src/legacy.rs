@@ -364,6 +364,8 @@ pub fn projection(names: Option<&[String]>) -> Result<Option<Projection>, ApiErr
     if let Some(twice) = names.iter().find(|name| !seen.insert(name.as_str())) {
         return Err(ApiError::invalid_values(format_args!("Duplicate value in attribute name: {twice}")));
     }
-    let paths = names.iter().map(|name| attribute(name)).collect::<Result<Vec<Path>, ApiError>>()?;
+    let mut paths = names.iter().map(|name| attribute(name)).collect::<Result<Vec<Path>, ApiError>>()?;
+    // In any other order, building the tree takes quadratic time.
+    paths.sort_unstable();
     Ok(Some(Projection::new(&paths)))
 }

@@ -10,6 +10,7 @@
 //! Unsupported DynamoDB parameters are rejected by name. Unknown parameters are ignored, as in DynamoDB. This crate
 //! knows nothing of sockets or routing.
 
+mod abbreviation;
 mod attribute;
 mod bounded;
 mod constraint;
@@ -20,7 +21,7 @@ pub mod iam;
 mod job_arn;
 pub mod key;
 mod legacy;
-mod list_lengths;
+mod member_counts;
 pub mod operation;
 pub mod partiql;
 pub mod reply;
@@ -28,6 +29,7 @@ pub mod request;
 mod table_name;
 mod throttle;
 
+pub use abbreviation::{MESSAGE_BYTES_MAX, abbreviated};
 pub use attribute::{AttributeFault, check_attribute, decode_value};
 pub use decode::decode;
 pub use error::{ApiError, ErrorCause, ErrorKind, ThrottlingReason, ValidationKind};

@@ -73,7 +73,7 @@ pub fn write(history: &History, mut target: impl Write) -> io::Result<()> {
 }
 
 fn add(history: &mut History, line: &str) -> Result<(), LineFault> {
-    let event: Event = serde_json::from_str(line)?;
+    let event: Event = evenkeel_json::from_str(line)?;
     history.push(event)?;
     Ok(())
 }

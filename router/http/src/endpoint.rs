@@ -321,7 +321,7 @@ impl Connections {
             message: format!("{operation} timed out after {MANAGE_TIMEOUT:?}"),
         };
         let answer = answered.unwrap_or_else(|_| Err(no_answer()))?;
-        crate::json::parse(&answer).map_err(|_| classify(200, &answer))
+        evenkeel_json::with_items(&answer).map_err(|_| classify(200, &answer))
     }
 
     pub fn close(&self) {
@@ -357,7 +357,7 @@ pub fn is_throttled(error_type: &str) -> bool {
 }
 
 fn classify(status: u16, body: &[u8]) -> Fault {
-    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    let json: Value = evenkeel_json::with_items(body).unwrap_or_default();
     let code = match json["__type"].as_str() {
         Some(name) => name.rsplit('#').next().unwrap_or(name).to_owned(),
         None => format!("status {status}"),

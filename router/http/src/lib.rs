@@ -7,7 +7,6 @@ mod admin;
 mod connection;
 mod credentials;
 mod endpoint;
-pub mod json;
 pub mod users;
 
 pub use address::{Address, Protocol};

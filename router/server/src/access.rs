@@ -332,7 +332,7 @@ impl Access {
                 }
                 let (user, details) =
                     user.split_once('\n').map_or((&*user, None), |(role, details)| (role, Some(details)));
-                let role = details.map(|json| serde_json::from_str(json).map(Arc::new)).transpose();
+                let role = details.map(|json| evenkeel_json::from_str(json).map(Arc::new)).transpose();
                 let role = role.map_err(|_| AuthenticationError::Unrecognized)?;
                 let setting = sessions::setting(user);
                 let known = CachedSession {

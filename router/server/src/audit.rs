@@ -14,10 +14,10 @@ use evenkeel_authentication::{RequestHead, SignedRequest, claimed_region};
 use evenkeel_client_core::{Client, audit};
 use evenkeel_dynamodb::operation::Class;
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
-use serde_json::value::RawValue;
+use evenkeel_json::Raw;
 use serde_json::{Map, Value};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -259,11 +259,14 @@ impl Drop for AuditedRequest<'_> {
 
 /// The fields of a body that is short enough to parse on the worker.
 fn parameters(body: &[u8]) -> Map<String, Value> {
-    let fields: Option<BTreeMap<String, &RawValue>> =
-        (body.len() <= INLINE_BYTES_MAX).then(|| serde_json::from_slice(body).ok()).flatten();
+    if body.len() > INLINE_BYTES_MAX {
+        return Map::new();
+    }
+    let text = String::from_utf8_lossy(body);
+    let fields = Raw::new(&text).and_then(Raw::members).unwrap_or_default();
     // `Value` rejects some valid JSON, which must not hide the other fields.
-    let parse = |raw: &RawValue| serde_json::from_str(raw.get()).unwrap_or_else(|_| raw.get().into());
-    fields.into_iter().flatten().map(|(name, raw)| (name, parse(raw))).collect()
+    let parse = |raw: Raw<'_>| evenkeel_json::from_str(raw.get()).unwrap_or_else(|_| raw.get().into());
+    fields.into_iter().map(|(name, raw)| (name, parse(raw))).collect()
 }
 
 /// Adds the tables that a request names, by name or in an ARN.

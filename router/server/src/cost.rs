@@ -2,8 +2,11 @@
 //!
 //! Costs are in bytes. They come from counts, not from clocks, so load never makes a request look costly.
 
+use crate::offload::placeholder_uses;
 use evenkeel_dynamodb::Operation;
 use evenkeel_dynamodb::operation::Class;
+use evenkeel_dynamodb::request::EXPRESSIONS_BYTES_MAX;
+use evenkeel_model::limits::EXPRESSION_BYTES_MAX;
 use evenkeel_model::units::READ_UNIT_BYTES;
 use evenkeel_model::{Attribute, AttributeValue, Units};
 use memchr::{memchr_iter, memmem};
@@ -132,7 +135,12 @@ pub fn parsed_bytes(body: &[u8]) -> usize {
     /// The least allocation of a list, and of a map.
     const LIST_BYTES: usize = 4 * size_of::<AttributeValue>();
     const MAP_BYTES: usize = 4 * size_of::<Attribute>();
-    COPIES * body.len()
+    /// The decoder's error for a string of the wrong type quotes it with DEL escaped, in a buffer that doubles.
+    const DEL_BYTES: usize = 3 * "\\u{7f}".len();
+    // Each further use of a placeholder is a copy of it.
+    let repeated_bytes = (placeholder_uses(body).unwrap_or(EXPRESSION_BYTES_MAX) - 1) * body.len();
+    COPIES * (body.len() + repeated_bytes.min(EXPRESSIONS_BYTES_MAX))
+        + DEL_BYTES * memchr_iter(0x7f, body).count()
         + ELEMENT_BYTES * memchr_iter(b',', body).count()
         + LIST_BYTES * memchr_iter(b'[', body).count()
         + MAP_BYTES * memmem::find_iter(body, b"\"M\"").count()
@@ -173,6 +181,21 @@ mod tests {
         assert!(!costs.estimate(Operation::Query, small).is_cheap());
         assert!(costs.record(Operation::Query, small, of_units(1)));
         assert!(costs.estimate(Operation::Query, small).is_cheap());
+    }
+
+    #[test]
+    fn the_estimate_covers_repeated_placeholders_and_quoted_strings() {
+        let uses = vec![":v"; 20].join(",");
+        let value = "x".repeat(300_000);
+        let repeated = format!(
+            r#"{{"TableName":"ships","Item":{{}},"ConditionExpression":"a IN ({uses})",
+                "ExpressionAttributeValues":{{":v":{{"S":"{value}"}}}}}}"#
+        );
+        let quoted = format!(r#"{{"Item":"{}"}}"#, "\u{7f}".repeat(300_000));
+        for body in [repeated, quoted] {
+            let (_, bytes) = peak_bytes(|| PutItem::parse(body.as_bytes()));
+            assert!(bytes <= parsed_bytes(body.as_bytes()), "{body:.20}: {bytes} bytes");
+        }
     }
 
     #[test]

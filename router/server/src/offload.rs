@@ -10,6 +10,7 @@ use crate::ticket;
 use bytes::Bytes;
 use evenkeel_dynamodb::ApiError;
 use evenkeel_model::compact;
+use evenkeel_model::limits::EXPRESSION_BYTES_MAX;
 use memchr::{memchr2_iter, memmem};
 use std::any::Any;
 use std::ops::Deref;
@@ -91,18 +92,23 @@ pub fn json_bytes(items: impl IntoIterator<Item = impl AsRef<[u8]>>) -> usize {
 
 /// An upper estimate for the size of a request once each use of a placeholder is a copy. It needs no parsing.
 pub fn request_bytes(body: &[u8]) -> usize {
-    const KEY_END: &[u8] = b"Expression\"";
     if body.len() <= UNSCANNED_BYTES_MAX || body.len() > FREED_INLINE_BYTES_MAX {
         return body.len();
     }
+    placeholder_uses(body).map_or(FREED_INLINE_BYTES_MAX + 1, |uses| uses * body.len())
+}
+
+/// How often a request uses its most frequent placeholder in one expression, and at least 1. `None` if that is hidden.
+pub fn placeholder_uses(body: &[u8]) -> Option<usize> {
+    const KEY_END: &[u8] = b"Expression\"";
     // SDKs never escape these characters, but that would hide a placeholder from the search below.
     let escaped_at = |at: usize| u8::from_str_radix(str::from_utf8(body.get(at + 4..at + 6)?).ok()?, 16).ok();
     let mut escaped = memmem::find_iter(body, b"\\u00").filter_map(escaped_at);
     if escaped.any(|byte| byte.is_ascii_alphanumeric() || b"_:#".contains(&byte)) {
-        return FREED_INLINE_BYTES_MAX + 1;
+        return None;
     }
     let value_at = |at: usize| body[at + KEY_END.len()..].split(|byte| *byte == b'"').nth(1);
-    body.len() * memmem::find_iter(body, KEY_END).filter_map(value_at).map(uses_max).fold(1, usize::max)
+    Some(memmem::find_iter(body, KEY_END).filter_map(value_at).map(uses_max).fold(1, usize::max))
 }
 
 /// How often an expression uses its most frequent placeholder.
@@ -112,7 +118,8 @@ fn uses_max(expression: &[u8]) -> usize {
             expression[at + 1..].iter().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_');
         &expression[at..=at + name.count()]
     };
-    let mut placeholders: Vec<&[u8]> = memchr2_iter(b':', b'#', expression).map(placeholder_at).collect();
+    let mut placeholders: Vec<&[u8]> =
+        memchr2_iter(b':', b'#', expression).take(EXPRESSION_BYTES_MAX).map(placeholder_at).collect();
     placeholders.sort_unstable();
     placeholders.chunk_by(PartialEq::eq).map(<[_]>::len).max().unwrap_or(0)
 }

@@ -15,13 +15,11 @@ use crate::records::Unreadable;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_dynamodb::{AttributeFault, check_attribute, decode_value};
+use evenkeel_json::Raw;
 use evenkeel_model::key::encode_item_key;
 use evenkeel_model::{
     Attribute, AttributeValue, Attributes, KeySchema, KeyType, Number, NumberError, limits, value,
 };
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
-use serde_json::value::RawValue;
-use std::fmt;
 
 /// How items are written in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,9 +165,9 @@ impl Change {
 /// Detects an object's format; `None` if it is not a JSON object. `key` is an attribute of every item. It is never an
 /// object in plain JSON, so a typed key decides, even if other attributes are malformed.
 pub fn detect(text: &str, key: &str) -> Option<Format> {
-    let Members(members) = serde_json::from_str(text).ok()?;
-    let typed = !members.is_empty() && members.iter().all(|(_, raw)| type_of(raw).is_some())
-        || members.iter().any(|(name, raw)| name == key && names_a_type(raw));
+    let members = document_members(text).ok()?;
+    let typed = !members.is_empty() && members.iter().all(|(_, raw)| type_of(*raw).is_some())
+        || members.iter().any(|(name, raw)| name == key && names_a_type(*raw));
     let exported = typed || exported_item(&members).is_some() || exported_change(&members).is_some();
     Some(if exported { Format::Dynamodb } else { Format::Plain })
 }
@@ -181,17 +179,14 @@ pub fn detect(text: &str, key: &str) -> Option<Format> {
 pub fn change(text: &str, format: Format, schema: &KeySchema) -> Result<Change, LineError> {
     if !text.trim_start().starts_with('{') {
         // Report syntax errors first.
-        let _: &RawValue = serde_json::from_str(text).map_err(malformed)?;
+        Raw::new(text).map_err(malformed)?;
         return Err(LineError::NotAnObject);
     }
-    let Members(members) = serde_json::from_str(text).map_err(malformed)?;
+    let members = document_members(text)?;
     if format == Format::Plain {
         return put(plain_attributes(members, schema)?, schema);
     }
-    let typed = |raw: &RawValue| {
-        let Members(members) = serde_json::from_str(raw.get()).map_err(malformed)?;
-        typed_attributes(members)
-    };
+    let typed = |raw: Raw<'_>| typed_attributes(raw.members().map_err(malformed)?);
     match exported_change(&members) {
         Some(Exported { new_image: Some(image), .. }) => replace(typed(image)?, schema),
         Some(Exported { keys, .. }) => delete(&typed(keys)?, schema),
@@ -245,34 +240,15 @@ fn delete(keys: &Attributes, schema: &KeySchema) -> Result<Change, LineError> {
 }
 
 /// Names and unread values of a JSON object in their order.
-type Entries<'a> = Vec<(String, &'a RawValue)>;
+type Entries<'a> = Vec<(String, Raw<'a>)>;
 
-struct Members<'a>(Entries<'a>);
-
-impl<'de> Deserialize<'de> for Members<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct MembersVisitor;
-        impl<'de> Visitor<'de> for MembersVisitor {
-            type Value = Members<'de>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Members<'de>, A::Error> {
-                let mut members = Vec::new();
-                while let Some(member) = map.next_entry()? {
-                    members.push(member);
-                }
-                Ok(Members(members))
-            }
-        }
-        deserializer.deserialize_map(MembersVisitor)
-    }
+fn document_members(text: &str) -> Result<Entries<'_>, LineError> {
+    Raw::new(text).and_then(Raw::members).map_err(malformed)
 }
 
 fn malformed(error: serde_json::Error) -> LineError {
-    LineError::Json { reason: reason(&error), line: error.line(), column: error.column() }
+    // An error about a whole value has no position, which shows as 0.
+    LineError::Json { reason: reason(&error), line: error.line().max(1), column: error.column() }
 }
 
 /// The message without its position.
@@ -281,18 +257,22 @@ fn reason(error: &serde_json::Error) -> String {
     text.rsplit_once(" at line ").map_or(text.as_str(), |(reason, _)| reason).to_owned()
 }
 
-/// Reads one JSON value of known syntax; what can still fail is its text.
-fn read<'a, T: Deserialize<'a>>(raw: &'a RawValue) -> Result<T, ValueError> {
-    serde_json::from_str(raw.get()).map_err(|error| ValueError::Text(reason(&error)))
+/// The error for a value whose syntax is known to be valid; what can still fail is its text.
+fn invalid_text(error: serde_json::Error) -> ValueError {
+    ValueError::Text(reason(&error))
 }
 
-fn first_byte(raw: &RawValue) -> u8 {
+fn string(raw: Raw<'_>) -> Result<String, ValueError> {
+    evenkeel_json::from_str(raw.get()).map_err(invalid_text)
+}
+
+fn first_byte(raw: Raw<'_>) -> u8 {
     raw.get().as_bytes()[0]
 }
 
 fn attributes(
     members: Entries<'_>,
-    mut value_of: impl FnMut(&str, &RawValue) -> Result<AttributeValue, ValueError>,
+    mut value_of: impl FnMut(&str, Raw<'_>) -> Result<AttributeValue, ValueError>,
 ) -> Result<Attributes, LineError> {
     let mut attributes = Vec::with_capacity(members.len());
     for (name, raw) in members {
@@ -322,9 +302,9 @@ fn plain_attributes(members: Entries<'_>, schema: &KeySchema) -> Result<Attribut
     })
 }
 
-fn plain_value(raw: &RawValue, levels: usize) -> Result<AttributeValue, ValueError> {
+fn plain_value(raw: Raw<'_>, levels: usize) -> Result<AttributeValue, ValueError> {
     match first_byte(raw) {
-        b'"' => read(raw).map(AttributeValue::S),
+        b'"' => string(raw).map(AttributeValue::S),
         b'{' => map(raw, levels, plain_value),
         b'[' => list(raw, levels, plain_value),
         b't' => Ok(AttributeValue::Bool(true)),
@@ -334,19 +314,19 @@ fn plain_value(raw: &RawValue, levels: usize) -> Result<AttributeValue, ValueErr
     }
 }
 
-type ReadValue = fn(&RawValue, usize) -> Result<AttributeValue, ValueError>;
+type ReadValue = fn(Raw<'_>, usize) -> Result<AttributeValue, ValueError>;
 
-fn map(raw: &RawValue, levels: usize, value_of: ReadValue) -> Result<AttributeValue, ValueError> {
+fn map(raw: Raw<'_>, levels: usize, value_of: ReadValue) -> Result<AttributeValue, ValueError> {
     let levels = levels.checked_sub(1).ok_or(ValueError::Nesting)?;
-    let Members(members) = read(raw)?;
-    let entry = |(name, raw): (String, &RawValue)| Ok(Attribute { name, value: value_of(raw, levels)? });
+    let members = raw.members().map_err(invalid_text)?;
+    let entry = |(name, raw): (String, Raw<'_>)| Ok(Attribute { name, value: value_of(raw, levels)? });
     let entries: Result<Vec<Attribute>, ValueError> = members.into_iter().map(entry).collect();
     Ok(AttributeValue::M(value::sorted_by_name(entries?)))
 }
 
-fn list(raw: &RawValue, levels: usize, value_of: ReadValue) -> Result<AttributeValue, ValueError> {
+fn list(raw: Raw<'_>, levels: usize, value_of: ReadValue) -> Result<AttributeValue, ValueError> {
     let levels = levels.checked_sub(1).ok_or(ValueError::Nesting)?;
-    let elements: Vec<&RawValue> = read(raw)?;
+    let elements = raw.elements().map_err(invalid_text)?;
     let values: Result<_, ValueError> = elements.into_iter().map(|raw| value_of(raw, levels)).collect();
     Ok(AttributeValue::L(values?))
 }
@@ -370,40 +350,40 @@ fn type_index(name: &str) -> Option<usize> {
 }
 
 /// The members of an object; none for any other value.
-fn members_of<'a>(raw: &'a RawValue) -> Entries<'a> {
+fn members_of(raw: Raw<'_>) -> Entries<'_> {
     if first_byte(raw) != b'{' {
         return Vec::new();
     }
-    read::<Members<'a>>(raw).map(|members| members.0).unwrap_or_default()
+    raw.members().unwrap_or_default()
 }
 
 /// Go and .NET programs write null for each member that is absent.
-fn is_null(raw: &RawValue) -> bool {
+fn is_null(raw: Raw<'_>) -> bool {
     first_byte(raw) == b'n'
 }
 
-fn names_a_type(raw: &RawValue) -> bool {
+fn names_a_type(raw: Raw<'_>) -> bool {
     members_of(raw).iter().any(|(name, _)| type_index(name).is_some())
 }
 
 /// The index in `TYPES` and the text of the only member that is named like a type and is not null.
-fn type_member<'a>(members: &[(String, &'a RawValue)]) -> Option<(usize, &'a RawValue)> {
-    let present = members.iter().filter(|(_, raw)| !is_null(raw));
+fn type_member<'a>(members: &[(String, Raw<'a>)]) -> Option<(usize, Raw<'a>)> {
+    let present = members.iter().filter(|(_, raw)| !is_null(*raw));
     let mut typed = present.filter_map(|(name, raw)| type_index(name).map(|at| (at, *raw)));
     let first = typed.next()?;
     typed.next().is_none().then_some(first)
 }
 
 /// The type of a typed value of the right shape.
-fn type_of(raw: &RawValue) -> Option<&'static str> {
+fn type_of(raw: Raw<'_>) -> Option<&'static str> {
     let (at, inner) = type_member(&members_of(raw))?;
     TYPES[at].1.contains(&first_byte(inner)).then_some(TYPES[at].0)
 }
 
 /// The typed members under `Item`, also inside a put request, unless `Item` is itself an attribute.
-fn exported_item<'a>(members: &[(String, &'a RawValue)]) -> Option<Entries<'a>> {
-    let mut present = members.iter().filter(|(_, raw)| !is_null(raw));
-    let (name, raw) = present.next()?;
+fn exported_item<'a>(members: &[(String, Raw<'a>)]) -> Option<Entries<'a>> {
+    let mut present = members.iter().filter(|(_, raw)| !is_null(*raw));
+    let &(ref name, raw) = present.next()?;
     if present.next().is_some() {
         return None;
     }
@@ -411,23 +391,23 @@ fn exported_item<'a>(members: &[(String, &'a RawValue)]) -> Option<Entries<'a>> 
     if first_byte(raw) != b'{' || type_of(raw).is_some_and(|type_name| type_name != "M") {
         return None;
     }
-    let Members(inner) = read::<Members<'a>>(raw).ok()?;
+    let inner = raw.members().ok()?;
     match name.as_str() {
         "PutRequest" => return exported_item(&inner),
         "Item" => {}
         _ => return None,
     }
-    inner.iter().any(|(_, raw)| type_of(raw).is_some()).then_some(inner)
+    inner.iter().any(|(_, raw)| type_of(*raw).is_some()).then_some(inner)
 }
 
 /// One line of an incremental export.
 struct Exported<'a> {
-    keys: &'a RawValue,
+    keys: Raw<'a>,
     /// Absent if the item was deleted.
-    new_image: Option<&'a RawValue>,
+    new_image: Option<Raw<'a>>,
 }
 
-fn exported_change<'a>(members: &[(String, &'a RawValue)]) -> Option<Exported<'a>> {
+fn exported_change<'a>(members: &[(String, Raw<'a>)]) -> Option<Exported<'a>> {
     const NAMES: [&str; 4] = ["Metadata", "Keys", "NewImage", "OldImage"];
     let member = |wanted: &str| members.iter().find(|(name, _)| name == wanted).map(|(_, raw)| *raw);
     let known = members.iter().all(|(name, _)| NAMES.contains(&name.as_str()));
@@ -435,7 +415,7 @@ fn exported_change<'a>(members: &[(String, &'a RawValue)]) -> Option<Exported<'a
     exported.then_some(Exported { keys: member("Keys")?, new_image: member("NewImage") })
 }
 
-fn typed_value(raw: &RawValue, levels: usize) -> Result<AttributeValue, ValueError> {
+fn typed_value(raw: Raw<'_>, levels: usize) -> Result<AttributeValue, ValueError> {
     let members = members_of(raw);
     // In a CSV cell, such an object is a plain map, and ignoring its other members would lose them.
     if members.iter().any(|(name, _)| type_index(name).is_none()) {
@@ -447,14 +427,14 @@ fn typed_value(raw: &RawValue, levels: usize) -> Result<AttributeValue, ValueErr
         return Err(ValueError::Shape { type_name, wanted });
     }
     Ok(match type_name {
-        "S" => AttributeValue::S(read(inner)?),
+        "S" => AttributeValue::S(string(inner)?),
         "N" => AttributeValue::N(number(inner)?),
         "B" => AttributeValue::B(base64(inner)?),
         "BOOL" => AttributeValue::Bool(first_byte(inner) == b't'),
         "NULL" => AttributeValue::Null,
         "M" => map(inner, levels, typed_value)?,
         "L" => list(inner, levels, typed_value)?,
-        "SS" => AttributeValue::Ss(set(inner, type_name, wanted, |raw| read(raw))?),
+        "SS" => AttributeValue::Ss(set(inner, type_name, wanted, string)?),
         "NS" => AttributeValue::Ns(set(inner, type_name, wanted, number)?),
         "BS" => AttributeValue::Bs(set(inner, type_name, wanted, base64)?),
         _ => unreachable!("TYPES lists no other"),
@@ -462,13 +442,13 @@ fn typed_value(raw: &RawValue, levels: usize) -> Result<AttributeValue, ValueErr
 }
 
 fn set<T: Ord>(
-    raw: &RawValue,
+    raw: Raw<'_>,
     type_name: &'static str,
     wanted: &'static str,
-    member: impl Fn(&RawValue) -> Result<T, ValueError>,
+    member: impl Fn(Raw<'_>) -> Result<T, ValueError>,
 ) -> Result<Vec<T>, ValueError> {
-    let elements: Vec<&RawValue> = read(raw)?;
-    if elements.iter().any(|raw| first_byte(raw) != b'"') {
+    let elements = raw.elements().map_err(invalid_text)?;
+    if elements.iter().any(|raw| first_byte(*raw) != b'"') {
         return Err(ValueError::Shape { type_name, wanted });
     }
     sorted_set(elements.into_iter().map(member).collect::<Result<Vec<T>, ValueError>>()?)
@@ -485,12 +465,12 @@ fn sorted_set<T: Ord>(mut members: Vec<T>) -> Result<Vec<T>, ValueError> {
     Ok(members)
 }
 
-fn number(raw: &RawValue) -> Result<Number, ValueError> {
-    Ok(Number::parse(&read::<String>(raw)?)?)
+fn number(raw: Raw<'_>) -> Result<Number, ValueError> {
+    Ok(Number::parse(&string(raw)?)?)
 }
 
-fn base64(raw: &RawValue) -> Result<Vec<u8>, ValueError> {
-    BASE64.decode(read::<String>(raw)?).map_err(|error| ValueError::Base64(error.to_string()))
+fn base64(raw: Raw<'_>) -> Result<Vec<u8>, ValueError> {
+    BASE64.decode(string(raw)?).map_err(|error| ValueError::Base64(error.to_string()))
 }
 
 fn checked_key(attributes: &Attributes, schema: &KeySchema) -> Result<Vec<u8>, LineError> {

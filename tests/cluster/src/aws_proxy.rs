@@ -7,7 +7,6 @@ use crate::flaky_proxy::serve;
 use crate::http::NoAnswer;
 use crate::{Http, Random};
 use bytes::Bytes;
-use evenkeel_http::json::parse;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::{Request, Response};
@@ -67,7 +66,7 @@ async fn respond(
 ) -> Result<Response<Full<Bytes>>, NoAnswer> {
     let operation =
         request.headers()["x-amz-target"].to_str()?.strip_prefix(api).unwrap_or_default().to_owned();
-    let mut request = parse(request.into_body().collect().await?.to_bytes())?;
+    let mut request: Value = serde_json::from_slice(&request.into_body().collect().await?.to_bytes())?;
     let own = behaviour.lock().expect("no call panics").intercept(&operation, &mut request);
     let (status, body) = match own {
         Err(code) => (400, json!({"__type": code, "message": "rejected by the proxy"})),

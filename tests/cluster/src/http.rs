@@ -281,7 +281,7 @@ impl Answer {
     }
 
     pub fn json(&self) -> Value {
-        evenkeel_http::json::parse(&self.body).unwrap_or_else(|error| panic!("{error}: {}", self.text()))
+        serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {}", self.text()))
     }
 
     /// A header's text, empty where there is none.

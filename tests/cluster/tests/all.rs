@@ -25,6 +25,7 @@ mod encryption;
 mod examples;
 mod exposure;
 mod findings;
+mod generated_requests;
 mod global_tables;
 mod http_slice;
 mod import;

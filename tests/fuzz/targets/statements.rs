@@ -43,8 +43,8 @@ fuzz_target!(|data: &[u8]| {
     statement.known_key();
     if statement.is_select() {
         let Ok(selection) = statement.selection(&table(), OPTIONS) else { return };
-        for read in &selection.reads {
-            match read {
+        for number in 0..selection.reads.len() {
+            match selection.read(number) {
                 Read::Get(_) => {}
                 Read::Query(query) => runs(query.page.filter.as_ref()),
                 Read::Scan(scan) => runs(scan.page.filter.as_ref()),

@@ -9,7 +9,6 @@ use crate::pacing::Retrier;
 use bytes::Bytes;
 use credentials::Provider;
 use evenkeel_authentication::{SigningKeys, sign_with};
-use evenkeel_http::json::Json;
 use http::header::{CONTENT_TYPE, DATE, HOST};
 pub use profile::Profile;
 use reqwest::{Client, Url};
@@ -41,6 +40,12 @@ pub struct Api {
     day_keys: RefCell<SigningKeys>,
     /// The endpoint's clock minus ours; `None` before its first successful response.
     skew_ms: Cell<Option<i64>>,
+}
+
+type Decoder<T> = fn(&[u8]) -> serde_json::Result<T>;
+
+fn decode<T: DeserializeOwned>(response: &[u8]) -> serde_json::Result<T> {
+    evenkeel_json::with_items(response)
 }
 
 impl Api {
@@ -81,23 +86,33 @@ impl Api {
 
     /// Sends a request. Once the endpoint has responded, transient failures are retried indefinitely.
     pub async fn call(&self, operation: &'static str, request: Value) -> Result<Value> {
-        self.call_as(operation, &request).await.map(|Json(response)| response)
+        self.call_as(operation, &request).await
     }
 
-    /// Like [`Api::call`], with a typed response. Items in it must be [`Json`], not `Value`.
+    /// Like [`Api::call`], with a typed response.
     pub async fn call_as<T: DeserializeOwned>(&self, operation: &'static str, request: &Value) -> Result<T> {
+        self.call_with(operation, request, decode).await
+    }
+
+    /// Like [`Api::call`], with a decoder for the response.
+    pub async fn call_with<T>(
+        &self,
+        operation: &'static str,
+        request: &Value,
+        decode: Decoder<T>,
+    ) -> Result<T> {
         let retries = if self.skew_ms.get().is_some() { u32::MAX } else { RETRIES_BOUNDED };
-        self.retry(operation, request, retries).await
+        self.retry(operation, request, retries, decode).await
     }
 
     /// Like [`Api::call`], for operations that the endpoint may not implement.
     pub async fn call_optional(&self, operation: &'static str, request: Value) -> Result<Value> {
-        self.retry(operation, &request, RETRIES_BOUNDED).await
+        self.retry(operation, &request, RETRIES_BOUNDED, decode).await
     }
 
     /// Like [`Api::call`], but gives up after a few seconds.
     pub async fn call_setting(&self, operation: &'static str, request: Value) -> Result<Value> {
-        self.retry(operation, &request, RETRIES_OF_SETTINGS).await.map(|Json(response)| response)
+        self.retry(operation, &request, RETRIES_OF_SETTINGS, decode).await
     }
 
     /// Like [`Api::call_setting`], without the response.
@@ -124,15 +139,16 @@ impl Api {
         Ok(status.is_success())
     }
 
-    async fn retry<T: DeserializeOwned>(
+    async fn retry<T>(
         &self,
         operation: &'static str,
         request: &Value,
         retries: u32,
+        decode: Decoder<T>,
     ) -> Result<T> {
         let (body, mut backoff) = (Bytes::from(request.to_string()), Retrier::default());
         loop {
-            match self.attempt(operation, body.clone()).await {
+            match self.attempt_with(operation, body.clone(), decode).await {
                 Err(error) if error.is_transient() && backoff.failures < retries => {
                     backoff.retry(error).await
                 }
@@ -142,9 +158,13 @@ impl Api {
     }
 
     /// Sends a request once.
-    pub async fn attempt<T: DeserializeOwned>(&self, operation: &'static str, body: Bytes) -> Result<T> {
+    pub async fn attempt(&self, operation: &'static str, body: Bytes) -> Result<Value> {
+        self.attempt_with(operation, body, decode).await
+    }
+
+    async fn attempt_with<T>(&self, operation: &'static str, body: Bytes, decode: Decoder<T>) -> Result<T> {
         let response = Box::pin(self.send(operation, body)).await?;
-        serde_json::from_slice(&response).map_err(|error| self.invalid(operation, &error.to_string()))
+        decode(&response).map_err(|error| self.invalid(operation, &error.to_string()))
     }
 
     async fn send(&self, operation: &'static str, body: Bytes) -> Result<Bytes> {
@@ -281,7 +301,7 @@ impl Api {
     ) -> Result<Vec<Value>> {
         let mut all = Vec::new();
         loop {
-            let Json(page) = self.call_as(operation, &request).await?;
+            let page: Value = self.call_as(operation, &request).await?;
             all.extend_from_slice(elements(&page[member]));
             if page[token[0]].is_null() {
                 return Ok(all);

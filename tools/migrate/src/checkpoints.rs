@@ -78,7 +78,7 @@ impl Checkpoints<'_> {
     /// Like [`Checkpoints::put`], without retries.
     pub async fn put_once(&self, entry: &str, content: &impl Serialize) -> Result {
         let request = json!({"TableName": self.table, "Item": self.item(entry, content)});
-        self.api.attempt::<Value>("PutItem", request.to_string().into()).await.map(drop)
+        self.api.attempt("PutItem", request.to_string().into()).await.map(drop)
     }
 
     /// Replaces `old` with `new`, and returns false if the entry has other content. Safe to retry.

@@ -19,6 +19,8 @@ pub struct Outline {
     pub leftovers: Vec<(usize, &'static str)>,
     /// The line of each `#[path]` and `include!`, and its file if that is a plain string.
     pub includes: Vec<(usize, Option<String>)>,
+    /// The lines that name one of serde_json's parsers.
+    pub json_parsers: Vec<usize>,
     /// The names at the head of a path or of a `use`.
     pub roots: BTreeSet<String>,
 }
@@ -58,6 +60,9 @@ impl Outline {
                     if starts_with_colons(rest) && !starts_with_colons(&tokens[at.saturating_sub(2)..at]) =>
                 {
                     self.roots.insert(name.to_string());
+                    if name == "serde_json" && rest.get(2).is_some_and(names_json_parser) {
+                        self.json_parsers.push(line(&tokens[at]));
+                    }
                 }
                 [Group(group), ..] => self.add(group.stream()),
                 _ => {}
@@ -103,6 +108,17 @@ fn item_end(tokens: &[TokenTree]) -> Option<&TokenTree> {
         _ => is(token, ';'),
     };
     tokens.iter().enumerate().find(is_end).map(|(_, token)| token)
+}
+
+/// Whether what follows `serde_json::` is a parser, or may import one.
+fn names_json_parser(token: &TokenTree) -> bool {
+    const PARSERS: [&str; 6] =
+        ["from_str", "from_slice", "from_reader", "Deserializer", "StreamDeserializer", "de"];
+    match token {
+        Ident(name) => PARSERS.iter().any(|parser| name == parser),
+        Group(names) => names.stream().into_iter().any(|name| names_json_parser(&name)),
+        _ => is(token, '*'),
+    }
 }
 
 fn is(token: &TokenTree, character: char) -> bool {

@@ -1,7 +1,7 @@
 //! `cargo xtask tidy`: textual checks of the repository.
 //!
-//! Checks module docs, file and function lengths (excluding tests), markers of unfinished work, and machine-specific
-//! paths and hosts. Soft length limits warn; hard limits fail.
+//! Checks module docs, file and function lengths (excluding tests), markers of unfinished work, machine-specific paths
+//! and hosts, and how servers parse JSON. Soft length limits warn; hard limits fail.
 
 use std::path::Path;
 
@@ -69,6 +69,8 @@ enum FindingKind {
     UntestedExample,
     #[error("a test that cannot run must fail: panic, and move it to a `test = false` target")]
     SkippedTest,
+    #[error("servers parse JSON only through `evenkeel_json`, which bounds its depth and size")]
+    UnboundedJson,
 }
 
 impl Finding {
@@ -171,6 +173,19 @@ fn examine_code(
     if !is_test_file(path) {
         lengths(lines, outline, add);
     }
+    if is_server_file(path) {
+        for line in
+            outline.json_parsers.iter().filter(|line| !outline.tests.iter().any(|range| range.contains(line)))
+        {
+            add(*line, FindingKind::UnboundedJson);
+        }
+    }
+}
+
+/// Whether a file is production code that nodes or routers run, apart from their JSON parser.
+fn is_server_file(path: &str) -> bool {
+    let is_in = |folders: [&str; 2]| folders.iter().any(|folder| path.starts_with(folder));
+    is_in(["node/", "router/"]) && !is_in(["node/json/", "router/client/"]) && !is_test_file(path)
 }
 
 /// The offsets at which `word` stands as a whole word.
@@ -258,6 +273,16 @@ mod tests {
             );
         }
         assert_eq!(messages("a.toml", ""), Vec::<String>::new());
+    }
+
+    #[test]
+    fn servers_parse_json_through_one_entry() {
+        for code in ["fn a() { serde_json::from_slice(b); }", "use serde_json::{Value, from_str};"] {
+            let text = format!("//! Why.\n{code}\n");
+            assert_eq!(messages("router/a/src/b.rs", &text), [format!("2: {}", FindingKind::UnboundedJson)]);
+            assert!(messages("router/a/src/b/tests.rs", &text).is_empty());
+            assert!(messages("node/json/src/b.rs", &text).is_empty());
+        }
     }
 
     #[test]

@@ -45,7 +45,7 @@ impl Head {
     }
 
     pub fn decode(json: &str) -> Option<Head> {
-        serde_json::from_str(json).ok()
+        evenkeel_json::from_str(json).ok()
     }
 }
 
@@ -69,7 +69,7 @@ impl Link {
     /// `None` unless the line matches its hash.
     pub fn of(line: &str) -> Option<Link> {
         let (hashed, rest) = line.rsplit_once(HASH_FIELD)?;
-        serde_json::from_str(line).ok().filter(|_| rest == format!("\"{}\"}}", sha256(hashed)))
+        evenkeel_json::from_str(line).ok().filter(|_| rest == format!("\"{}\"}}", sha256(hashed)))
     }
 }
 

@@ -271,7 +271,7 @@ impl Event {
     /// # Errors
     /// Why it is not an event.
     pub fn decode(line: &str) -> Result<Event, String> {
-        serde_json::from_str(line).map_err(|error| format!("malformed audit event: {error}"))
+        evenkeel_json::from_str(line).map_err(|error| format!("malformed audit event: {error}"))
     }
 }
 
@@ -287,7 +287,7 @@ pub fn key_parameter(key: &Attributes) -> Value {
 }
 
 /// Whether every release can read a value back. One event that the leader rejects would block its queue, and
-/// `serde_json::Value` reserves some member names.
+/// the parser of 0.5.0 reserves some member names.
 fn is_decodable(value: &Value, depth: usize) -> bool {
     let fits = |value| depth > 0 && is_decodable(value, depth - 1);
     match value {

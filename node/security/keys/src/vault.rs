@@ -137,7 +137,7 @@ impl Vault {
             }
             let response =
                 request.header("content-type", "application/json").body(body.to_string()).send().await?;
-            Ok((response.status(), serde_json::from_slice(&response.bytes().await?).unwrap_or_default()))
+            Ok((response.status(), evenkeel_json::from_slice(&response.bytes().await?).unwrap_or_default()))
         });
         // Does not wait for a hung DNS lookup.
         runtime.shutdown_background();

@@ -30,7 +30,7 @@ pub(crate) fn with_portable_dates(document: &str) -> String {
     values.sort_by_key(|json| json.as_ptr().addr());
     let mut portable = document.to_owned();
     for json in values.into_iter().rev() {
-        let value = serde_json::from_str::<String>(json).unwrap_or_else(|_| json.to_owned());
+        let value = evenkeel_json::from_str::<String>(json).unwrap_or_else(|_| json.to_owned());
         if !is_portable(&value)
             && let Some(seconds) = w3c_seconds(&value)
         {

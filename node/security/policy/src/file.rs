@@ -38,7 +38,7 @@ pub fn document_in_file(bytes: &[u8]) -> Result<String, PolicyError> {
 /// Removes one layer, if there is one.
 fn unwrap(text: &str) -> Option<String> {
     match text.as_bytes() {
-        [b'"', ..] => serde_json::from_str(text).ok(),
+        [b'"', ..] => evenkeel_json::from_str(text).ok(),
         [b'%', ..] => percent_encoding::percent_decode_str(text)
             .decode_utf8()
             .ok()

@@ -45,7 +45,8 @@ pub fn is_account(text: &str) -> bool {
 impl Home {
     /// That of a cluster. The name under which it is paired takes precedence over the stored one.
     pub fn from_rows(rows: &SecurityRows) -> Home {
-        let stored = rows.get(HOME_SETTING).and_then(|row| serde_json::from_slice::<Home>(&row.value).ok());
+        let stored =
+            rows.get(HOME_SETTING).and_then(|row| evenkeel_json::from_slice::<Home>(&row.value).ok());
         let stored = stored.unwrap_or_default();
         let ignores_region = stored.region.is_some() && !stored.checks_region;
         Home { region: rows.pairings().name().map(str::to_owned).or(stored.region), ignores_region, ..stored }

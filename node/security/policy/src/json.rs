@@ -1,16 +1,21 @@
 //! Strict JSON access. `serde_json::Value` would drop repeated members and round numbers.
 
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
-use serde_json::value::RawValue;
+use evenkeel_json::Raw;
 use std::collections::BTreeMap;
-use std::fmt;
 
 /// The members of an object, as JSON text.
 pub(crate) struct Object<'a>(pub BTreeMap<String, &'a str>);
 
 impl<'a> Object<'a> {
     pub fn parse(json: &'a str) -> Result<Object<'a>, String> {
-        serde_json::from_str(json).map_err(|error| error.to_string())
+        let mut members = BTreeMap::new();
+        for (name, value) in Raw::new(json).and_then(Raw::members).map_err(|error| error.to_string())? {
+            if members.contains_key(&name) {
+                return Err(format!("duplicate element {name:?}"));
+            }
+            members.insert(name, value.get());
+        }
+        Ok(Object(members))
     }
 
     pub fn take(&mut self, name: &str) -> Option<&'a str> {
@@ -19,7 +24,10 @@ impl<'a> Object<'a> {
 
     /// Takes a string member.
     pub fn text(&mut self, name: &str) -> Result<Option<String>, String> {
-        self.take(name).map(serde_json::from_str).transpose().map_err(|_| format!("{name} must be a string"))
+        self.take(name)
+            .map(evenkeel_json::from_str)
+            .transpose()
+            .map_err(|_| format!("{name} must be a string"))
     }
 
     /// Takes `NAME` or `NotNAME`, and returns whether it is the latter.
@@ -52,9 +60,9 @@ pub(crate) fn members(json: &str) -> impl Iterator<Item = (String, &str)> {
 
 /// The elements of a non-empty array, or a single value.
 pub(crate) fn list<'a>(name: &str, json: &'a str) -> Result<Vec<&'a str>, String> {
-    match serde_json::from_str::<Vec<&RawValue>>(json) {
+    match Raw::new(json).and_then(Raw::elements) {
         Ok(elements) if elements.is_empty() => Err(format!("{name} is empty")),
-        Ok(elements) => Ok(elements.into_iter().map(RawValue::get).collect()),
+        Ok(elements) => Ok(elements.into_iter().map(Raw::get).collect()),
         Err(_) => Ok(vec![json]),
     }
 }
@@ -63,34 +71,10 @@ pub(crate) fn list<'a>(name: &str, json: &'a str) -> Result<Vec<&'a str>, String
 pub(crate) fn texts(name: &str, json: &str) -> Result<Vec<String>, String> {
     let text = |json: &str| {
         if json.starts_with(['"', '{', '[', 'n']) {
-            serde_json::from_str(json).map_err(|_| format!("{name} must be a string or a list of strings"))
+            evenkeel_json::from_str(json).map_err(|_| format!("{name} must be a string or a list of strings"))
         } else {
             Ok(json.to_owned())
         }
     };
     list(name, json)?.into_iter().map(text).collect()
-}
-
-impl<'de> Deserialize<'de> for Object<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Object(BTreeMap::new()))
-    }
-}
-
-impl<'de> Visitor<'de> for Object<'de> {
-    type Value = Self;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<Self, A::Error> {
-        while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
-            if self.0.contains_key(&name) {
-                return Err(A::Error::custom(format_args!("duplicate element {name:?}")));
-            }
-            self.0.insert(name, value.get());
-        }
-        Ok(self)
-    }
 }

@@ -28,7 +28,7 @@ pub(crate) fn encode<T: Documents>(value: &T) -> Vec<u8> {
 }
 
 pub(crate) fn decode<T: Documents>(bytes: &[u8]) -> Option<T> {
-    let Row::<T> { portable, original } = serde_json::from_slice(bytes).ok()?;
+    let Row::<T> { portable, original } = evenkeel_json::from_slice(bytes).ok()?;
     // All releases must enforce the same policy, even if another program has written the row.
     Some(original.filter(|original| original.portable() == portable).unwrap_or(portable))
 }

@@ -59,7 +59,7 @@ impl Credentials {
     }
 
     pub fn decode(report: &[u8]) -> Option<Credentials> {
-        serde_json::from_slice(report).ok()
+        evenkeel_json::from_slice(report).ok()
     }
 }
 

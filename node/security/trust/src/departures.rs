@@ -79,7 +79,7 @@ impl Departures {
     }
 
     pub fn decode(value: &[u8]) -> Option<Departures> {
-        serde_json::from_slice(value).ok()
+        evenkeel_json::from_slice(value).ok()
     }
 }
 

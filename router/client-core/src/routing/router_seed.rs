@@ -130,7 +130,7 @@ fn read(answer: &[u8]) -> Result<Vec<String>, String> {
         _ => return Err(format!("it returned {status}: {}", excerpt(body))),
     }
     let silent = "its response lists no nodes; is this the admin endpoint of a router of this version?";
-    let Status { mut seeds } = serde_json::from_slice(body).map_err(|_| silent.to_owned())?;
+    let Status { mut seeds } = evenkeel_json::from_slice(body).map_err(|_| silent.to_owned())?;
     // Prevent loops between routers.
     seeds.retain(|seed| !seed.contains("://"));
     if seeds.is_empty() { Err(silent.to_owned()) } else { Ok(seeds) }

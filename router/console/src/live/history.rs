@@ -81,7 +81,8 @@ fn insert<T: DeserializeOwned>(
     let bounded = |ms: u64| i64::from(u32::try_from(ms).unwrap_or(u32::MAX));
     for StoredSample { age_ms, json } in stored {
         // A later release may have other kinds of sources.
-        let Ok(Sample { source, sequence, span_ms, delay_ms, figures }) = serde_json::from_str(json) else {
+        let Ok(Sample { source, sequence, span_ms, delay_ms, figures }) = evenkeel_json::from_str(json)
+        else {
             continue;
         };
         let age_ms = age_ms.saturating_add(delay_ms.unwrap_or(0));

@@ -1,5 +1,6 @@
 //! The placeholders of a request: names and values that its expressions refer to.
 
+use crate::abbreviation::listed;
 use crate::attribute::check_name;
 use crate::error::{ApiError, ValidationKind};
 use evenkeel_model::AttributeValue;
@@ -105,7 +106,7 @@ impl Placeholders {
             if !unused.is_empty() {
                 return Err(ApiError::validation(format!(
                     "Value provided in ExpressionAttribute{kind} unused in expressions: keys: {{{}}}",
-                    unused.join(", ")
+                    listed(unused, ", ")
                 )));
             }
         }

@@ -4,6 +4,7 @@ use super::parser::{InClause, overlap, parse};
 use super::placeholders::Placeholders;
 use crate::error::ApiError;
 use evenkeel_expression::{Path, Step};
+use evenkeel_model::limits::REQUEST_BODY_BYTES_MAX;
 
 /// The projected paths, as a prefix tree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,6 +50,18 @@ impl Projection {
         paths
     }
 
+    /// The length of the names in all paths, each of which has this many bytes before this tree.
+    fn name_bytes(&self, prefix_bytes: usize) -> usize {
+        let bytes = |(step, part): &(Step, Part)| {
+            let path_bytes = prefix_bytes + if let Step::Name(name) = step { name.len() } else { 0 };
+            match part {
+                Part::Whole => path_bytes,
+                Part::Parts(tree) => tree.name_bytes(path_bytes),
+            }
+        };
+        self.parts.iter().map(bytes).sum()
+    }
+
     fn insert(&mut self, steps: &[Step]) {
         let Some((first, rest)) = steps.split_first() else { return };
         let at = match self.parts.binary_search_by(|(step, _)| step.cmp(first)) {
@@ -63,6 +76,27 @@ impl Projection {
             (Part::Parts(tree), false) => tree.insert(rest),
             (Part::Whole, false) => {}
         }
+    }
+}
+
+/// The size of the projections in a batch or transaction. By repeating a placeholder, each can expand to megabytes.
+#[derive(Default)]
+pub(crate) struct ProjectionTotal {
+    bytes: usize,
+}
+
+impl ProjectionTotal {
+    /// # Errors
+    /// The projections have become larger than a request could spell them out.
+    pub fn add(&mut self, projection: Option<&Projection>) -> Result<(), ApiError> {
+        self.bytes += projection.map_or(0, |projection| projection.name_bytes(0));
+        if self.bytes > REQUEST_BODY_BYTES_MAX {
+            return Err(ApiError::validation(format!(
+                "Invalid ProjectionExpression: Expression size has exceeded the maximum allowed size; the request's \
+                 placeholders expand to more than {REQUEST_BODY_BYTES_MAX} bytes"
+            )));
+        }
+        Ok(())
     }
 }
 

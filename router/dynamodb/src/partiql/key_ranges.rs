@@ -6,7 +6,8 @@ use super::condition::Where;
 use super::parser::Fault;
 use super::sort_ranges::{by_start, intersection, is_readable, operands, union};
 use crate::expression::{KeyComparison, key_condition};
-use evenkeel_expression::{Comparator, Test};
+use evenkeel_expression::{Comparator, Operand, Test};
+use evenkeel_model::limits::PARTITION_KEY_BYTES_MAX;
 use evenkeel_model::{AttributeValue, KeyAttribute, KeySchema};
 use std::cmp::Ordering;
 
@@ -103,6 +104,8 @@ fn intersect(one: Vec<ItemRange>, other: Vec<ItemRange>) -> Vec<ItemRange> {
 fn of_test(test: &Test, keys: &KeySchema) -> Result<Vec<ItemRange>, Fault> {
     let equal = |operand, value| key_condition(Test::Compare(Comparator::Equal, operand, value));
     let conditions: Result<Vec<_>, _> = match test {
+        // Each comparison would have a copy of the value.
+        Test::In(Operand::Value(_), values) if values.len() > 1 => return Ok(unbounded()),
         Test::In(operand, values) => {
             values.iter().map(|value| equal(operand.clone(), value.clone())).collect()
         }
@@ -110,7 +113,8 @@ fn of_test(test: &Test, keys: &KeySchema) -> Result<Vec<ItemRange>, Fault> {
     };
     let Ok(conditions) = conditions else { return Ok(unbounded()) };
     let mut item_ranges = Vec::with_capacity(conditions.len());
-    for condition in conditions {
+    for mut condition in conditions {
+        shorten_operands(&mut condition.comparison);
         let is = |key: &&KeyAttribute| key.name == condition.name;
         let (partition, sort) = (Some(&keys.partition).filter(is), keys.sort.as_ref().filter(is));
         item_ranges.push(match (partition, sort, condition.comparison) {
@@ -126,6 +130,27 @@ fn of_test(test: &Test, keys: &KeySchema) -> Result<Vec<ItemRange>, Fault> {
         });
     }
     Ok(union_of(item_ranges))
+}
+
+/// Each AND copies every range, so a parameter of megabytes must not get into one. It stays longer than any key, and so
+/// compares with keys as before.
+fn shorten_operands(comparison: &mut KeyComparison) {
+    use KeyComparison::{BeginsWith, Between, Equal, Greater, GreaterOrEqual, Less, LessOrEqual, Span};
+    let shorten = |value: &mut AttributeValue| match value {
+        AttributeValue::S(text) => text.truncate(text.ceil_char_boundary(PARTITION_KEY_BYTES_MAX + 1)),
+        AttributeValue::B(bytes) => bytes.truncate(PARTITION_KEY_BYTES_MAX + 1),
+        _ => {}
+    };
+    match comparison {
+        Equal(value)
+        | Less(value)
+        | LessOrEqual(value)
+        | Greater(value)
+        | GreaterOrEqual(value)
+        | BeginsWith(value) => shorten(value),
+        Between(low, high) => [low, high].into_iter().for_each(shorten),
+        Span(ends) => ends.iter_mut().for_each(shorten_operands),
+    }
 }
 
 /// Whether these can be values of a key attribute.
@@ -157,4 +182,22 @@ pub fn disjoint(ranges: &[ItemRange], by_range: bool) -> Vec<ItemRange> {
         }
     }
     disjoint
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partiql::{condition, parser};
+    use evenkeel_model::KeyType;
+
+    #[test]
+    fn ranges_hold_no_copies_of_a_huge_parameter() {
+        let key = |name: &str| KeyAttribute { name: name.to_owned(), key_type: KeyType::S };
+        let keys = KeySchema { partition: key("pk"), sort: Some(key("sk")) };
+        let huge = [AttributeValue::S("x".repeat(1 << 20))];
+        let condition = parser::parse("pk IN ['a', 'b'] AND sk > ?", &huge, condition::condition).unwrap();
+        let sorts = item_ranges(&condition, &keys).unwrap().unwrap().into_iter().map(|range| range.sort);
+        let bound = KeyComparison::Greater(AttributeValue::S("x".repeat(PARTITION_KEY_BYTES_MAX + 1)));
+        assert!(sorts.eq([Some(bound.clone()), Some(bound)]));
+    }
 }

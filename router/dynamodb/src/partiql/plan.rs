@@ -27,8 +27,10 @@ pub struct StatementOptions {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Selection {
-    /// The reads, in order. They may return non-matching items.
+    /// The reads, in order. They may return non-matching items. [`Selection::read`] completes one.
     pub reads: Vec<Read>,
+    /// The filter of all queries. It can have megabytes, so they do not each hold a copy.
+    query_filter: Option<Condition>,
     /// See [`Position::by_range`].
     pub by_range: bool,
     /// The attributes that the columns and the filter need; `None` for all.
@@ -47,6 +49,15 @@ pub enum Read {
 }
 
 impl Selection {
+    /// One of the reads, with its filter.
+    pub fn read(&self, number: usize) -> Read {
+        let mut read = self.reads[number].clone();
+        if let Read::Query(query) = &mut read {
+            query.page.filter.clone_from(&self.query_filter);
+        }
+        read
+    }
+
     /// How often an item may be traversed: once for each reference in the filter, and once for the response.
     pub fn passes(&self) -> usize {
         self.path_count + 1
@@ -121,6 +132,7 @@ impl Statement {
             let scan = Scan { page: page(condition), segment: None };
             return Ok(Selection {
                 reads: vec![Read::Scan(scan)],
+                query_filter: None,
                 by_range: false,
                 needed: None,
                 condition: None,
@@ -138,9 +150,9 @@ impl Statement {
         let mut item_ranges = disjoint(&ranges, from.by_range || *from == Position::default());
         let by_range = item_ranges != disjoint(&ranges, false);
         item_ranges.sort_by(|one, other| order(one, other, from_end));
-        let page = page(self.filter(&keys));
+        let page = page(None);
         let reads = item_ranges.into_iter().map(|range| read(range, &keys, &page, from_end[1])).collect();
-        Ok(Selection { reads, by_range, needed, condition, path_count })
+        Ok(Selection { reads, query_filter: self.filter(&keys), by_range, needed, condition, path_count })
     }
 
     /// Plans a SELECT in a batch or transaction, where it must read a single item.

@@ -6,7 +6,7 @@ use super::statement::Statement;
 use crate::attribute::JsonValue;
 use crate::bounded::BoundedList;
 use crate::constraint::Constraints;
-use crate::decode::{decode, flag, whole};
+use crate::decode::{decode_items, flag, whole};
 use crate::error::ApiError;
 use crate::request::{Capacity, TableAccess};
 use evenkeel_model::AttributeValue;
@@ -102,9 +102,9 @@ impl ExecuteStatement {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`] and [`Statement::parse`].
+    /// See [`decode_items`] and [`Statement::parse`].
     pub fn parse(body: &[u8]) -> Result<ExecuteStatement, ApiError> {
-        let json: StatementJson = decode(body)?;
+        let json: StatementJson = decode_items(body)?;
         let mut constraints = Constraints::default();
         json.check(&mut constraints, "");
         constraints.within("limit", json.limit, 1, i64::MAX);
@@ -147,9 +147,9 @@ impl BatchExecuteStatement {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`].
+    /// See [`decode_items`].
     pub fn parse(body: &[u8]) -> Result<BatchExecuteStatement, ApiError> {
-        let json: ListJson = decode(body)?;
+        let json: ListJson = decode_items(body)?;
         let mut constraints = Constraints::default();
         let capacity = Capacity::parse(&mut constraints, json.return_consumed_capacity.as_deref());
         let statements = listed(&mut constraints, "statements", json.statements);
@@ -170,9 +170,9 @@ impl ExecuteTransaction {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`] and [`Statement::parse`].
+    /// See [`decode_items`] and [`Statement::parse`].
     pub fn parse(body: &[u8]) -> Result<ExecuteTransaction, ApiError> {
-        let json: ListJson = decode(body)?;
+        let json: ListJson = decode_items(body)?;
         let mut constraints = Constraints::default();
         let capacity = Capacity::parse(&mut constraints, json.return_consumed_capacity.as_deref());
         let path = "transactStatements";
@@ -234,5 +234,5 @@ fn check_length(constraints: &mut Constraints, path: &str, value: &str, length: 
         _ if length > most => format!("less than or equal to {most}"),
         _ => return,
     };
-    constraints.violation(&format!("'{value}'"), path, &format!("Member must have length {bound}"));
+    constraints.violation(format_args!("'{value}'"), path, &format!("Member must have length {bound}"));
 }

@@ -162,12 +162,12 @@ fn a_select_reads_only_where_its_condition_can_hold() {
     ];
     for (condition, expected) in cases {
         let source = format!("SELECT * FROM orders WHERE {condition}");
-        assert_eq!(selection(&source).map(|selection| selection.reads), Ok(expected), "{source}");
+        assert_eq!(selection(&source).map(|selection| reads(&selection)), Ok(expected), "{source}");
     }
     let members = r#""IndexName":"byX","ProjectionExpression":"m.k","KeyConditionExpression":"x = :7",
                      "ExpressionAttributeValues":{":7":{"N":"7"}}"#;
     let found = selection("SELECT m.k FROM orders.byX WHERE x = 7").unwrap();
-    assert_eq!(found.reads, vec![query(members)]);
+    assert_eq!(reads(&found), vec![query(members)]);
 }
 
 #[test]
@@ -187,6 +187,18 @@ fn ranges_are_read_separately_unless_an_earlier_release_served_the_previous_page
     assert_eq!(plan(&Position::default()), separate);
     assert_eq!(plan(&Position { read: 1, start: start.clone(), by_range: true }), separate);
     assert_eq!(plan(&Position { read: 0, start, by_range: false }), (vec![None], false));
+}
+
+#[test]
+fn the_queries_of_a_plan_share_their_filter() {
+    let plan = selection("SELECT * FROM orders WHERE pk IN ['a', 'b'] AND x = 7").unwrap();
+    let has_filter = |read: &Read| matches!(read, Read::Query(query) if query.page.filter.is_some());
+    assert_eq!(Vec::from_iter(plan.reads.iter().map(has_filter)), [false; 2]);
+    assert_eq!(Vec::from_iter(reads(&plan).iter().map(has_filter)), [true; 2]);
+}
+
+fn reads(selection: &Selection) -> Vec<Read> {
+    (0..selection.reads.len()).map(|number| selection.read(number)).collect()
 }
 
 fn selection(source: &str) -> Result<Selection, String> {
@@ -410,7 +422,7 @@ proptest! {
                 let filter = filter.encode();
                 ConditionView::check(&filter).unwrap().holds(Some(&ItemView::parse(&stored).unwrap()))
             });
-            let found = selection.reads.iter().filter(|read| match read {
+            let found = reads(&selection).into_iter().filter(|read| match read {
                 Read::Get(get) => get.key.iter().all(|key| item.get(&key.name) == Some(&key.value)),
                 Read::Query(query) => {
                     let is_there = query.conditions.iter().all(|condition| finds(condition, &item));

@@ -7,6 +7,7 @@
 
 use super::lexer::Kind;
 use super::parser::{Fault, Parser, malformed};
+use crate::abbreviation::listed;
 use crate::attribute::check_nested_names;
 use crate::decode::TOO_DEEP;
 use crate::expression::operators::operand_count;
@@ -178,8 +179,7 @@ fn set(members: Vec<AttributeValue>) -> Result<AttributeValue, Fault> {
 
 fn sorted<T: Ord + Display>(mut members: Vec<T>) -> Result<Vec<T>, Fault> {
     if members.iter().collect::<BTreeSet<_>>().len() < members.len() {
-        let members: Vec<String> = members.iter().map(T::to_string).collect();
-        let members = members.join(", ");
+        let members = listed(&members, ", ");
         return Err(format!(
             "One or more parameter values were invalid: Input collection [{members}] contains duplicates."
         ));

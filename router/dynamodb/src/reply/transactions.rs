@@ -4,6 +4,7 @@ use super::{
     CapacityParts, CollectionSize, DUPLICATE_ITEM, ItemFormat, member, push, write_attributes,
     write_collections, write_list, write_parts, write_string,
 };
+use crate::abbreviation::{ENTRY_MESSAGE_BYTES_MAX, abbreviated};
 use crate::error::{ApiError, ErrorKind};
 use crate::request::Capacity;
 use evenkeel_model::ItemError;
@@ -110,7 +111,7 @@ pub(super) fn begin_error(out: &mut Vec<u8>, error: Option<(ErrorKind, &str)>) {
     push(out, format_args!("{{\"Code\":\"{code}\""));
     if let Some((_, text)) = error.filter(|(_, text)| !text.is_empty()) {
         member(out, "Message");
-        write_string(out, text);
+        write_string(out, &abbreviated(text, ENTRY_MESSAGE_BYTES_MAX));
     }
 }
 

@@ -5,9 +5,9 @@ use super::{Capacity, RequestItem};
 use crate::attribute::{JsonAttributes, JsonItem};
 use crate::bounded::{BatchTables, BoundedList, TableEntries};
 use crate::constraint::Constraints;
-use crate::decode::{decode, decode_batch, flag};
+use crate::decode::{decode_batch, decode_items, flag};
 use crate::error::ApiError;
-use crate::expression::{Placeholders, Projection, parse_projection};
+use crate::expression::{Placeholders, Projection, ProjectionTotal, parse_projection};
 use crate::legacy::{self, check_mixed};
 use crate::table_name::TableName;
 use evenkeel_model::Attributes;
@@ -89,7 +89,7 @@ impl BatchWriteItem {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`].
+    /// See [`decode_items`].
     pub fn parse(body: &[u8]) -> Result<BatchWriteItem, ApiError> {
         BatchWriteItem::parse_fast(body).map_or_else(|| BatchWriteItem::parse_general(body), Ok)
     }
@@ -245,9 +245,9 @@ impl BatchGetItem {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`].
+    /// See [`decode_items`].
     pub fn parse(body: &[u8]) -> Result<BatchGetItem, ApiError> {
-        let json: BatchGetJson = decode(body)?;
+        let json: BatchGetJson = decode_items(body)?;
         let mut constraints = Constraints::default();
         let capacity = Capacity::parse(&mut constraints, json.return_consumed_capacity.as_deref());
         let items = constraints.required("requestItems", json.request_items);
@@ -283,8 +283,10 @@ impl BatchGetItem {
             &[("ProjectionExpression", any(|json| json.projection_expression.is_some()))],
         )?;
         let mut tables = Vec::with_capacity(items.len());
+        let mut projections = ProjectionTotal::default();
         for (table, json) in items {
             let projection = json.projection()?;
+            projections.add(projection.as_ref())?;
             let keys = json.keys.map(|keys| keys.members).unwrap_or_default();
             tables.push(BatchKeys {
                 table,

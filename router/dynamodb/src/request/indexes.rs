@@ -10,6 +10,7 @@ mod vectors;
 
 use super::settings::{OnDemandThroughput, WarmThroughput};
 use super::tables::{ThroughputJson, check_units, units};
+use crate::abbreviation::listed;
 use crate::constraint::Constraints;
 use crate::decode::whole;
 use crate::error::ApiError;
@@ -90,19 +91,19 @@ impl RequestedIndex {
         constraints.one_of(&format!("{path}.projectionType"), kind, &PROJECTIONS);
         let Some(names) = &projection.non_key_attributes else { return };
         let member = format!("{path}.nonKeyAttributes");
-        let printed = || format!("'[{}]'", names.join(", "));
+        let printed = || format!("'[{}]'", listed(names, ", "));
         if names.is_empty() {
-            constraints.violation(&printed(), &member, "Member must have length greater than or equal to 1");
+            constraints.violation(printed(), &member, "Member must have length greater than or equal to 1");
         }
         if names.len() > NON_KEY_ATTRIBUTES_MAX {
             let text = format!("Member must have length less than or equal to {NON_KEY_ATTRIBUTES_MAX}");
-            constraints.violation(&printed(), &member, &text);
+            constraints.violation(printed(), &member, &text);
         }
         if names.iter().any(|name| !(1..=KEY_ATTRIBUTE_NAME_BYTES_MAX).contains(&name.len())) {
             let text = format!(
                 "Member must satisfy constraint: [Member must have length less than or equal to {KEY_ATTRIBUTE_NAME_BYTES_MAX}, Member must have length greater than or equal to 1]"
             );
-            constraints.violation(&printed(), &member, &text);
+            constraints.violation(printed(), &member, &text);
         }
     }
 

@@ -3,7 +3,7 @@
 use super::{Capacity, Outcome};
 use crate::attribute::{JsonAttributes, JsonValue};
 use crate::constraint::Constraints;
-use crate::decode::{decode, flag, whole};
+use crate::decode::{decode_items, flag, whole};
 use crate::error::ApiError;
 use crate::expression::{
     KeyComparison, KeyCondition, Placeholders, Projection, parse_condition, parse_key_condition,
@@ -178,9 +178,9 @@ impl GetItem {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`] and [`parse_projection`].
+    /// See [`decode_items`] and [`parse_projection`].
     pub fn parse(body: &[u8]) -> Outcome<GetItem> {
-        decode(body).and_then(GetItem::of)
+        decode_items(body).and_then(GetItem::of)
     }
 
     pub(super) fn of(mut json: ReadJson) -> Outcome<GetItem> {
@@ -231,9 +231,9 @@ impl Query {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`] and [`parse_key_condition`].
+    /// See [`decode_items`] and [`parse_key_condition`].
     pub fn parse(body: &[u8]) -> Outcome<Query> {
-        let mut json: ReadJson = decode(body)?;
+        let mut json: ReadJson = decode_items(body)?;
         let mut constraints = Constraints::default();
         let mut page = json.page(&mut constraints);
         legacy::require_operators(&mut constraints, "queryFilter", json.query_filter.as_ref());
@@ -311,9 +311,9 @@ impl Scan {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`] and [`parse_condition`].
+    /// See [`decode_items`] and [`parse_condition`].
     pub fn parse(body: &[u8]) -> Outcome<Scan> {
-        let mut json: ReadJson = decode(body)?;
+        let mut json: ReadJson = decode_items(body)?;
         let mut constraints = Constraints::default();
         let mut page = json.page(&mut constraints);
         legacy::require_operators(&mut constraints, "scanFilter", json.scan_filter.as_ref());

@@ -3,7 +3,7 @@
 use super::{Capacity, Outcome};
 use crate::attribute::JsonValue;
 use crate::constraint::Constraints;
-use crate::decode::{decode, whole};
+use crate::decode::{decode_items, whole};
 use crate::error::ApiError;
 use crate::expression::{Placeholders, Projection, SearchCondition, parse_projection};
 use crate::key::no_such_index;
@@ -51,9 +51,9 @@ impl SearchVectors {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`] and [`SearchCondition::parse`].
+    /// See [`decode_items`] and [`SearchCondition::parse`].
     pub fn parse(body: &[u8]) -> Outcome<SearchVectors> {
-        let json: SearchJson = decode(body)?;
+        let json: SearchJson = decode_items(body)?;
         let mut constraints = Constraints::default();
         let table = constraints.table_name("tableName", json.table_name);
         constraints.resource_name("indexName", json.index_name.as_deref());

@@ -91,7 +91,7 @@ impl CreateTable {
     /// # Errors
     /// The first member that has the wrong type or is repeated.
     pub fn check_types(text: &str) -> Result<(), serde_json::Error> {
-        serde_json::from_str::<CreateJson>(text).map(drop)
+        evenkeel_json::with_items::<CreateJson>(text.as_bytes()).map(drop)
     }
 
     /// Parses a table definition nested in another request. Errors prefix member names with `path`.

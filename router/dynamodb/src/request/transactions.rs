@@ -8,8 +8,9 @@ use super::{
 };
 use crate::bounded::BoundedList;
 use crate::constraint::Constraints;
-use crate::decode::decode;
+use crate::decode::decode_items;
 use crate::error::{ApiError, ValidationKind};
+use crate::expression::ProjectionTotal;
 use crate::table_name::TableName;
 use evenkeel_expression::Condition;
 use evenkeel_model::Attributes;
@@ -51,7 +52,7 @@ pub struct TransactGetItems {
 const TOKEN_CHARACTERS_MAX: usize = 36;
 /// Maximum total size of a transaction's compiled expressions: enough for the largest payload in its worst encoding.
 /// Repeated placeholders could otherwise expand a small request to gigabytes.
-const EXPRESSIONS_BYTES_MAX: usize = 16 * TRANSACTION_BYTES_MAX;
+pub const EXPRESSIONS_BYTES_MAX: usize = 16 * TRANSACTION_BYTES_MAX;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -102,7 +103,7 @@ impl Constraints {
             Some(count) if count > TRANSACTION_ITEMS_MAX => {
                 let constraint =
                     format!("Member must have length less than or equal to {TRANSACTION_ITEMS_MAX}");
-                self.violation(&format!("'[{count} actions]'"), "transactItems", &constraint);
+                self.violation(format_args!("'[{count} actions]'"), "transactItems", &constraint);
             }
             _ => {}
         }
@@ -129,7 +130,7 @@ impl TransactWriteItems {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; constraint violations; and the first invalid action, as for the single operation.
+    /// See [`decode_items`]; constraint violations; and the first invalid action, as for the single operation.
     pub fn parse(body: &[u8]) -> Outcome<TransactWriteItems> {
         TransactWriteItems::parse_fast(body).map_or_else(|| TransactWriteItems::parse_general(body), Ok)
     }
@@ -149,7 +150,7 @@ impl TransactWriteItems {
     }
 
     pub(super) fn parse_general(body: &[u8]) -> Outcome<TransactWriteItems> {
-        let json: WritesJson = decode(body)?;
+        let json: WritesJson = decode_items(body)?;
         let mut constraints = Constraints::default();
         constraints.token(json.client_request_token.as_deref());
         let capacity = Capacity::parse(&mut constraints, json.return_consumed_capacity.as_deref());
@@ -206,17 +207,20 @@ impl TransactGetItems {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`]; constraint violations; and the first invalid read, as for [`GetItem`].
+    /// See [`decode_items`]; constraint violations; and the first invalid read, as for [`GetItem`].
     pub fn parse(body: &[u8]) -> Outcome<TransactGetItems> {
-        let json: ReadsJson = decode(body)?;
+        let json: ReadsJson = decode_items(body)?;
         let mut constraints = Constraints::default();
         let capacity = Capacity::parse(&mut constraints, json.return_consumed_capacity.as_deref());
         let actions = constraints.actions(json.transact_items);
         constraints.check()?;
+        let mut projections = ProjectionTotal::default();
         let read = |(index, action): (usize, ReadActionJson)| {
             let member = || format!("transactItems.{}.member.get", index + 1);
             let json = action.get.ok_or_else(|| missing(&member()))?;
-            GetItem::of(json.in_transaction()).map_err(|error| in_action(error, index, "get"))
+            let get = GetItem::of(json.in_transaction()).map_err(|error| in_action(error, index, "get"))?;
+            projections.add(get.projection.as_ref())?;
+            Ok(get)
         };
         let gets = actions.into_iter().enumerate().map(read).collect::<Outcome<Vec<GetItem>>>()?;
         Ok(TransactGetItems { gets, capacity })

@@ -23,6 +23,8 @@ const PREFIX_CHARACTERS: RangeInclusive<usize> = 0..=1024;
 /// The digits per group in a ListImports token, and the number of groups.
 const TOKEN_DIGITS: usize = 16;
 const TOKEN_PARTS: usize = 7;
+/// A job's record keeps parts of its request. Routers of 0.5.0 read it too, and a member with such a name can abort them.
+const RESERVED_PREFIX: &str = "$serde_json::";
 
 /// The request members that descriptions echo. They also define request equality.
 pub type RequestFields = Map<String, Value>;
@@ -43,8 +45,23 @@ pub struct ListJobs {
 /// The members of a request that are known.
 fn params(body: &[u8], known: &[&str]) -> Outcome<RequestFields> {
     let mut params: RequestFields = decode(body)?;
+    if params.values().any(has_reserved_name) {
+        return Err(ApiError::validation(format!(
+            "The request has a member whose name begins with {RESERVED_PREFIX}; remove it"
+        )));
+    }
     params.retain(|name, value| known.contains(&name.as_str()) && !value.is_null());
     Ok(params)
+}
+
+fn has_reserved_name(value: &Value) -> bool {
+    match value {
+        Value::Object(members) => {
+            members.iter().any(|(name, value)| name.starts_with(RESERVED_PREFIX) || has_reserved_name(value))
+        }
+        Value::Array(elements) => elements.iter().any(has_reserved_name),
+        _ => false,
+    }
 }
 
 /// Records violations in a bucket's name, owner and prefix.
@@ -62,14 +79,14 @@ fn check_bucket(
         if !(is_end(characters.next()) && is_end(characters.next_back()) && characters.all(is_inner)) {
             let pattern =
                 r"Member must satisfy regular expression pattern: ^[a-z0-9A-Z]+[\.\-\w]*[a-z0-9A-Z]+$";
-            constraints.violation(&format!("'{bucket}'"), &member("s3Bucket"), pattern);
+            constraints.violation(format_args!("'{bucket}'"), &member("s3Bucket"), pattern);
         }
         constraints.length(&member("s3Bucket"), bucket, BUCKET_CHARACTERS);
     }
     let is_account = |owner: &str| owner.len() == 12 && owner.bytes().all(|byte| byte.is_ascii_digit());
     if let Some(owner) = owner.filter(|owner| !is_account(owner)) {
         let pattern = "Member must satisfy regular expression pattern: [0-9]{12}";
-        constraints.violation(&format!("'{owner}'"), &member("s3BucketOwner"), pattern);
+        constraints.violation(format_args!("'{owner}'"), &member("s3BucketOwner"), pattern);
     }
     if let Some(prefix) = prefix {
         constraints.length(&member(prefix_member), prefix, PREFIX_CHARACTERS);

@@ -4,7 +4,7 @@ use super::RequestItem;
 use super::{Capacity, Outcome};
 use crate::attribute::{JsonAttributes, JsonItem, JsonValue};
 use crate::constraint::Constraints;
-use crate::decode::decode;
+use crate::decode::decode_items;
 use crate::error::ApiError;
 use crate::expression::{Placeholders, Projection, parse_condition, parse_update};
 use crate::legacy::{self, ConditionsJson, UpdateJson, check_mixed};
@@ -172,9 +172,9 @@ impl PutItem {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`] and [`parse_condition`].
+    /// See [`decode_items`] and [`parse_condition`].
     pub fn parse(body: &[u8]) -> Outcome<PutItem> {
-        decode(body).and_then(PutItem::of).map_err(ApiError::enveloped)
+        decode_items(body).and_then(PutItem::of).map_err(ApiError::enveloped)
     }
 
     pub(super) fn of(mut json: WriteJson) -> Outcome<PutItem> {
@@ -194,9 +194,9 @@ impl DeleteItem {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`] and [`parse_condition`].
+    /// See [`decode_items`] and [`parse_condition`].
     pub fn parse(body: &[u8]) -> Outcome<DeleteItem> {
-        decode(body).and_then(DeleteItem::of).map_err(ApiError::enveloped)
+        decode_items(body).and_then(DeleteItem::of).map_err(ApiError::enveloped)
     }
 
     pub(super) fn of(mut json: WriteJson) -> Outcome<DeleteItem> {
@@ -217,9 +217,9 @@ impl UpdateItem {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode`], [`parse_update`] and [`parse_condition`].
+    /// See [`decode_items`], [`parse_update`] and [`parse_condition`].
     pub fn parse(body: &[u8]) -> Outcome<UpdateItem> {
-        decode(body).and_then(UpdateItem::of).map_err(ApiError::enveloped)
+        decode_items(body).and_then(UpdateItem::of).map_err(ApiError::enveloped)
     }
 
     pub(super) fn of(mut json: WriteJson) -> Outcome<UpdateItem> {

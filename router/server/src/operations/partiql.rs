@@ -27,7 +27,7 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// The plan of a SELECT has a copy of the filter for each of up to 100 key ranges. Copying is faster than parsing.
+/// Planning a SELECT copies its keys and columns for each of up to 100 key ranges. Copying is faster than parsing.
 const PLAN_BYTES_PER_BODY_BYTE: usize = 32;
 
 pub async fn execute(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
@@ -122,7 +122,7 @@ async fn read(
     let (mut left, mut start) = (request.limit, request.from.start.clone());
     let mut items = VecDeque::new();
     for number in request.from.read..selection.reads.len() {
-        let read = selection.sized(call.body.len(), move |selection| selection.reads[number].clone()).await;
+        let read = selection.sized(call.body.len(), move |selection| selection.read(number)).await;
         let (examined, next) = match read {
             Read::Get(get) => {
                 if items.is_empty() {

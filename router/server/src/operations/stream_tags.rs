@@ -48,7 +48,7 @@ impl StreamTags<'_> {
         let (table, _) = owner.ok_or_else(|| resource_not_found(self.arn))?;
         let name = stream_security_name(table.id, self.made_ms, TAGS_SETTING);
         let row = call.client.security_row(&name).await.map_err(api_error)?;
-        let tags = row.as_ref().map(|row| serde_json::from_slice(&row.value)).transpose();
+        let tags = row.as_ref().map(|row| evenkeel_json::from_slice(&row.value)).transpose();
         let tags = tags.map_err(|error| api_error(Error::internal(error)))?.unwrap_or_default();
         Ok((TableRow { tags, ..table }, row.map_or(0, |row| row.revision)))
     }

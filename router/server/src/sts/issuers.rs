@@ -101,7 +101,7 @@ impl IssuerSection {
         let request = request.body(Full::default()).map_err(|error| error.to_string())?;
         match evenkeel_http::fetch_trusting(request, self.ca.as_deref(), DOCUMENT_BYTES_MAX).await {
             Ok(response) if response.status().is_success() => {
-                serde_json::from_slice(response.body()).map_err(|error| format!("{url}: {error}"))
+                evenkeel_json::from_slice(response.body()).map_err(|error| format!("{url}: {error}"))
             }
             Ok(response) => Err(format!("{url}: status {}", response.status())),
             Err(error) => Err(format!("{url}: {error}")),

@@ -71,7 +71,7 @@ impl KeySet {
 
     /// Rejects a copy from the future, which would neither expire nor be replaced.
     pub fn open(key: &SealingKey, name: &str, sealed: &[u8], now_ms: u64) -> Option<KeySet> {
-        let set: KeySet = serde_json::from_slice(&key.open(name, sealed).ok()?).ok()?;
+        let set: KeySet = evenkeel_json::from_slice(&key.open(name, sealed).ok()?).ok()?;
         (set.fetched_ms <= now_ms + SKEW_MS).then_some(set)
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::request_id::RequestId;
 use crate::response::Response;
-use evenkeel_dynamodb::ApiError;
+use evenkeel_dynamodb::{ApiError, MESSAGE_BYTES_MAX, abbreviated};
 use hyper::StatusCode;
 
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
@@ -15,7 +15,7 @@ pub struct StsError {
 
 impl StsError {
     pub fn new(code: &'static str, message: impl Into<String>) -> StsError {
-        StsError { code, message: message.into() }
+        StsError { code, message: abbreviated(&message.into(), MESSAGE_BYTES_MAX).into_owned() }
     }
 
     fn status(&self) -> StatusCode {

@@ -36,7 +36,7 @@ impl Record {
     fn decode(item: &[u8]) -> Option<Record> {
         let attributes = ItemView::parse(item).ok()?.to_attributes();
         let members = |name: &str| match attributes.get(name)? {
-            AttributeValue::S(text) => serde_json::from_str(text).ok(),
+            AttributeValue::S(text) => evenkeel_json::from_str(text).ok(),
             _ => None,
         };
         let updated_ms = match attributes.get("told_ms")? {

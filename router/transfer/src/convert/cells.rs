@@ -7,9 +7,9 @@ use super::decimal_mark::{DecimalMark, ambiguous_point, unexpected_comma};
 use super::{Change, LineError, ValueError, check_size, plain_value, put, sorted_set, typed_value};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use evenkeel_json::Raw;
 use evenkeel_model::limits::{ITEM_BYTES_MAX, NESTING_LEVELS_READ_MAX};
 use evenkeel_model::{Attribute, AttributeValue, Attributes, KeySchema, KeyType, Number};
-use serde_json::value::RawValue;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CellType {
@@ -172,15 +172,16 @@ fn collection(cell: &str, type_name: &'static str) -> Result<AttributeValue, Val
         type_name,
         wanted: if type_name == "M" { "a JSON object" } else { "a JSON array" },
     };
-    let json = |text| RawValue::from_string(text).map_err(|_| shape());
     let braced =
         cell.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).filter(|_| type_name.ends_with('S'));
-    let cell = json(braced.map_or_else(|| cell.to_owned(), |members| format!("[{members}]")))?;
-    match typed_value(&json(format!("{{\"{type_name}\":{cell}}}"))?, NESTING_LEVELS_READ_MAX) {
+    let text = braced.map_or_else(|| cell.to_owned(), |members| format!("[{members}]"));
+    let cell = Raw::new(&text).map_err(|_| shape())?;
+    let wrapped = format!("{{\"{type_name}\":{text}}}");
+    match typed_value(Raw::new(&wrapped).map_err(|_| shape())?, NESTING_LEVELS_READ_MAX) {
         Err(ValueError::Untyped | ValueError::Shape { .. }) => {}
         typed => return typed,
     }
-    match plain_value(&cell, NESTING_LEVELS_READ_MAX)? {
+    match plain_value(cell, NESTING_LEVELS_READ_MAX)? {
         AttributeValue::L(members) if type_name == "NS" => {
             let number =
                 |member| if let AttributeValue::N(number) = member { Ok(number) } else { Err(shape()) };

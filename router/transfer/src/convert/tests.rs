@@ -47,6 +47,18 @@ fn plain_values_become_the_types_that_json_has() {
 }
 
 #[test]
+fn the_name_that_serde_json_can_reserve_is_an_ordinary_key() {
+    const NAME: &str = "$serde_json::private::RawValue";
+    let expected = Value::M(vec![Attribute { name: NAME.to_owned(), value: text("[1]") }]);
+    let plain = format!(r#"{{"pk":"k","v":{{"{NAME}":"[1]"}}}}"#);
+    let typed = format!(
+        r#"{{"Item":{{"{NAME}":{{"N":"1"}},"pk":{{"S":"k"}},"v":{{"M":{{"{NAME}":{{"S":"[1]"}}}}}}}}}}"#
+    );
+    assert_eq!(of_value(&plain, Format::Plain), Ok(expected.clone()));
+    assert_eq!(of_value(&typed, Format::Dynamodb), Ok(expected));
+}
+
+#[test]
 fn typed_values_are_taken_as_they_are_bare_or_under_item() {
     let entry = |name: &str, value| Attribute { name: name.to_owned(), value };
     let numbers = |texts: &[&str]| texts.iter().map(|text| Number::parse(text).unwrap()).collect();

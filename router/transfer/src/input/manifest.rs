@@ -15,6 +15,8 @@ pub const SUMMARY: &str = "manifest-summary.json";
 pub const NAMES: [&str; 4] = [FILES, "manifest-files.md5", SUMMARY, "manifest-summary.md5"];
 /// The file that an export writes first.
 pub const STARTED: &str = "_started";
+/// Enough for half a million data files.
+const FILES_VALUES_MAX: usize = 2 * 1024 * 1024;
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
@@ -33,7 +35,7 @@ struct Summary {
 
 /// The time and the table that a summary states, as far as it can be read, and whether its export is incremental.
 pub(super) fn describe(summary: &[u8]) -> (String, String, bool) {
-    let summary: serde_json::Value = serde_json::from_slice(summary).unwrap_or_default();
+    let summary: serde_json::Value = evenkeel_json::from_slice(summary).unwrap_or_default();
     let table = summary["tableArn"].as_str().and_then(|arn| arn.rsplit('/').next());
     let period_end = summary["exportToTime"].as_str();
     let time = period_end.or(summary["exportTime"].as_str());
@@ -65,9 +67,10 @@ pub fn parse(contents: &[Option<Vec<u8>>; 4]) -> io::Result<Vec<DataFile>> {
     }
     let [files, _, summary, _] = contents;
     let malformed = |name| move |error| mismatch(format!("{name} is malformed: {error}"));
-    let lines = serde_json::Deserializer::from_slice(files.as_deref().unwrap_or_default()).into_iter();
-    let files: Vec<DataFile> = lines.collect::<Result<_, _>>().map_err(malformed(FILES))?;
-    let summary = summary.as_deref().map(serde_json::from_slice).transpose().map_err(malformed(SUMMARY))?;
+    let lines = evenkeel_json::sequence(files.as_deref().unwrap_or_default(), FILES_VALUES_MAX);
+    let files: Vec<DataFile> = lines.map_err(malformed(FILES))?;
+    let summary =
+        summary.as_deref().map(evenkeel_json::from_slice).transpose().map_err(malformed(SUMMARY))?;
     let listed: Option<u128> = files.iter().map(|file| file.item_count.map(u128::from)).sum();
     match (summary, listed) {
         (Some(Summary { item_count: Some(total) }), Some(listed)) if listed != u128::from(total) => {

@@ -213,7 +213,7 @@ impl Values {
         if self.text.buffered().starts_with(b"\"")
             && let ScanResult::End(end) = scan(&mut self.text, &mut Scanner::new(""))?
         {
-            name = serde_json::from_slice::<String>(self.text.take(end)).ok();
+            name = evenkeel_json::from_slice::<String>(self.text.take(end)).ok();
         }
         let is_list = self.text.skip_while(|byte| byte == b':' || byte.is_ascii_whitespace())? == Some(b'[');
         self.text.take(usize::from(is_list));

@@ -185,7 +185,7 @@ impl<'a> Scanner<'a> {
         let (name, quoted) = (&text[self.name_start..self.at], &text[self.name_start - 1..=self.at]);
         name.eq_ignore_ascii_case(self.key.as_bytes())
             || (name.contains(&b'\\')
-                && serde_json::from_slice::<String>(quoted).is_ok_and(|name| name == self.key))
+                && evenkeel_json::from_slice::<String>(quoted).is_ok_and(|name| name == self.key))
     }
 
     fn begin_string(&mut self, next: Next) {

@@ -170,7 +170,7 @@ fn key_as_json(key: &HotKey, schema: &KeySchema) -> Result<Value, CommandError> 
     let attributes: Attributes =
         names.zip(values).map(|(of, value)| (of.name.clone(), value.to_attribute())).collect();
     let json = display::json(&compact::encode(&attributes))?;
-    let item = evenkeel_http::json::parse(json).expect("it was written as JSON");
+    let item: Value = evenkeel_json::with_items(json.as_ref()).expect("it was written as JSON");
     Ok(json!({ "key": item, "is_whole": key.is_whole, "part": f64::from(key.permille) / 1000.0 }))
 }
 

@@ -123,7 +123,7 @@ fn as_text(table: &str, comparison: &RegionComparison) -> Result<String, Command
 fn as_json(table: &str, comparison: &RegionComparison) -> Result<Value, CommandError> {
     let mut keys = Vec::new();
     for KeyDifference { key, local, remote, .. } in &comparison.keys {
-        let key = evenkeel_http::json::parse(display::json(&compact::encode(key))?)?;
+        let key: Value = evenkeel_json::with_items(display::json(&compact::encode(key))?.as_ref())?;
         keys.push(json!({ "key": key, "local": local.map(date::exact), "remote": remote.map(date::exact) }));
     }
     Ok(json!({

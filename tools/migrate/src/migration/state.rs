@@ -5,7 +5,6 @@ use super::spool::Extent;
 use crate::checkpoints::Checkpoints;
 use crate::error::{Error, Result};
 use crate::reader::Positions;
-use evenkeel_http::json::Json;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
@@ -79,7 +78,7 @@ pub enum Version {
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub enum Segment {
     /// The scan continues after this key.
-    Pending(Option<Json>),
+    Pending(Option<serde_json::Value>),
     Copied,
 }
 

@@ -4,10 +4,9 @@ use super::item::{canonical, digest};
 use crate::api::{Api, elements, text};
 use crate::error::{Error, Result};
 use crate::pacing::{RateLimit, Retrier};
-use evenkeel_http::json::{self, Json};
+use evenkeel_json::{Raw, with_items};
 use futures_util::future::try_join_all;
-use serde::Deserialize;
-use serde_json::value::RawValue;
+use serde::de::Error as _;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -51,11 +50,23 @@ pub trait Writer {
     fn uncertain(&self, keys: Vec<String>);
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
 pub struct Page {
-    pub items: Vec<Box<RawValue>>,
-    pub last_evaluated_key: Option<Json>,
+    /// As JSON.
+    pub items: Vec<String>,
+    pub last_evaluated_key: Option<Value>,
+}
+
+impl Page {
+    fn decode(response: &[u8]) -> serde_json::Result<Page> {
+        let text = str::from_utf8(response).map_err(serde_json::Error::custom)?;
+        let members = BTreeMap::from_iter(Raw::new(text)?.members()?);
+        let items = members.get("Items").ok_or_else(|| serde_json::Error::missing_field("Items"))?;
+        let key = members.get("LastEvaluatedKey").map_or("null", |key| key.get());
+        Ok(Page {
+            items: items.elements()?.into_iter().map(|item| item.get().to_owned()).collect(),
+            last_evaluated_key: evenkeel_json::from_str(key)?,
+        })
+    }
 }
 
 pub struct Table<'a> {
@@ -88,7 +99,7 @@ impl<'a> Table<'a> {
         &self,
         segment: usize,
         segments: usize,
-        after: Option<Json>,
+        after: Option<Value>,
     ) -> Result<(Page, SemaphorePermit<'a>)> {
         let Endpoint { api, pages, rate, .. } = self.endpoint;
         let permit = pages.acquire().await.expect("it is never closed");
@@ -98,10 +109,10 @@ impl<'a> Table<'a> {
             "TableName": self.name, "ConsistentRead": true, "Limit": limit,
             "Segment": segment, "TotalSegments": segments,
         });
-        if let Some(Json(key)) = after {
+        if let Some(key) = after {
             request["ExclusiveStartKey"] = key;
         }
-        let page: Page = api.call_as("Scan", &request).await?;
+        let page = api.call_with("Scan", &request, Page::decode).await?;
         rate.take(page.items.len()).await;
         Ok((page, permit))
     }
@@ -115,7 +126,10 @@ impl<'a> Table<'a> {
                 let (page, _permit) = self.scan(segment, *segments, after).await?;
                 count += page.items.len();
                 for item in page.items {
-                    visit(json::parse(item.get()).map_err(|error| api.invalid("Scan", &error.to_string()))?)?;
+                    visit(
+                        with_items(item.as_bytes())
+                            .map_err(|error| api.invalid("Scan", &error.to_string()))?,
+                    )?;
                 }
                 after = page.last_evaluated_key;
                 if after.is_none() {
@@ -129,9 +143,9 @@ impl<'a> Table<'a> {
     pub async fn is_empty(&self) -> Result<bool> {
         let mut request = json!({"TableName": self.name, "ConsistentRead": true, "Limit": 1});
         loop {
-            let page: Page = self.endpoint.api.call_as("Scan", &request).await?;
+            let page = self.endpoint.api.call_with("Scan", &request, Page::decode).await?;
             match page.last_evaluated_key {
-                Some(Json(key)) if page.items.is_empty() => request["ExclusiveStartKey"] = key,
+                Some(key) if page.items.is_empty() => request["ExclusiveStartKey"] = key,
                 _ => return Ok(page.items.is_empty()),
             }
         }
@@ -147,7 +161,7 @@ impl<'a> Table<'a> {
             let _permit = self.endpoint.pages.acquire().await;
             self.endpoint.rate.take(batch.len()).await;
             let mut pending: Vec<Value> =
-                batch.iter().map(|key| json::parse(key).unwrap_or_default()).collect();
+                batch.iter().map(|key| with_items(key.as_bytes()).unwrap_or_default()).collect();
             let (mut found, mut backoff) = (BTreeMap::new(), Retrier::default());
             loop {
                 let request =
@@ -208,7 +222,7 @@ impl<'a> Table<'a> {
             writer.permitted().await;
             let body = format!(r#"{{"RequestItems":{{{}:{pending}}}}}"#, json!(self.name));
             match self.endpoint.api.attempt("BatchWriteItem", body.into()).await {
-                Ok(Json(response)) => {
+                Ok(response) => {
                     let unprocessed = &response["UnprocessedItems"][&self.name];
                     if elements(unprocessed).is_empty() {
                         return Ok(());
@@ -240,7 +254,7 @@ impl<'a> Table<'a> {
         let key = |request: &Value| {
             self.key(request["PutRequest"].get("Item").unwrap_or(&request["DeleteRequest"]["Key"]))
         };
-        elements(&json::parse(requests).unwrap_or_default()).iter().map(key).collect()
+        elements(&with_items(requests.as_bytes()).unwrap_or_default()).iter().map(key).collect()
     }
 }
 

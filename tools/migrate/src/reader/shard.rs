@@ -5,7 +5,6 @@
 
 use super::{Consumer, Cursor, POLL_INTERVAL, Position, RETENTION_MS, Reader, created_ms, sequence_number};
 use crate::error::{Error, Result};
-use evenkeel_http::json::Json;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -24,7 +23,7 @@ const IDLE_SAVE_INTERVAL_MS: u64 = 600_000;
 #[serde(rename_all = "PascalCase")]
 struct Page {
     #[serde(default)]
-    records: Vec<Json>,
+    records: Vec<Value>,
     next_shard_iterator: Option<String>,
 }
 
@@ -169,7 +168,7 @@ impl<'a> ShardReader<'a> {
         let api = self.reader.api;
         let page: Page =
             api.call_as("GetRecords", &json!({"ShardIterator": iterator, "Limit": limit})).await?;
-        let records: Vec<Value> = page.records.into_iter().map(|Json(record)| record).collect();
+        let records = page.records;
         if records.iter().any(|record| sequence_number(record).is_empty()) {
             return Err(api.invalid("GetRecords", "a record has no sequence number"));
         }

@@ -176,8 +176,8 @@ fn check_response(body: &[u8], records: &[Value]) -> std::result::Result<(), Fai
         // A function's own result is JSON, and may quote items.
         return if body.contains(TIMED_OUT) && !body.starts_with(['[', '"']) { timed_out() } else { Ok(()) };
     }
-    let body =
-        evenkeel_http::json::parse(body).map_err(|error| Failure::Batch(format!("invalid JSON: {error}")))?;
+    let body = evenkeel_json::with_items::<Value>(body.as_ref())
+        .map_err(|error| Failure::Batch(format!("invalid JSON: {error}")))?;
     if text(&body["errorMessage"]).contains(TIMED_OUT) {
         return timed_out();
     }

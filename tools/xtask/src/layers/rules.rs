@@ -43,6 +43,7 @@ pub const RULES: Rules = Rules {
     folders: &["node", "router", "local", "bench", "tools", "tests"],
     crates: &[
         level(0, "node/model", "evenkeel-model"),
+        level(0, "node/json", "evenkeel-json"),
         level(2, "node/expression", "evenkeel-expression"),
         level(0, "node/vectors", "evenkeel-vectors"),
         level(0, "node/runtime/host", "evenkeel-host"),

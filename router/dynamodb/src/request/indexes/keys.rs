@@ -1,5 +1,6 @@
 //! Key schemas of tables and indexes, and the definitions of their attributes.
 
+use crate::abbreviation;
 use crate::constraint::Constraints;
 use crate::error::ApiError;
 use evenkeel_model::index::IndexKey;
@@ -85,10 +86,10 @@ pub fn check_elements(constraints: &mut Constraints, path: &str, most: usize, li
                 text(&e.key_type)
             )
         };
-        let printed = list.iter().map(each).collect::<Vec<_>>().join(", ");
+        let printed = abbreviation::listed(list.iter().map(each), ", ");
         let limit = format!("Member must have length less than or equal to {most}");
         // DynamoDB does not name the index.
-        constraints.violation(&format!("'[{printed}]'"), "keySchema", &limit);
+        constraints.violation(format_args!("'[{printed}]'"), "keySchema", &limit);
     }
     for (index, element) in list.iter().enumerate() {
         let member = |field: &str| format!("{path}.{}.member.{field}", index + 1);
@@ -104,7 +105,7 @@ pub fn check_elements(constraints: &mut Constraints, path: &str, most: usize, li
 }
 
 fn listed<'a>(names: impl Iterator<Item = &'a str>) -> String {
-    names.collect::<Vec<_>>().join(", ")
+    abbreviation::listed(names, ", ")
 }
 
 /// An attribute with its type, if it is defined.

@@ -1,7 +1,6 @@
 //! The JSON tokens that simple requests consist of. Every method returns `None` for any other input.
 
 use crate::reply::literal_bytes;
-use serde::de::IgnoredAny;
 
 pub struct Scanner<'a> {
     rest: &'a str,
@@ -22,9 +21,7 @@ impl<'a> Scanner<'a> {
     }
 
     pub fn skip_value(&mut self) -> Option<()> {
-        let mut values = serde_json::Deserializer::from_str(self.rest).into_iter::<IgnoredAny>();
-        values.next()?.ok()?;
-        self.take(values.byte_offset()).map(drop)
+        self.take(evenkeel_json::first_value_bytes(self.rest)?).map(drop)
     }
 
     pub fn end(&mut self) -> Option<()> {

@@ -92,7 +92,7 @@ impl ImportTable {
         let delimiter = csv.delimiter.as_deref().unwrap_or(",");
         if delimiter.len() != 1 || !DELIMITERS.contains(delimiter) {
             let pattern = r"Member must satisfy regular expression pattern: [,;:|\t ]";
-            constraints.violation(&format!("'{delimiter}'"), "inputFormatOptions.csv.delimiter", pattern);
+            constraints.violation(format_args!("'{delimiter}'"), "inputFormatOptions.csv.delimiter", pattern);
         }
         let packings = ["GZIP", "ZSTD", "NONE"];
         constraints.one_of("inputCompressionType", json.input_compression_type.as_deref(), &packings);

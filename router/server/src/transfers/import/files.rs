@@ -8,6 +8,8 @@ use evenkeel_transfer::input::selection::{File, Kind, Listing, Selection, Storag
 
 /// Maximum files per import, as in DynamoDB.
 const FILES_MAX: usize = 50_000;
+/// A manifest is read into memory. That of the largest import has about half this size.
+const MANIFEST_BYTES_MAX: u64 = 32 << 20;
 
 /// The files to read under a prefix, and what is wrong with an export there.
 ///
@@ -53,7 +55,15 @@ struct Bucket<'a, O> {
     prefix: &'a str,
 }
 
-impl<O> Bucket<'_, O> {
+impl<O: Objects> Bucket<'_, O> {
+    /// `None` if the object is absent or cannot be listed.
+    async fn size_of(&self, name: &str) -> Option<u64> {
+        let folder = &name[..name.rfind('/').map_or(0, |slash| slash + 1)];
+        let before = &name[..name.floor_char_boundary(name.len().saturating_sub(1))];
+        let listed = self.objects.list(folder, before).await.ok()?;
+        listed.objects.iter().find(|object| object.name == name).map(|object| object.bytes)
+    }
+
     /// The store may deny access outside the import's prefix, which then counts as empty.
     fn tolerate<T: Default>(&self, name: &str, error: ObjectError) -> Result<T, Failure> {
         if name.starts_with(self.prefix)
@@ -95,10 +105,32 @@ impl<O: Objects> Storage for Bucket<'_, O> {
     }
 
     async fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Failure> {
+        if self.size_of(name).await.is_some_and(|bytes| bytes > MANIFEST_BYTES_MAX) {
+            let text =
+                format!("{name} has more than {MANIFEST_BYTES_MAX} bytes, so it is no manifest; remove it");
+            return Err(failure("ManifestTooLarge", text));
+        }
         match self.objects.get(name).await {
             Ok(bytes) => Ok(Some(bytes.into())),
             Err(ObjectError::Absent(_)) => Ok(None),
             Err(error) => self.tolerate(name, error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_objects::Store;
+
+    #[tokio::test]
+    async fn an_oversized_manifest_is_not_read() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::create_dir(directory.path().join("export")).unwrap();
+        let manifest = std::fs::File::create(directory.path().join("export").join(FILES)).unwrap();
+        manifest.set_len(MANIFEST_BYTES_MAX + 1).unwrap();
+        let store = Store::directory(directory.path()).unwrap();
+        let code = find(&store, "export/").await.err().map(|failure| failure.failure_code);
+        assert_eq!(code, Some("ManifestTooLarge"));
     }
 }

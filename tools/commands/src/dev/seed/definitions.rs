@@ -6,16 +6,14 @@
 
 use crate::error::{CommandError, failure};
 use evenkeel_dynamodb::request::{CreateTable, UpdateContinuousBackups};
+use evenkeel_json::Raw;
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::features::{Expiry, IndexStatus};
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_transfer::input::Source;
-use serde::de::{MapAccess, Visitor};
-use serde::{Deserialize, Deserializer};
-use serde_json::value::RawValue;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 /// Every definition has both. One is enough to recognize a definition that lacks the other.
 pub const REQUIRED: [&str; 2] = ["KeySchema", "AttributeDefinitions"];
@@ -66,9 +64,8 @@ pub struct File<'a> {
 
 /// The texts of a member's elements in a JSON object; none if it is no list.
 pub fn list_in<'a>(object: &'a str, member: &str) -> Vec<&'a str> {
-    let list =
-        members(object).get(member).and_then(|list| serde_json::from_str::<Vec<&RawValue>>(list.get()).ok());
-    list.into_iter().flatten().map(RawValue::get).collect()
+    let list = members(object).get(member).and_then(|list| list.elements().ok());
+    list.into_iter().flatten().map(Raw::get).collect()
 }
 
 /// A list's elements, or a single value that stands for a list.
@@ -89,29 +86,8 @@ pub fn from_key<'a>(text: &'a str, key: &str) -> &'a str {
     &text[text.match_indices(key).map(|(at, _)| at).find(is_key).unwrap_or(0)..]
 }
 
-fn members(text: &str) -> BTreeMap<String, &RawValue> {
-    serde_json::from_str(text).unwrap_or_default()
-}
-
-/// Finds the first member of a JSON object whose name an earlier one has.
-struct RepeatedMember;
-
-impl<'de> Visitor<'de> for RepeatedMember {
-    type Value = Option<(String, &'de RawValue)>;
-
-    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let (mut names, mut repeated) = (BTreeSet::new(), None);
-        while let Some((name, value)) = map.next_entry::<String, &'de RawValue>()? {
-            if !names.insert(name.clone()) && repeated.is_none() {
-                repeated = Some((name, value));
-            }
-        }
-        Ok(repeated)
-    }
+fn members(text: &str) -> BTreeMap<String, Raw<'_>> {
+    Raw::new(text).and_then(Raw::members).into_iter().flatten().collect()
 }
 
 impl File<'_> {
@@ -127,22 +103,27 @@ impl File<'_> {
 
     /// The items that a member of a JSON object lists, if any.
     pub fn items_in(&self, object: &str, member: &str) -> Result<Option<Source>, CommandError> {
-        let Some(list) = members(object).get(member).map(|list| list.get()) else { return Ok(None) };
-        let items: Option<Vec<&RawValue>> = serde_json::from_str(list)
+        let Some(raw) = members(object).remove(member).filter(|raw| raw.get() != "null") else {
+            return Ok(None);
+        };
+        let list = raw.get();
+        let items = raw
+            .elements()
             .map_err(|_| failure!("{}: {member} must be a list of items", self.place(list, 1)))?;
         let source = || Source::Embedded {
             path: self.name.clone().into(),
             line: self.line(list) as u64,
             list: list.as_bytes().into(),
         };
-        Ok(items.is_some_and(|items| !items.is_empty()).then(source))
+        Ok((!items.is_empty()).then(source))
     }
 
     /// Fails if two resources of a JSON template have the same logical id. Parsing keeps only the last of them.
     pub fn check_logical_ids(&self, template: &str) -> Result<(), CommandError> {
-        let resources = members(template).get("Resources").map_or("{}", |resources| resources.get());
-        let mut parser = serde_json::Deserializer::from_str(resources);
-        let Ok(Some((id, resource))) = parser.deserialize_map(RepeatedMember) else { return Ok(()) };
+        let resources = members(template).get("Resources").and_then(|resources| resources.members().ok());
+        let mut ids = BTreeSet::new();
+        let repeated = resources.into_iter().flatten().find(|(id, _)| !ids.insert(id.clone()));
+        let Some((id, resource)) = repeated else { return Ok(()) };
         Err(failure!(
             "{}: another resource has the logical id {id}; rename one of them",
             self.place(resource.get(), 1)
@@ -183,7 +164,8 @@ impl File<'_> {
             ));
         }
         CreateTable::check_types(text).map_err(|error| self.json_error(text, &error))?;
-        let mut table: Value = serde_json::from_str(text).map_err(|error| self.json_error(text, &error))?;
+        let mut table: Value =
+            evenkeel_json::with_items(text.as_bytes()).map_err(|error| self.json_error(text, &error))?;
         table[ITEMS_MEMBER] = Value::Null;
         let definition = self.define_described(outer, table, wrapper.is_some(), warnings)?;
         Ok(Some(Definition { items: self.items_in(text, ITEMS_MEMBER)?.into_iter().collect(), ..definition }))

@@ -3,9 +3,9 @@
 use super::definitions::{Definition, File, REQUIRED, list_in};
 use super::{spelling, template, with_advice, workbench};
 use crate::error::{CommandError, failure};
+use evenkeel_json::Raw;
 use evenkeel_transfer::input::Source;
-use serde_json::value::RawValue;
-use serde_json::{Deserializer, Value};
+use serde_json::Value;
 use std::io;
 
 /// Definitions are parsed in memory, so a longer file can only hold items.
@@ -74,9 +74,9 @@ fn read_json(
     warnings: &mut Vec<String>,
 ) -> Result<Option<Vec<Definition>>, CommandError> {
     let mut definitions = None;
-    for value in Deserializer::from_str(file.text).into_iter::<&RawValue>() {
+    for value in Raw::sequence(file.text) {
         let value = value.map_err(|error| file.json_error(file.text, &error))?;
-        for element in serde_json::from_str(value.get()).unwrap_or_else(|_| vec![value]) {
+        for element in value.elements().unwrap_or_else(|_| vec![value]) {
             match read_json_value(file, element.get(), options, warnings)? {
                 Some(found) => definitions.get_or_insert_with(Vec::new).extend(found),
                 None if definitions.is_none() => return Ok(None),
@@ -106,7 +106,7 @@ fn read_json_value(
         let read = |table| file.definition(table, warnings)?.ok_or_else(|| not_a_definition(file, table));
         return tables.into_iter().map(read).collect::<Result<_, _>>().map(Some);
     }
-    let Ok(root) = serde_json::from_str::<Value>(text) else { return Ok(None) };
+    let Ok(root) = evenkeel_json::with_items::<Value>(text.as_bytes()) else { return Ok(None) };
     let definitions = template::read(file, &root, options, warnings)?;
     if definitions.is_some() {
         file.check_logical_ids(text)?;

@@ -10,8 +10,9 @@ const NOT_SETTINGS: [&str; 5] =
 
 /// Reads an element of `DataModel`.
 pub fn read(file: &File<'_>, text: &str, warnings: &mut Vec<String>) -> Result<Definition, CommandError> {
-    let mut table =
-        serde_json::from_str(text).map(Value::Object).map_err(|error| file.json_error(text, &error))?;
+    let mut table = evenkeel_json::with_items(text.as_bytes())
+        .map(Value::Object)
+        .map_err(|error| file.json_error(text, &error))?;
     let mut attributes = Vec::new();
     convert_keys(&mut table, &mut attributes);
     convert_capacity(&mut table, &Value::Null);
