@@ -90,11 +90,6 @@ pub trait Transport {
         self.is_usable(target)
     }
 
-    /// False if a shard is known to run a release without batches of writes.
-    fn reads_batches(&self, _target: &Target) -> bool {
-        true
-    }
-
     /// Sends the frame that `encode` writes, and returns the reply. Fails only with a lost connection or a timeout, which
     /// must count as `sent` if any byte can have arrived.
     fn exchange(

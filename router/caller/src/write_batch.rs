@@ -90,9 +90,7 @@ impl<T: Transport> Caller<'_, T> {
         let route = &progress.resolved.route;
         let mut indexes = vec![rest.remove(0)];
         let mut bytes = frame_bytes(&writes[indexes[0]]);
-        let leader = self.next_replica(&progress.hint, &route.replicas);
-        if can_share(&writes[indexes[0]]) && progress.options.trace.is_none() && self.0.reads_batches(leader)
-        {
+        if can_share(&writes[indexes[0]]) && progress.options.trace.is_none() {
             rest.retain(|&index| {
                 let write = &writes[index];
                 let fits = indexes.len() < WRITES_MAX && bytes + frame_bytes(write) <= BODY_BYTES_MAX;

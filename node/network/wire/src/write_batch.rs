@@ -8,8 +8,6 @@ use crate::message::Message;
 use bytes::{Bytes, BytesMut};
 use rkyv::{Archive, Serialize};
 
-/// The first request version that has batches.
-pub const VERSION_MIN: u16 = 10;
 pub const WRITES_MAX: usize = 100;
 /// A write that waits keeps its whole batch in memory.
 pub const BODY_BYTES_MAX: usize = 320 * 1024;

@@ -1,6 +1,5 @@
 //! Requests to the control plane, which runs beside the leader of the catalogue.
 
-use crate::client::Client;
 use crate::routing::catalogue::catalogue_table;
 use evenkeel_caller::{Destination, Effect, Request, RequestWriter, Route};
 use evenkeel_wire::control_token::StepToken;
@@ -21,16 +20,6 @@ impl<M: ControlMessage> ControlMessage for Tagged<M> {
 
     fn read(frame: &Frame) -> Result<M::Answer, DecodeError> {
         M::read(frame)
-    }
-}
-
-impl Client {
-    /// Whether a connected replica of the catalogue speaks only earlier request versions.
-    pub(crate) fn catalogue_predates(&self, version: u16) -> bool {
-        let Some(route) = self.inner().holders.route() else { return false };
-        let mut connections =
-            route.replicas.targets().iter().filter_map(|target| self.inner().links.link(target).up());
-        connections.any(|connection| connection.handshake().version < version)
     }
 }
 

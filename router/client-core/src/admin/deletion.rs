@@ -9,8 +9,6 @@ use tokio::time::Instant;
 
 /// No attempt starts with less time than this, because a timeout would leave its outcome unknown.
 const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_millis(750);
-/// From this request version on, the control plane takes the system backup.
-const FINAL_BACKUPS_SINCE_VERSION: u16 = 10;
 
 impl Client {
     /// Deletes a table and what it holds. The row returned is that of a table being deleted. A table with point-in-time
@@ -43,38 +41,7 @@ impl Client {
     }
 
     async fn attempt_deletion(&self, name: &str, call: u64) -> Result<TableRow, Error> {
-        let plain = DeleteTable { name: self.local_name(name).await?.to_owned() };
-        let tagged = plain.clone().in_call(call);
-        match self.change(name, &tagged).await {
-            Err(error) if self.is_tag_unknown(&error) => {}
-            result => return result,
-        }
-        // A leader of release 0.4.0 takes no backup, so it may only delete a table that needs none.
-        match self.admin().recovery(name, None).await {
-            Ok(recovery) if recovery.days.is_some() => {}
-            // The deletion reports a missing table itself, and accepts the name of a deleted table's remnant.
-            Ok(_) | Err(Error::TableNotFound { .. } | Error::Invalid { .. } | Error::Unsupported { .. }) => {
-                return self.change(name, &plain).await;
-            }
-            Err(error) => return Err(error),
-        }
-        // The old node may have been a follower. The read has found the leader.
-        self.change(name, &tagged).await.map_err(|error| {
-            if !self.is_tag_unknown(&error) {
-                return error;
-            }
-            let message = format!(
-                "table {name} cannot be backed up before it is deleted, because the catalogue's leader runs an earlier \
-                 release; try again once the nodes are upgraded, or disable point-in-time recovery to delete it without a \
-                 backup"
-            );
-            Error::TableInUse { cause: Cause::FinalBackupFailed, message }
-        })
-    }
-
-    /// An earlier release calls the tagged request invalid, not unknown, if a router sends it on behalf of a user.
-    fn is_tag_unknown(&self, error: &Error) -> bool {
-        error.is_node_too_old()
-            || matches!(error, Error::Invalid { .. }) && self.catalogue_predates(FINAL_BACKUPS_SINCE_VERSION)
+        let request = DeleteTable { name: self.local_name(name).await?.to_owned() };
+        self.change(name, &request.in_call(call)).await
     }
 }

@@ -11,8 +11,8 @@ use evenkeel_caller::{
     RouteCache, Target, TimedCall, Transport, lock,
 };
 use evenkeel_model::{ShardAddr, TableId};
+use evenkeel_wire::Frame;
 use evenkeel_wire::message::{Lookup, Traced};
-use evenkeel_wire::{Frame, write_batch};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::error::Elapsed;
@@ -88,13 +88,6 @@ impl Transport for Inner {
 
     fn serves_reads(&self, target: &Target) -> bool {
         self.links.serves_reads(target)
-    }
-
-    fn reads_batches(&self, target: &Target) -> bool {
-        self.links
-            .link(target)
-            .up()
-            .is_none_or(|connection| connection.handshake().version >= write_batch::VERSION_MIN)
     }
 
     fn exchange(

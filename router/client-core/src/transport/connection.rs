@@ -39,8 +39,6 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 #[derive(Clone, Debug)]
 pub(crate) struct Handshake {
     pub(crate) cluster: ClusterId,
-    /// The highest protocol version that both sides speak.
-    pub(crate) version: u16,
     pub(crate) place: ShardAddr,
     pub(crate) nodes: Vec<NodeAddress>,
     pub(crate) catalogue: Vec<ShardAddr>,
@@ -57,7 +55,6 @@ impl From<&ArchivedWelcome> for Handshake {
     fn from(welcome: &ArchivedWelcome) -> Handshake {
         Handshake {
             cluster: ClusterId(welcome.cluster.0.into()),
-            version: welcome.version.into(),
             place: (&welcome.place).into(),
             nodes: welcome.nodes.iter().map(NodeAddress::from).collect(),
             catalogue: welcome.catalogue.iter().map(ShardAddr::from).collect(),

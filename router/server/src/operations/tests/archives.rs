@@ -19,7 +19,7 @@ use evenkeel_model::{
 };
 use evenkeel_process::system::now_ms;
 use evenkeel_wire::message::{DeleteTable, Recovery, TableRestorePoint};
-use evenkeel_wire::{Cause, Kind, PROTOCOL_VERSION, Refusal};
+use evenkeel_wire::{Cause, Kind, Refusal};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -213,9 +213,8 @@ async fn backup_cannot_be_deleted_during_a_restore() {
 }
 
 /// A cluster with the table `ships`, whose requests a test can intercept.
-async fn with_table(request_version: u16) -> (Cluster, Client) {
+async fn with_table() -> (Cluster, Client) {
     let cluster = Cluster::start().await;
-    cluster.change(|data| data.version = request_version);
     let client = cluster.client().await;
     client
         .create_table_if_missing(CreateTable::with_keys("ships", ("name", KeyType::S), None))
@@ -232,8 +231,7 @@ async fn delete_table(client: &Client) -> String {
 #[tokio::test]
 async fn a_deletion_waits_for_its_backup_and_fails_with_it() {
     for (last, is_deleted) in [(Some(Cause::FinalBackupFailed), false), (None, true)] {
-        let ((cluster, client), calls) =
-            (with_table(PROTOCOL_VERSION).await, Arc::new(Mutex::new(Vec::new())));
+        let ((cluster, client), calls) = (with_table().await, Arc::new(Mutex::new(Vec::new())));
         let seen = Arc::clone(&calls);
         cluster.intercept(move |request| {
             let Ok((_, call)) = DeleteTable::read(request.frame()) else { return Some(request) };
@@ -249,29 +247,6 @@ async fn a_deletion_waits_for_its_backup_and_fails_with_it() {
         assert_eq!(client.describe_table("ships").await.is_err(), is_deleted);
         let calls = calls.lock().unwrap();
         assert_eq!(*calls, [calls[0]; 3]);
-    }
-}
-
-#[tokio::test]
-async fn a_leader_that_takes_no_backup_deletes_only_tables_without_recovery() {
-    let rejections = [Cause::UnknownRequest, Cause::Invalid];
-    for (cause, days) in rejections.into_iter().flat_map(|cause| [(cause, Some(35)), (cause, None)]) {
-        let (cluster, client) = with_table(9).await;
-        let recovery = Recovery { table: TableId(1), days, earliest_ms: None, latest_ms: None };
-        cluster.intercept(move |request| {
-            let answer = if request.kind() == Some(Kind::ChangeRecovery) {
-                request.reply(&recovery)
-            } else if matches!(DeleteTable::read(request.frame()), Ok((_, Some(_)))) {
-                request.reply(&Refusal::new(cause, "not a known request"))
-            } else {
-                return Some(request);
-            };
-            request.send(answer);
-            None
-        });
-        let answer = delete_table(&client).await;
-        assert_eq!(answer.contains("runs an earlier release"), days.is_some(), "{answer}");
-        assert_eq!(client.describe_table("ships").await.is_ok(), days.is_some());
     }
 }
 

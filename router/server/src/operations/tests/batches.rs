@@ -26,9 +26,8 @@ async fn put_all(client: &Client, bytes: usize) -> (usize, u64) {
 }
 
 /// A cluster whose table has one partition, and a counter of its batches. It rejects them for a cause, if there is one.
-async fn start(version: u16, rejection: Option<Cause>) -> (Cluster, Client, Arc<AtomicUsize>) {
+async fn start(rejection: Option<Cause>) -> (Cluster, Client, Arc<AtomicUsize>) {
     let cluster = Cluster::start().await;
-    cluster.data().version = version;
     let client = cluster.client().await;
     add_table(&cluster, &client, "ships", 1).await;
     let batches = Arc::<AtomicUsize>::default();
@@ -50,7 +49,7 @@ async fn one_failed_write_leaves_the_others_alone() {
         (Failure::LoseAnswer, (0, 25)),
         (Failure::Refused(RefusalCode::TableThroughput), (1, 24)),
     ] {
-        let (cluster, client, batches) = start(10, None).await;
+        let (cluster, client, batches) = start(None).await;
         cluster.fail_next(Request::Put, failure);
         assert_eq!(put_all(&client, 10).await, expected, "{failure:?}");
         assert_eq!(batches.load(Ordering::Relaxed), 1);
@@ -59,18 +58,16 @@ async fn one_failed_write_leaves_the_others_alone() {
 
 #[tokio::test]
 async fn writes_go_alone_if_a_node_takes_no_batch() {
-    for (version, rejection, expected) in
-        [(9, None, 0), (10, Some(Cause::UnknownRequest), 1), (10, Some(Cause::TooManyRequests), 1)]
-    {
-        let (_cluster, client, batches) = start(version, rejection).await;
+    for rejection in [Cause::UnknownRequest, Cause::TooManyRequests] {
+        let (_cluster, client, batches) = start(Some(rejection)).await;
         assert_eq!(put_all(&client, 10).await, (0, 25), "{rejection:?}");
-        assert_eq!(batches.load(Ordering::Relaxed), expected);
+        assert_eq!(batches.load(Ordering::Relaxed), 1);
     }
 }
 
 #[tokio::test]
 async fn large_items_take_several_messages() {
-    let (_cluster, client, batches) = start(10, None).await;
+    let (_cluster, client, batches) = start(None).await;
     assert_eq!(put_all(&client, 30_000).await, (0, 25));
     assert_eq!(batches.load(Ordering::Relaxed), 3);
 }
