@@ -15,6 +15,7 @@ use evenkeel_wire::message::{
 };
 use evenkeel_wire::{Cause, Frame, FrameHeader, Kind, decode};
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// How long this request may wait for a leader, leaving the client time to contact it.
 #[inline]
@@ -62,10 +63,13 @@ pub(crate) struct WriteRequest<'a> {
     pub change: Change<'a>,
     pub(crate) options: &'a ArchivedWriteOptions<'a>,
     hint: Option<AttemptHint>,
+    /// The encoded program of an update; empty for other writes.
+    program: &'a [u8],
 }
 
 impl<'a> WriteRequest<'a> {
     pub(crate) fn decode(frame: &'a Frame) -> Result<WriteRequest<'a>, Rejection> {
+        let mut encoded_program: &[u8] = &[];
         let (partition, generation, key, options, change) = match Kind::from_number(frame.header.kind) {
             Some(Kind::Put) => {
                 let put = decode::<Put>(frame)?;
@@ -86,6 +90,7 @@ impl<'a> WriteRequest<'a> {
             _ => {
                 let update = decode::<Update>(frame)?;
                 let program = UpdateView::check(&update.program).map_err(bad_program)?;
+                encoded_program = &update.program;
                 let change = Change::Update { program, key_item: &update.key_item };
                 (&update.partition, &update.generation, &update.key, &update.options, change)
             }
@@ -98,6 +103,7 @@ impl<'a> WriteRequest<'a> {
             change,
             options,
             hint: options.hint(frame, key),
+            program: encoded_program,
         })
     }
 
@@ -141,10 +147,37 @@ impl<'a> WriteRequest<'a> {
             return_new: self.options.return_new.into(),
             return_old_on_failure: self.options.return_old_on_failure,
             token,
+            // A token without `lowest` is a router's hash of an SDK's request. Two routers may encode its write differently.
+            write_hash: token.filter(|token| token.lowest > 0).map(|_| self.hash()),
             attempt,
             tenure: None,
             is_admitted: false,
         })
+    }
+
+    /// A hash of all that the attempts of a write have in common. It is stored, so it must not change. The frame's
+    /// checksum cannot serve, because it also covers the route, the timeout and the kind of attempt.
+    #[inline]
+    fn hash(&self) -> u32 {
+        let (kind, item): (u8, &[u8]) = match self.change {
+            Change::Put(item) => (0, item),
+            Change::Delete => (1, &[]),
+            Change::Update { key_item, .. } => (2, key_item),
+        };
+        let number = |content: ReturnContent| match content {
+            ReturnContent::Nothing => 0,
+            ReturnContent::Item => 1,
+            ReturnContent::Size => 2,
+        };
+        let form = [
+            kind,
+            number(self.options.return_old.into()),
+            number(self.options.return_new.into()),
+            self.options.return_old_on_failure.into(),
+        ];
+        let condition = self.options.condition.as_deref().unwrap_or_default();
+        let parts = [&form, self.target.key, item, self.program, condition];
+        xxh3_64(parts.map(|part| xxh3_64(part).to_le_bytes()).as_flattened()) as u32
     }
 }
 
@@ -207,7 +240,8 @@ mod tests {
     use evenkeel_model::Slot;
     use evenkeel_model::item::stored_item_bytes;
     use evenkeel_partition::Sizes;
-    use evenkeel_wire::{decode, frame};
+    use evenkeel_wire::message::{self, Attempt, WriteToken};
+    use evenkeel_wire::{Message, decode, encode, frame};
     use std::rc::Rc;
 
     const HEADER: FrameHeader =
@@ -225,6 +259,26 @@ mod tests {
                 [failed.old.as_ref().map(|item| stored_item_bytes(item)), None]
             }
         }
+    }
+
+    fn write_hash(write: &impl Message, timeout_us: u64) -> Option<u32> {
+        let frame = frame::open(encode(write, timeout_us, timeout_us)).unwrap();
+        WriteRequest::decode(&frame).ok().unwrap().options().ok().unwrap().write_hash
+    }
+
+    #[test]
+    fn the_hash_of_a_write_is_frozen_and_equal_in_all_its_attempts() {
+        let put = |partition, attempt| Put {
+            partition: PartitionId(partition),
+            generation: Generation(partition as u32),
+            options: message::WriteOptions { attempt, ..Default::default() },
+            key: b"key",
+            item: b"item",
+        };
+        let token = WriteToken { session: 1, sequence: 1, lowest: 1 };
+        assert_eq!(write_hash(&put(1, Attempt::First(token)), 1), Some(0xCDEB_0573));
+        assert_eq!(write_hash(&put(2, Attempt::Again(token)), 2), Some(0xCDEB_0573));
+        assert_eq!(write_hash(&put(1, Attempt::First(WriteToken { lowest: 0, ..token })), 1), None);
     }
 
     #[test]

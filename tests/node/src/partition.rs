@@ -6,6 +6,7 @@ mod blind_runs;
 mod catch_up;
 mod catch_up_cost;
 mod change_images;
+mod clones;
 mod closed_time;
 mod commit_notices;
 mod compare;

@@ -79,8 +79,11 @@ pub enum WriteError {
          applied again"
     )]
     Forgotten,
-    /// The token is below the session's lowest unacknowledged sequence: a late duplicate of a completed write.
-    #[error("the write is a duplicate of an acknowledged write")]
+    /// The token is below the session's lowest unacknowledged sequence: a late duplicate of a completed write, or a
+    /// write of a clone that has fallen behind in a shared session.
+    #[error(
+        "the write's token is already acknowledged; if this process was restored from a snapshot, connect again"
+    )]
     Stale,
     /// The key is empty or over the limit.
     #[error("a key of {0} bytes is not between 1 and {max} bytes", max = evenkeel_model::limits::ENCODED_KEY_BYTES_MAX)]

@@ -25,6 +25,11 @@ pub const EVENTUAL_READ_OF_ACCEPTED: Mutant =
     Mutant("partition: an eventual read sees accepted but unchosen state");
 /// A retried write is treated as new.
 pub const DUPLICATE_APPLIED_TWICE: Mutant = Mutant("partition: a duplicate is applied twice");
+/// As up to release 0.5.0: a write gets the outcome of a different one with the same token.
+pub const TOKEN_NOT_BOUND: Mutant = Mutant("partition: a token is not bound to its write");
+/// A leader misses an attempt that was logged on the other side of the adoption of bound tokens.
+pub const ONE_TOKEN_FORM_SEARCHED: Mutant =
+    Mutant("partition: a leader searches only the tokens that it logs");
 /// A retried write whose outcome was evicted is treated as new.
 pub const FORGOTTEN_APPLIED_AGAIN: Mutant =
     Mutant("partition: a write whose outcome is forgotten is applied again");

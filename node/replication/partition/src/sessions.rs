@@ -19,8 +19,8 @@ use evicted::EvictedTokens;
 use outcome_queue::{CompactOutcome, ItemSummary, OUTCOME_BYTES, OutcomeQueue};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-pub(crate) use token::Marker;
 pub use token::{AttemptKind, OUTCOME_TTL_NS, RequestToken};
+pub(crate) use token::{BOUND_TOKENS_FROM, Marker};
 /// Maximum bytes of outcomes per partition.
 pub const OUTCOMES_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// 1/N of the outcome memory is reserved for item images.

@@ -17,7 +17,7 @@ pub(super) async fn cancel_write<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     frame: &Frame,
 ) -> Response {
-    let request = WriteRequest::decode(frame)?;
+    let request = decode_without_write(frame)?;
     let options = request.options()?;
     let Some(token) = options.token else {
         return Err(Rejection::new(Cause::Invalid, "only a write with a token can be cancelled"));
@@ -31,11 +31,21 @@ pub(super) async fn cancel_write<D: Disk, R: Runtime>(
 }
 
 pub(super) async fn find_write<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
-    let request = WriteRequest::decode(frame)?;
+    let request = decode_without_write(frame)?;
     match earlier_outcome(context, &request).await? {
         Some(outcome) => respond(&request, &outcome),
         None => Ok(reply(&frame.header, &Done {})),
     }
+}
+
+/// Decodes a request that names a write by its token alone.
+fn decode_without_write(frame: &Frame) -> Result<WriteRequest<'_>, Rejection> {
+    let request = WriteRequest::decode(frame)?;
+    if request.options()?.write_hash.is_some() {
+        let message = "the token of a client's session is bound to its write; send that write again instead";
+        return Err(Rejection::new(Cause::Invalid, message));
+    }
+    Ok(request)
 }
 
 /// The response to a write that was not admitted: the outcome of an earlier attempt, or else `rejection`.

@@ -53,6 +53,8 @@ pub struct Network {
     pub notices: Cell<u64>,
     /// The backlog that every link reports.
     pub backlog: Cell<Duration>,
+    /// The one core whose WAL version the links report.
+    pub wal_version: Cell<Option<(ShardAddr, u16)>>,
     pub shaper: RefCell<Option<Shaper>>,
 }
 
@@ -135,6 +137,11 @@ impl Outbox for Link {
 
     fn backlog(&self, _: ShardAddr, _: TableId) -> Duration {
         self.network.backlog.get()
+    }
+
+    fn wal_version(&self, of: ShardAddr) -> Option<u16> {
+        let (core, version) = self.network.wal_version.get()?;
+        (core == of).then_some(version)
     }
 
     fn send(&self, to: ShardAddr, message: CoreMessage) {

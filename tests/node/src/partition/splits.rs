@@ -28,7 +28,7 @@ fn order(world: &mut World, core: usize) -> Result<(), WriteError> {
 }
 
 /// Has the leader split the partition, once all members are ready for that.
-fn split(world: &mut World, leader: usize) {
+pub fn split(world: &mut World, leader: usize) {
     world.settle(&[0, 1, 2]);
     for _ in 0..20 {
         match order(world, leader) {

@@ -60,7 +60,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Whether this replica knows of no other attempt of a write, whose outcome it would return.
     #[inline]
     pub fn is_new(&self, options: &WriteOptions<'_>) -> bool {
-        options.token.is_none_or(|token| self.is_fresh(token, options.attempt))
+        self.token_of_other_attempt(options).is_none()
     }
 
     /// Waits for each of these preconditions in turn, or rejects the write. Returns the limit that it has reached, if any.

@@ -6,6 +6,10 @@
 //!
 //! Forked processes can draw equal tokens for different calls. A first attempt has no earlier one, so it takes an outcome
 //! for its own only if a retry has logged a marker.
+//!
+//! Clones of a machine snapshot can give one token to different writes. A native client's token is therefore logged
+//! bound to a hash of its write. A look-up searches both forms, because the leader of an earlier attempt may have logged
+//! the other one.
 
 use super::Partition;
 use super::encoding::{Change, apply_change};
@@ -15,11 +19,14 @@ use crate::error::WriteError;
 use crate::format::entry_metadata::EntryMetadata;
 use crate::mutants;
 use crate::replication::{has_pending_marker, pending_slot};
-use crate::sessions::{AttemptKind, Marker, RecordedOutcome, RequestToken, TokenMetadata, TokenStatus};
+use crate::sessions::{
+    AttemptKind, BOUND_TOKENS_FROM, Marker, RecordedOutcome, RequestToken, TokenMetadata, TokenStatus,
+};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
 use evenkeel_model::item::packed::unpacked_shared;
 use evenkeel_model::item::{HEADER_BYTES, ReturnContent, outline, stored_item_bytes};
+use evenkeel_paxos::MemberId;
 use evenkeel_storage::{Entry, Refused};
 use std::rc::Rc;
 
@@ -72,9 +79,54 @@ impl FinalError {
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Whether no other attempt of the write is proposed, recorded or possibly forgotten.
+    /// The token that this leader logs for a write.
     #[inline]
-    pub(super) fn is_fresh(&self, token: RequestToken, attempt: AttemptKind) -> bool {
+    pub(super) fn token_to_log(&self, options: &WriteOptions<'_>) -> Option<RequestToken> {
+        let token = options.token?;
+        match options.write_hash {
+            Some(write_hash) if self.binds_tokens() => Some(token.bound(write_hash)),
+            _ => Some(token),
+        }
+    }
+
+    /// Whether the next leader would find a bound token. A new node has the latest WAL version even in a cluster that
+    /// has not adopted it, so the other members count too.
+    #[inline]
+    fn binds_tokens(&self) -> bool {
+        let group = self.group.borrow();
+        let is_old = |member: &MemberId| {
+            let version =
+                group.addresses.address(*member).and_then(|at| self.hub.config.outbox.wal_version(at));
+            version.is_some_and(|version| version < BOUND_TOKENS_FROM)
+        };
+        self.engine.log_version() >= BOUND_TOKENS_FROM
+            && !group.replica.configuration().ids().iter().any(is_old)
+            && !self.mutant_enabled(mutants::TOKEN_NOT_BOUND)
+    }
+
+    /// The token under which another attempt of a write is proposed, recorded or possibly forgotten.
+    #[inline]
+    pub(super) fn token_of_other_attempt(&self, options: &WriteOptions<'_>) -> Option<RequestToken> {
+        let is_used = |token: &RequestToken| !self.is_fresh(*token, options.attempt);
+        if self.mutant_enabled(mutants::ONE_TOKEN_FORM_SEARCHED) {
+            return self.token_to_log(options).filter(is_used);
+        }
+        let token = options.token?;
+        let bound = options.write_hash.map(|write_hash| token.bound(write_hash)).filter(is_used);
+        match (bound, Some(token).filter(is_used)) {
+            // After an eviction every unknown token may be forgotten, which must not hide the other form's outcome.
+            (Some(bound), Some(plain)) => {
+                let is_forgotten = pending_slot(&self.group, bound).is_none()
+                    && self.known(bound, options.attempt) == TokenStatus::Forgotten;
+                Some(if is_forgotten { plain } else { bound })
+            }
+            (bound, plain) => bound.or(plain),
+        }
+    }
+
+    /// Whether no attempt with this token is proposed, recorded or possibly forgotten.
+    #[inline]
+    fn is_fresh(&self, token: RequestToken, attempt: AttemptKind) -> bool {
         let attempt = self.effective_attempt(token, attempt);
         (attempt == AttemptKind::SharedFirst || pending_slot(&self.group, token).is_none())
             && self.known(token, attempt) == TokenStatus::Fresh
@@ -104,11 +156,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         change: Change<'_>,
         options: &WriteOptions<'_>,
     ) -> Result<Option<Outcome>, WriteError> {
-        let Some(token) = options.token else { return Ok(None) };
-        let attempt = self.effective_attempt(token, options.attempt);
-        if self.mutant_enabled(mutants::DUPLICATE_APPLIED_TWICE) || self.is_fresh(token, attempt) {
+        let Some(token) = self.token_of_other_attempt(options) else { return Ok(None) };
+        if self.mutant_enabled(mutants::DUPLICATE_APPLIED_TWICE) {
             return Ok(None);
         }
+        let attempt = self.effective_attempt(token, options.attempt);
         // An attempt that is proposed but not chosen may still go either way, so neither writing again nor reporting
         // success would be safe.
         if let Some(slot) = pending_slot(&self.group, token) {
@@ -168,7 +220,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if options.attempt != AttemptKind::Retry {
             return Ok(());
         }
-        let Some(token) = options.token else { return Ok(()) };
+        let Some(token) = self.token_to_log(options) else { return Ok(()) };
         let is_marked = pending_slot(&self.group, token.marker(Marker::Retried)).is_some()
             || self.group.borrow().meta.sessions.was_retried(token);
         if is_marked || self.mutant_enabled(mutants::RETRY_NOT_MARKED) {
@@ -194,7 +246,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 None => return result,
             },
         };
-        let Some(token) = options.token else { return result };
+        let Some(token) = self.token_to_log(options) else { return result };
         if self.mutant_enabled(mutants::RETRY_NOT_MARKED) {
             return result;
         }

@@ -153,6 +153,8 @@ pub struct WriteOptions<'a> {
     pub return_old_on_failure: bool,
     /// The idempotency token: a retry is applied once and returns the first outcome.
     pub token: Option<RequestToken>,
+    /// A hash of the write, if its token does not depend on it. It must be the same in all attempts and releases.
+    pub write_hash: Option<u32>,
     pub attempt: AttemptKind,
     /// Fences the write to this tenure ([`Partition::tenure`]), so that reads from that tenure are still valid.
     pub tenure: Option<u64>,
@@ -401,8 +403,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         // If the response has the old item, so does the entry. Any later leader can then give a retry that response.
         let old = options.token.and_then(|_| returned(old.cloned(), options.return_old));
-        let metadata =
-            options.token.map(|token| TokenMetadata { token, new: options.return_new, old: old.as_deref() });
+        let metadata = self.token_to_log(options).map(|token| TokenMetadata {
+            token,
+            new: options.return_new,
+            old: old.as_deref(),
+        });
         self.propose(key, item, before, metadata, options, tenure).map_err(|error| match (error, change) {
             (WriteError::IndexKey(fault), Change::Update { .. }) => fault.of_update().into(),
             (error, _) => error,
@@ -454,6 +459,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.engine.admits_new_write(self.row.id)?;
         self.mark_retry(options, tenure)?;
         let change_bytes = derived.change_bytes();
+        let token = metadata.as_ref().map(|metadata| metadata.token);
         let mut group = self.group.borrow_mut();
         let mut image = None;
         let proposed = self.propose_next_as(source, &mut group, |slot, timestamp| {
@@ -477,7 +483,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         });
         // The session table learns the token only when the entry is applied. A retry that arrives earlier must wait for
         // this slot instead of writing again.
-        if let (Some(token), &Ok(slot)) = (options.token, &proposed)
+        if let (Some(token), &Ok(slot)) = (token, &proposed)
             && self.applied() < slot
         {
             group.pending_tokens.insert((token.session, token.sequence), slot);

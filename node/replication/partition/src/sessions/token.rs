@@ -3,6 +3,13 @@
 /// Outcome retention, in log time.
 pub const OUTCOME_TTL_NS: u64 = 90_000_000_000;
 
+/// The first WAL version whose leaders log [bound](RequestToken::bound) tokens. Earlier releases store such a token like
+/// any other, but would not find it for a retry.
+pub(crate) const BOUND_TOKENS_FROM: u16 = 11;
+
+/// The bits of a sequence that a bound token keeps. The higher ones select its session.
+const BOUND_SEQUENCE_BITS: u32 = 30;
+
 /// The idempotency token of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RequestToken {
@@ -19,6 +26,24 @@ impl RequestToken {
     /// Session and sequence in one number. It is stored, so it must not change.
     pub(crate) fn id(self) -> u128 {
         self.session ^ u128::from(self.sequence).wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835)
+    }
+
+    /// The token of the write with this hash, which a different write with the same session and sequence does not find.
+    /// It is stored, so it must not change.
+    ///
+    /// The hash takes the lower half of the sequence. Sequences thus keep their order, and `lowest` its meaning.
+    #[inline]
+    pub(crate) fn bound(self, write_hash: u32) -> RequestToken {
+        let block = self.sequence >> BOUND_SEQUENCE_BITS;
+        let first = block << BOUND_SEQUENCE_BITS;
+        // The added bit keeps `lowest` above 0. The highest bit stays clear, so no sequence is that of a marker.
+        let shifted = |sequence: u64| ((1 << BOUND_SEQUENCE_BITS) | (sequence - first)) << u32::BITS;
+        RequestToken {
+            session: self.session
+                ^ u128::from(block + 1).wrapping_mul(0xD6E8_FEB8_6659_FD93_A076_1D64_78BD_642F),
+            sequence: shifted(self.sequence) | u64::from(write_hash),
+            lowest: shifted(self.lowest.clamp(first, self.sequence)),
+        }
     }
 
     /// The token under which a marker of this write is logged.
@@ -64,5 +89,40 @@ pub(crate) enum Marker {
 impl Marker {
     pub(crate) fn is_sequence(sequence: u64) -> bool {
         sequence == Marker::Retried as u64 || sequence == Marker::Rejected as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn bound(sequence: u64, lowest: u64, write_hash: u32) -> RequestToken {
+        RequestToken { session: 7, sequence, lowest }.bound(write_hash)
+    }
+
+    #[test]
+    fn a_bound_token_is_frozen() {
+        let frozen = RequestToken {
+            session: 0xD6E8_FEB8_6659_FD93_A076_1D64_78BD_6428,
+            sequence: 0x4000_0021_0403_0201,
+            lowest: 0x4000_0011_0000_0000,
+        };
+        assert_eq!(bound(0x21, 0x11, 0x0403_0201), frozen);
+    }
+
+    #[test]
+    fn a_bound_token_acknowledges_only_earlier_writes_of_its_own_block() {
+        let block = 1 << BOUND_SEQUENCE_BITS;
+        for sequence in [2, block - 1, block + 1, u64::MAX] {
+            let token = bound(sequence, sequence, 0);
+            let earlier = bound(sequence - 1, 1, u32::MAX);
+            assert_eq!(earlier.session, token.session);
+            assert!(0 < earlier.lowest && earlier.sequence < token.lowest, "{sequence}");
+            assert_eq!(token.lowest, token.sequence, "{sequence}");
+            assert!(!Marker::is_sequence(bound(sequence, 1, Marker::Retried as u64 as u32).sequence));
+        }
+        let next = bound(block, block - 1, 0);
+        assert_ne!(next.session, bound(block - 1, block - 1, 0).session);
+        assert_eq!(next.lowest, next.sequence);
     }
 }
