@@ -347,6 +347,13 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
                 None => self.begin().await?,
             };
             attempt.run_until(Transaction::is_prepared).await;
+            // The prepares have made their connections by now. Each new one would invalidate the row.
+            if attempt.groups.len() > 1 {
+                self.host.spawn_spare_row(self.ledger_zone());
+            }
+            if *attempt.is_abandoned.get_mut() {
+                continue;
+            }
             let is_large = attempt.charged_bytes() > LARGE_BYTES
                 || attempt.transaction.verdict() == Some(Verdict::NeedsRegrouping);
             // Groups that were prepared late must not stay locked for lack of time to decide or abort.
@@ -409,16 +416,21 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
         attempt.grace = self.call.large_items_grace;
         let caller = self.host.caller();
         if attempt.groups.len() > 1 {
-            // Between regions, the decision is fastest if the row is led where the first item is.
-            let route = caller.cached(&parts[0].destination()).filter(|_| caller.is_stretched());
-            let zone = route.as_ref().map(|route| &*route.replicas.first().zone);
-            (attempt.number, attempt.has_spare_row) = match spare_rows::take(caller.0, zone, attempt.time) {
-                Some(id) => (id, true),
-                None => (spare_rows::id_led_in(self.host, zone, self.options).await?, false),
+            let zone = self.ledger_zone();
+            let zone = zone.as_deref();
+            (attempt.number, attempt.spare_session) = match spare_rows::take(caller.0, zone, attempt.time) {
+                Some(row) => (row.id, Some(row.session)),
+                None => (spare_rows::id_led_in(self.host, zone, self.options).await?, None),
             };
-            self.host.spawn_spare_row(zone.map(str::to_owned));
         }
         Ok(attempt)
+    }
+
+    /// Between regions, the decision is fastest if the row is led where the first item is.
+    fn ledger_zone(&self) -> Option<String> {
+        let caller = self.host.caller();
+        let route = caller.cached(&self.actions[0].destination()).filter(|_| caller.is_stretched())?;
+        Some(route.replicas.first().zone.to_string())
     }
 }
 

@@ -18,6 +18,9 @@ pub const PARTICIPANTS_NOT_RECORDED: Mutant =
     Mutant("client: a spare ledger row is committed without participants");
 /// One transaction's decision then counts for another.
 pub const SPARE_ROW_REUSED: Mutant = Mutant("client: a spare ledger row serves several transactions");
+/// Clones of a snapshot then prepare different transactions under one id.
+pub const SPARE_ROW_OUTLIVES_SESSION: Mutant =
+    Mutant("client: a spare ledger row is used in a later session");
 /// Requests in an isolated region wait for their deadlines.
 pub const ISOLATION_IGNORED: Mutant = Mutant("client: isolation is never detected");
 /// A client that reaches one region fails, although that region's nodes would pass its requests on.

@@ -2,6 +2,7 @@
 
 use crate::item::size::bytes_max;
 use crate::mutants::RESENT_AS_NEW;
+use crate::tokens::{TokenGuard, Tokens};
 use crate::{
     Caller, Destination, Effect, Error, Options, Request, RequestWriter, Route, StoredItem, Transport, stored,
 };
@@ -82,24 +83,31 @@ impl<T: Transport> Caller<'_, T> {
     /// Writes one item. A write without a token gets one, so that it is applied at most once.
     pub fn write(
         self,
-        mut write: WriteItem<'_>,
+        write: WriteItem<'_>,
         options: Options<'_, T>,
     ) -> impl Future<Output = Result<Written, Error>> {
-        let needs_token = write.options.attempt == Attempt::Unnamed;
         // An `async fn` would store the arguments a second time.
         async move {
             loop {
-                let guard = needs_token.then(|| self.0.state().tokens.begin());
-                if let Some(guard) = &guard {
-                    write.options.attempt = Attempt::First(guard.token());
-                }
-                match self.call_paced(&write, options).await {
+                let named = NamedWrite::new(&write, &self.0.state().tokens);
+                match self.call_paced(&named, options).await {
                     Err(Error::OutcomeUnknown { .. })
                         if self.0.mutant_enabled(RESENT_AS_NEW) && self.0.now() < options.deadline => {}
                     result => return result?,
                 }
             }
         }
+    }
+
+    /// Like [`write`](Self::write) without a token. Returns the session in which it was first sent.
+    pub(crate) async fn write_in_session(
+        self,
+        write: WriteItem<'_>,
+        options: Options<'_, T>,
+    ) -> Result<u128, Error> {
+        let named = NamedWrite::new(&write, &self.0.state().tokens);
+        self.call_paced(&named, options).await??;
+        Ok(named.guard.token().session)
     }
 
     /// Returns the result of a write with a token if any attempt of it was applied. After `None`, no attempt ever is.
@@ -199,28 +207,15 @@ impl WriteItem<'_> {
         };
         self.key.len() + change + self.options.condition.map_or(0, <[u8]>::len)
     }
-}
-
-impl Request for WriteItem<'_> {
-    /// A failed condition is a reply, and does not count as a failed request.
-    type Answer = Result<Written, Error>;
-
-    fn effect(&self) -> Effect {
-        Effect::RepeatableWrite
-    }
-
-    fn payload_bytes(&self) -> usize {
-        self.bytes(bytes_max)
-    }
 
     fn destination(&self) -> Destination<'_> {
         Destination::owner(self.table, self.key)
     }
 
-    fn encode(&self, route: &Route, out: RequestWriter<'_>) {
+    fn encode(&self, route: &Route, attempt: Attempt, hint: &[u8], out: RequestWriter<'_>) {
         let Route { partition, generation, .. } = *route;
-        let WriteItem { key, options, .. } = *self;
-        let hint = self.hint_bytes();
+        let key = self.key;
+        let options = WriteOptions { attempt, ..self.options };
         match self.change {
             Change::Put(item) => {
                 out.write_with_hint(hint, &Put { partition, generation, options, key, item });
@@ -233,12 +228,7 @@ impl Request for WriteItem<'_> {
         }
     }
 
-    fn encode_retry(&self, route: &Route, out: RequestWriter<'_>) {
-        let options = WriteOptions { attempt: self.options.attempt.again(), ..self.options };
-        WriteItem { options, hint: None, ..*self }.encode(route, out);
-    }
-
-    fn read(&self, _: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
+    fn read(&self, frame: &Frame) -> Result<Result<Written, Error>, DecodeError> {
         if frame.header.kind == Kind::ConditionFailed as u16 {
             let failed = decode::<ConditionFailed>(frame)?;
             let is_wanted = self.options.return_old_on_failure;
@@ -255,6 +245,54 @@ impl Request for WriteItem<'_> {
             item_and_size(frame, written.new.as_deref(), return_new != ReturnContent::Nothing);
         let charged_bytes = charged_bytes(&self.options, old_bytes, new_bytes);
         Ok(Ok(Written { old, new, charged_bytes }))
+    }
+}
+
+/// The request of a write. If the caller has given it no token, it draws one when it is first sent.
+pub(crate) struct NamedWrite<'a> {
+    pub item: &'a WriteItem<'a>,
+    guard: TokenGuard<'a>,
+}
+
+impl<'a> NamedWrite<'a> {
+    pub fn new(item: &'a WriteItem<'a>, tokens: &'a Tokens) -> NamedWrite<'a> {
+        NamedWrite { item, guard: tokens.begin() }
+    }
+
+    fn attempt(&self) -> Attempt {
+        match self.item.options.attempt {
+            Attempt::Unnamed => Attempt::First(self.guard.token()),
+            named => named,
+        }
+    }
+}
+
+impl Request for NamedWrite<'_> {
+    /// A failed condition is a reply, and does not count as a failed request.
+    type Answer = Result<Written, Error>;
+
+    fn effect(&self) -> Effect {
+        Effect::RepeatableWrite
+    }
+
+    fn payload_bytes(&self) -> usize {
+        self.item.bytes(bytes_max)
+    }
+
+    fn destination(&self) -> Destination<'_> {
+        self.item.destination()
+    }
+
+    fn encode(&self, route: &Route, out: RequestWriter<'_>) {
+        self.item.encode(route, self.attempt(), self.item.hint_bytes(), out);
+    }
+
+    fn encode_retry(&self, route: &Route, out: RequestWriter<'_>) {
+        self.item.encode(route, self.attempt().again(), &[], out);
+    }
+
+    fn read(&self, _: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
+        self.item.read(frame)
     }
 }
 
@@ -281,8 +319,8 @@ impl Request for Cancellation<'_> {
         );
     }
 
-    fn read(&self, route: &Route, frame: &Frame) -> Result<Option<Written>, DecodeError> {
-        Ok(self.0.read(route, frame)?.ok())
+    fn read(&self, _: &Route, frame: &Frame) -> Result<Option<Written>, DecodeError> {
+        Ok(self.0.read(frame)?.ok())
     }
 }
 
@@ -309,7 +347,7 @@ impl Request for EarlierAttempt<'_> {
         );
     }
 
-    fn read(&self, route: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
-        if frame.header.kind == Kind::Done as u16 { Ok(None) } else { self.0.read(route, frame).map(Some) }
+    fn read(&self, _: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
+        if frame.header.kind == Kind::Done as u16 { Ok(None) } else { self.0.read(frame).map(Some) }
     }
 }

@@ -18,13 +18,14 @@ const OVERLOAD_WAIT_US_MAX: u64 = 50_000;
 
 impl<T: Transport> Caller<'_, T> {
     #[inline]
-    pub(crate) fn request_credit<'r>(
+    pub(crate) fn request_credit<'r, 'w>(
         self,
         route: &'r Route,
-        writes: &[WriteItem<'_>],
+        writes: impl IntoIterator<Item = &'w WriteItem<'w>>,
         options: &Options<'_, T>,
     ) -> CreditPermit<'r> {
-        let bytes = writes.iter().map(|write| WRITE_OVERHEAD_BYTES + write.bytes(credit_bytes) as u64).sum();
+        let bytes =
+            writes.into_iter().map(|write| WRITE_OVERHEAD_BYTES + write.bytes(credit_bytes) as u64).sum();
         let now_us = self.0.microseconds(options.now.unwrap_or_else(|| self.0.now()));
         route.replicas.credit().request(bytes, now_us, self.0.microseconds(options.deadline))
     }

@@ -1,13 +1,14 @@
 //! The retry loop: resolves the route of a request, sends attempts, and does what [`Call`] decides after each failure.
 
 use crate::mutants::LOST_WRITE_REPORTED_FAILED;
+use crate::operations::NamedWrite;
 use crate::request::check_payload;
 use crate::resolver::Resolution;
 use crate::spans::AttemptSpan;
 use crate::stages::{CallTimer, Stage};
 use crate::{
     Call, Counters, Decision, Destination, Effect, Error, Failure, Hedging, Hint, Options, Outcome, Request,
-    RequestWriter, RetryBudget, RetryPolicy, Route, Target, Tokens, Transport, WriteItem, Written, lock,
+    RequestWriter, RetryBudget, RetryPolicy, Route, Target, Tokens, Transport, Written, lock,
 };
 use evenkeel_model::backoff::Backoff;
 use evenkeel_wire::node_times::is_stale;
@@ -38,7 +39,7 @@ pub struct CallerState {
     /// Present if slow eventually consistent gets are hedged.
     pub hedging: Option<Mutex<Hedging>>,
     /// The idempotency tokens of writes.
-    pub tokens: Tokens,
+    pub tokens: Arc<Tokens>,
     /// Each write that waits for credit holds a reference.
     pub waiting_writes: Arc<()>,
     pub counters: Arc<Counters>,
@@ -96,14 +97,14 @@ impl<'t, T: Transport> Caller<'t, T> {
     /// Like [`call`](Self::call), but the request holds credit from its first attempt to its last.
     pub(crate) async fn call_paced(
         self,
-        write: &WriteItem<'_>,
+        write: &NamedWrite<'_>,
         options: Options<'_, T>,
     ) -> Result<Result<Written, Error>, Error> {
         self.counters().requests.add(1);
         let count = |error: &Error| self.counters().failed(error);
         let mut progress = self.begin(write, options).await.inspect_err(count)?;
         let route = progress.resolved.route.clone();
-        let mut permit = self.request_credit(&route, std::slice::from_ref(write), &progress.options);
+        let mut permit = self.request_credit(&route, [write.item], &progress.options);
         if !permit.is_granted() {
             Box::pin(self.wait_for_credit(write, &mut permit, &mut progress)).await.inspect_err(count)?;
         }

@@ -3,14 +3,13 @@
 //! Only their first attempts do. A write that this does not settle goes on alone, as if it had been sent alone and had
 //! received the same reply.
 
-use crate::operations::WriteItem;
+use crate::operations::{NamedWrite, WriteItem};
 use crate::retry::{Progress, decode_reply};
 use crate::{
     Caller, Cause, Change, Destination, Effect, Error, Failure, Options, Request, RequestWriter, Route,
     Transport, Written, join_all, refusal,
 };
 use evenkeel_model::item::ReturnContent;
-use evenkeel_wire::message::Attempt;
 use evenkeel_wire::write_batch::{self, BODY_BYTES_MAX, WRITES_MAX, WriteBatch};
 use evenkeel_wire::{DecodeError, Frame, Kind, RefusalCode};
 
@@ -25,7 +24,7 @@ type FirstReply = Option<Result<Frame, Failure>>;
 /// Writes to one partition.
 struct Group<'a> {
     /// Never empty.
-    writes: Vec<WriteItem<'a>>,
+    writes: Vec<&'a NamedWrite<'a>>,
     indexes: Vec<usize>,
 }
 
@@ -33,15 +32,11 @@ impl<T: Transport> Caller<'_, T> {
     /// Does what [`write`](Self::write) does for each write, and returns the results in order. Their keys must differ.
     pub async fn write_all(
         self,
-        mut writes: Vec<WriteItem<'_>>,
+        writes: Vec<WriteItem<'_>>,
         options: Options<'_, T>,
     ) -> Vec<Result<Written, Error>> {
-        let mut guards = Vec::new();
-        for write in writes.iter_mut().filter(|write| write.options.attempt == Attempt::Unnamed) {
-            let guard = self.0.state().tokens.begin();
-            write.options.attempt = Attempt::First(guard.token());
-            guards.push(guard);
-        }
+        let writes =
+            Vec::from_iter(writes.iter().map(|write| NamedWrite::new(write, &self.0.state().tokens)));
         // Writes whose routes are cached must not wait for the look-ups of others.
         let (cached, uncached) =
             (0..writes.len()).partition(|index| self.cached(&writes[*index].destination()).is_some());
@@ -55,7 +50,7 @@ impl<T: Transport> Caller<'_, T> {
     /// Groups the writes with these indexes, with one look-up per group, and sends the groups.
     async fn write_some(
         self,
-        writes: &[WriteItem<'_>],
+        writes: &[NamedWrite<'_>],
         mut rest: Vec<usize>,
         options: Options<'_, T>,
     ) -> Vec<Ended> {
@@ -70,8 +65,8 @@ impl<T: Transport> Caller<'_, T> {
                 }
                 Err(error) => {
                     self.counters().failed(&error);
-                    let of_table =
-                        rest.extract_if(.., |index| writes[*index].table.id == writes[first].table.id);
+                    let of_table = rest
+                        .extract_if(.., |index| writes[*index].item.table.id == writes[first].item.table.id);
                     ended.extend(of_table.map(|index| (index, Err(error.clone()))));
                 }
             }
@@ -83,7 +78,7 @@ impl<T: Transport> Caller<'_, T> {
     /// Takes the first write out of `rest`, and those that can share its message.
     fn take_group<'a>(
         self,
-        writes: &[WriteItem<'a>],
+        writes: &'a [NamedWrite<'a>],
         rest: &mut Vec<usize>,
         progress: &Progress<'_, T>,
     ) -> Group<'a> {
@@ -102,7 +97,7 @@ impl<T: Transport> Caller<'_, T> {
                 !joins
             });
         }
-        Group { writes: indexes.iter().map(|index| writes[*index]).collect(), indexes }
+        Group { writes: indexes.iter().map(|index| &writes[*index]).collect(), indexes }
     }
 
     /// Runs a group's writes, which hold credit together until the last has ended.
@@ -110,7 +105,8 @@ impl<T: Transport> Caller<'_, T> {
         // The look-ups of later groups may have taken time.
         progress.options.now = None;
         let route = progress.resolved.route.clone();
-        let mut permit = self.request_credit(&route, &group.writes, &progress.options);
+        let mut permit =
+            self.request_credit(&route, group.writes.iter().map(|write| write.item), &progress.options);
         let granted = if permit.is_granted() {
             Ok(())
         } else {
@@ -118,7 +114,7 @@ impl<T: Transport> Caller<'_, T> {
         };
         let answers = match (granted, &group.writes[..]) {
             (Err(error), writes) => vec![Err(error); writes.len()],
-            (Ok(()), [write]) => vec![self.retry_loop(write, &mut progress).await],
+            (Ok(()), [write]) => vec![self.retry_loop(*write, &mut progress).await],
             (Ok(()), _) => self.send_together(&group, &mut progress).await,
         };
         if answers.iter().any(Result::is_ok) {
@@ -143,7 +139,7 @@ impl<T: Transport> Caller<'_, T> {
         self.end_call(&progress.timer, group, &route, slowest.as_ref());
         let mut answers = Vec::with_capacity(replies.len());
         let mut unsettled = Vec::new();
-        for (write, reply) in group.writes.iter().zip(replies) {
+        for (&write, reply) in group.writes.iter().zip(replies) {
             match reply {
                 Some(Ok(frame)) if frame.header.kind == Kind::Written as u16 => {
                     answers.push(Some(decode_reply(write, &route, &frame)));
@@ -165,12 +161,13 @@ impl<T: Transport> Caller<'_, T> {
 }
 
 /// An upper bound of the size of a write's frame.
-fn frame_bytes(write: &WriteItem<'_>) -> usize {
-    FRAME_OVERHEAD_BYTES + write.bytes(<[u8]>::len)
+fn frame_bytes(write: &NamedWrite<'_>) -> usize {
+    FRAME_OVERHEAD_BYTES + write.item.bytes(<[u8]>::len)
 }
 
 /// Whether it is a put or delete whose response is small.
-fn can_share(WriteItem { change, options, .. }: &WriteItem<'_>) -> bool {
+fn can_share(write: &NamedWrite<'_>) -> bool {
+    let WriteItem { change, options, .. } = write.item;
     let returns_item = options.return_old_on_failure
         || [options.return_old, options.return_new].contains(&ReturnContent::Item);
     !returns_item && !matches!(change, Change::Update { .. })
@@ -219,7 +216,7 @@ impl Request for Group<'_> {
     }
 
     fn encode(&self, route: &Route, RequestWriter { buffer, request_id, timeout_us }: RequestWriter<'_>) {
-        buffer.reserve(self.writes.iter().map(frame_bytes).sum());
+        buffer.reserve(self.writes.iter().copied().map(frame_bytes).sum());
         write_batch::encode::<WriteBatch>(buffer, request_id, timeout_us, |buffer| {
             for (request_id, write) in (0..).zip(&self.writes) {
                 write.encode(route, RequestWriter { buffer, request_id, timeout_us });

@@ -27,14 +27,14 @@ use crate::transport::endpoint::Endpoint;
 use crate::transport::links::Links;
 use evenkeel_caller::{
     Caller, CallerState, ClientStatistics, Consistency, Counters, Error, Hedging, Options, PrefetchedRoute,
-    Request, RetryBudget, Tokens,
+    Request, RetryBudget,
 };
 use std::fmt;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
@@ -332,6 +332,7 @@ impl Inner {
         let hedging = config.hedge.map(Hedging::new).transpose()?.map(Mutex::new);
         let counters = Arc::new(Counters::default());
         let links = Arc::new(Links::new(Arc::new(dialer(&config, counters.clone())?)));
+        let tokens = links.dialer().tokens.clone();
         Ok(Inner {
             lookups: Arc::new(Lookups::new(links.clone(), counters.clone(), config.cached_routes, random())),
             links,
@@ -350,7 +351,7 @@ impl Inner {
                 leaderless_until_us: Default::default(),
                 spare_rows: Default::default(),
                 hedging,
-                tokens: Tokens::new(u128::from(random()) << 64 | u128::from(random())),
+                tokens,
                 counters,
                 closed: AtomicBool::new(false),
                 waiting_writes: Arc::default(),
@@ -363,6 +364,11 @@ impl Inner {
             detached_bytes: Arc::new(Semaphore::new(DETACHED_BYTES_MAX)),
             config,
         })
+    }
+
+    /// An id for a request. It differs from those of all other clients, even of a clone with the same random bits.
+    pub(crate) fn unique_id(&self) -> u128 {
+        self.state.tokens.unique_id(local_entropy())
     }
 
     /// Runs an operation that consists of one untraced request.
@@ -507,7 +513,12 @@ pub(crate) fn dialer(config: &ClientConfig, counters: Arc<Counters>) -> Result<D
     Ok(Dialer::new(endpoint, config.tls.clone(), config.cluster, random(), counters))
 }
 
-/// Random bits for jitter and ids; not for secrets.
+/// Random bits and the time. Clones of a machine snapshot can draw equal bits, but rarely in the same nanosecond.
+pub(crate) fn local_entropy() -> u128 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() << 64 | u128::from(random())
+}
+
+/// Random bits for jitter and names; not for secrets. What identifies a write needs [`Inner::unique_id`].
 pub(crate) fn random() -> u64 {
     getrandom::u64().unwrap_or(0)
 }

@@ -5,7 +5,7 @@ pub use evenkeel_wire::message::{RecordStep, RecordedSteps};
 
 use crate::admin::control::{Control, control_requests};
 use crate::admin::tables::table_row;
-use crate::client::{Client, random};
+use crate::client::Client;
 use evenkeel_caller::{Effect, Error};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_wire::control_token::StepToken;
@@ -86,7 +86,7 @@ impl Client {
         match self.control_attempt.as_deref() {
             Some(attempt) => Some(StepToken { token: attempt.token, step: step.numbered(attempt.index) }),
             None if effect == Effect::RepeatableWrite => {
-                Some(StepToken { token: u128::from(random()) << 64 | u128::from(random()), step })
+                Some(StepToken { token: self.inner().unique_id(), step })
             }
             None => None,
         }

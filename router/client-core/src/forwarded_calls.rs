@@ -3,7 +3,7 @@
 pub use evenkeel_wire::message::{CallOutcome, ForwardCall};
 
 use crate::admin::control::{Control, control_requests};
-use crate::client::{Client, random};
+use crate::client::Client;
 use crate::control_tokens::token;
 use evenkeel_caller::Error;
 use evenkeel_wire::decode;
@@ -19,8 +19,8 @@ const ATTEMPT_BITS: u32 = 32;
 
 /// Sends a call to its region under a new id.
 pub async fn forward(client: &Client, call: ForwardCall) -> Result<CallOutcome, Error> {
-    let request = token(client).unwrap_or_else(|| u128::from(random()) << 64 | u128::from(random()));
-    let attempt = u128::from(random() >> (u64::BITS - ATTEMPT_BITS));
+    let request = token(client).unwrap_or_else(|| client.inner().unique_id());
+    let attempt = client.inner().unique_id() >> (u128::BITS - ATTEMPT_BITS);
     let call = ForwardCall { id: request << ATTEMPT_BITS | attempt, ..call };
     client.inner().call(&Control(&call), Instant::now() + FORWARD_TIMEOUT).await
 }

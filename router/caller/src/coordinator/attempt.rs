@@ -1,13 +1,13 @@
 //! One attempt at a transaction: executes the steps of a [`Transaction`].
 
 use super::parts::{Answer, FinishPart, PreparePart};
-use super::{TRANSACTION_BACKOFF, Transact, TransactOutcome, TransactReason, ledger, unique_id};
+use super::{TRANSACTION_BACKOFF, Transact, TransactOutcome, TransactReason, ledger, spare_rows, unique_id};
 use crate::mutants::FINISHED_BEFORE_DECIDED;
 use crate::{
     Cause, Error, Options, Step, StepOutcome, Transaction, TransactionHost, Transport, Verdict, join_all,
 };
 use evenkeel_wire::message::{PreparedState, ReasonCode, RequestName};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub(super) struct Attempt<'a, H: TransactionHost> {
@@ -17,8 +17,10 @@ pub(super) struct Attempt<'a, H: TransactionHost> {
     /// The action indexes for each partition.
     pub(super) groups: Vec<Vec<usize>>,
     pub(super) number: u128,
-    /// Whether its ledger row was opened in advance.
-    pub(super) has_spare_row: bool,
+    /// The session that has opened its ledger row, if that was done in advance.
+    pub(super) spare_session: Option<u128>,
+    /// Whether that session ended before all groups were prepared. The attempt then has no effect and no verdict.
+    pub(super) is_abandoned: AtomicBool,
     pub(super) transaction: Transaction,
     pub(super) request: RequestName,
     /// The id of the application's call.
@@ -62,7 +64,8 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
             actions,
             groups,
             number,
-            has_spare_row: false,
+            spare_session: None,
+            is_abandoned: AtomicBool::new(false),
             transaction,
             request,
             call,
@@ -94,10 +97,30 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
             }
             let doing: Vec<_> = steps.iter().map(|step| self.run_step(*step)).collect();
             let ended = join_all(doing).await;
+            if *self.is_abandoned.get_mut() {
+                // Boxed, because this is rare.
+                return Box::pin(self.release_locks()).await;
+            }
             for (step, ended) in steps.into_iter().zip(ended) {
                 let outcome = self.record(step, ended);
                 self.transaction.on_outcome(step, outcome);
             }
+        }
+    }
+
+    /// Abandons the attempt if a clone of this client may be using its spare row. Returns whether it is abandoned.
+    pub(super) fn abandon_if_shared(&self) -> bool {
+        if self.spare_session.is_some_and(|session| !spare_rows::is_current(self.host.caller().0, session)) {
+            self.is_abandoned.store(true, Ordering::Relaxed);
+        }
+        self.is_abandoned.load(Ordering::Relaxed)
+    }
+
+    /// Aborts what an abandoned attempt may have prepared. The locks under its id may instead be those of a clone, so the
+    /// ledger must first rule out a commit. If that fails, recovery releases them.
+    async fn release_locks(&self) {
+        if ledger::cancel(self).await {
+            join_all((0..self.groups.len()).map(|group| self.finish(group, false)).collect::<Vec<_>>()).await;
         }
     }
 
@@ -110,7 +133,9 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
             Step::Open => ledger::open(self).await?,
             Step::Prepare(group) => {
                 let part = PreparePart { attempt: self, indexes: &self.groups[group] };
-                let answer = self.host.caller().call(&part, self.options).await?;
+                let answer = self.host.caller().call(&part, self.options).await;
+                // The usual abort bypasses the ledger, and could undo a part of a clone's transaction.
+                let answer = answer.inspect_err(|_| _ = self.abandon_if_shared())?;
                 return Ok((StepOutcome::Prepared(answer.state), Some(answer)));
             }
             Step::Decide => ledger::decide(self, self.decided).await?,

@@ -7,7 +7,8 @@ use crate::mutants::PARTICIPANTS_NOT_RECORDED;
 use crate::{
     Cause, Change, Consistency, Error, GetItem, Options, StepOutcome, TransactionHost, Transport, WriteItem,
 };
-use evenkeel_expression::{Action, Condition, Path, SetOperand, Update};
+use evenkeel_expression::{Action, Comparator, Condition, Logic, Operand, Path, SetOperand, Test, Update};
+use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::ledger::{self, LedgerRow, State};
 use evenkeel_model::compact;
 use evenkeel_model::item::stored_item_bytes;
@@ -35,7 +36,7 @@ fn row_of(attempt: &Attempt<'_, impl TransactionHost>) -> LedgerRow {
 /// Writes the row as pending, unless the attempt has a spare one.
 pub(super) async fn open(attempt: &Attempt<'_, impl TransactionHost>) -> Result<StepOutcome, Error> {
     let row = row_of(attempt);
-    if attempt.has_spare_row {
+    if attempt.spare_session.is_some() {
         drop(encode_pending(&row)?);
     } else {
         create(attempt.host, &row, attempt.options).await?;
@@ -56,18 +57,20 @@ fn encode_pending(row: &LedgerRow) -> Result<Vec<u8>, Error> {
     Ok(item)
 }
 
+/// Writes a new row, and returns the session that has created it.
 pub(super) async fn create<H: TransactionHost>(
     host: &H,
     row: &LedgerRow,
     options: Options<'_, H::Transport>,
-) -> Result<(), Error> {
+) -> Result<u128, Error> {
     let item = encode_pending(row)?;
     let write = Write {
         key: ledger::key(row.id),
         change: Change::Put(&item),
         condition: Some(Condition::absent(ledger::ID).encode()),
     };
-    write.run(host, options).await
+    let table = host.ledger(options).await?;
+    host.caller().write_in_session(write.to_item(&table), options).await
 }
 
 /// Marks the row committed, unless the transaction was already cancelled.
@@ -81,7 +84,7 @@ pub(super) async fn decide(
     let program = update.encode();
     let key_item = compact::encode(&ledger::key_attributes(attempt.number));
     // A spare row lacks the participants, so it is replaced whole.
-    let replacement = if attempt.has_spare_row
+    let replacement = if attempt.spare_session.is_some()
         && !attempt.host.caller().0.mutant_enabled(PARTICIPANTS_NOT_RECORDED)
     {
         let mut row = LedgerRow { state: State::Committed, ..row_of(attempt) }.to_attributes().into_vec();
@@ -132,6 +135,22 @@ pub(super) async fn decide(
     }
 }
 
+/// Marks the row cancelled, unless it is committed or missing. Returns whether it is known to be cancelled.
+pub(super) async fn cancel(attempt: &Attempt<'_, impl TransactionHost>) -> bool {
+    let program = Update::set(ledger::STATE, State::Cancelled.value()).encode();
+    let key_item = compact::encode(&ledger::key_attributes(attempt.number));
+    let mut is_uncommitted = Condition::equals(ledger::STATE, State::Pending.value());
+    let state = Operand::Path(Path::attribute(ledger::STATE));
+    is_uncommitted.test(Test::Compare(Comparator::Equal, state, Operand::Value(State::Cancelled.value())));
+    is_uncommitted.combine(Logic::Or);
+    let write = Write {
+        key: ledger::key(attempt.number),
+        change: Change::Update { program: &program, key_item: &key_item },
+        condition: Some(is_uncommitted.encode()),
+    };
+    write.run(attempt.host, attempt.options).await.is_ok()
+}
+
 /// The row's state; `None` if it was deleted.
 async fn state(attempt: &Attempt<'_, impl TransactionHost>) -> Result<Option<State>, Error> {
     let Attempt { host, options, number, .. } = *attempt;
@@ -167,15 +186,12 @@ impl Write<'_> {
         options: Options<'_, H::Transport>,
     ) -> Result<(), Error> {
         let table = host.ledger(options).await?;
+        host.caller().write(self.to_item(&table), options).await.map(drop)
+    }
+
+    fn to_item<'a>(&'a self, table: &'a TableRow) -> WriteItem<'a> {
         let condition = self.condition.as_deref();
         let conditional = WriteOptions { condition, return_old_on_failure: true, ..WriteOptions::default() };
-        let write = WriteItem {
-            table: &table,
-            key: &self.key,
-            change: self.change,
-            options: conditional,
-            hint: None,
-        };
-        host.caller().write(write, options).await.map(drop)
+        WriteItem { table, key: &self.key, change: self.change, options: conditional, hint: None }
     }
 }

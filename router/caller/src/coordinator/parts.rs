@@ -6,8 +6,8 @@ use crate::{Destination, Effect, Request, RequestWriter, Route, StoredItem, Tran
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_wire::hint::CallHint;
 use evenkeel_wire::message::{
-    ActionKind, ArchivedVersioned, Done, Finish, GetTogether, Prepare, Prepared, PreparedState,
-    TransactAction, TransactGetResponse,
+    ActionKind, ArchivedVersioned, Done, FindTransaction, Finish, GetTogether, Prepare, Prepared,
+    PreparedState, TransactAction, TransactGetResponse,
 };
 use evenkeel_wire::{DecodeError, Frame, decode};
 use std::sync::Arc;
@@ -81,6 +81,12 @@ impl<H: TransactionHost> Request for PreparePart<'_, H> {
 
     fn encode(&self, route: &Route, out: RequestWriter<'_>) {
         let Route { partition, generation, .. } = *route;
+        // Only now is it certain that the connection is no newer than a spare row. The attempt has to send some request,
+        // so an abandoned one sends a look-up, which has no effect.
+        if self.attempt.abandon_if_shared() {
+            let key = &self.attempt.actions[self.indexes[0]].key;
+            return out.write(&FindTransaction { partition, generation, request: self.attempt.request, key });
+        }
         let prepare = Prepare {
             partition,
             generation,

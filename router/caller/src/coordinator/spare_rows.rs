@@ -3,9 +3,12 @@
 //! A row must exist before any prepare, because recovery takes a missing row for an abort. It need not list the
 //! participants until it is committed. Each transaction takes one row and orders another, so the pool grows to the
 //! client's concurrency. Rows that are never used expire.
+//!
+//! Clones of a machine snapshot have the same rows, and only the one that keeps its connections may use them. So a row
+//! is valid only in the [session](crate::Tokens) that has opened it.
 
 use super::{ledger, unique_id};
-use crate::mutants::SPARE_ROW_REUSED;
+use crate::mutants::{SPARE_ROW_OUTLIVES_SESSION, SPARE_ROW_REUSED};
 use crate::{Destination, Error, Options, TransactionHost, Transport, lock};
 use evenkeel_model::catalogue::features::ledger::{KEPT_SECONDS, key};
 use std::collections::VecDeque;
@@ -21,8 +24,10 @@ const DRAWS_MAX: usize = 24;
 #[derive(Default)]
 pub struct SpareRows(Mutex<VecDeque<SpareRow>>);
 
-struct SpareRow {
-    id: u128,
+#[derive(Clone)]
+pub(super) struct SpareRow {
+    pub(super) id: u128,
+    pub(super) session: u128,
     zone: Option<String>,
     opened_ns: u64,
 }
@@ -34,16 +39,34 @@ impl SpareRows {
     }
 }
 
-/// Takes the id of a row that was opened for this zone.
-pub(super) fn take(transport: &impl Transport, zone: Option<&str>, wall_ns: u64) -> Option<u128> {
+/// What a snapshot of the machine does, for the simulator.
+impl Clone for SpareRows {
+    fn clone(&self) -> SpareRows {
+        SpareRows(Mutex::new(lock(&self.0).clone()))
+    }
+}
+
+/// Whether the rows of this session may still be used.
+pub(super) fn is_current(transport: &impl Transport, session: u128) -> bool {
+    transport.state().tokens.session() == session || transport.mutant_enabled(SPARE_ROW_OUTLIVES_SESSION)
+}
+
+/// Takes a row that was opened for this zone.
+pub(super) fn take(transport: &impl Transport, zone: Option<&str>, wall_ns: u64) -> Option<SpareRow> {
     let mut rows = lock(&transport.state().spare_rows.0);
-    let is_usable =
-        |row: &SpareRow| row.zone.as_deref() == zone && wall_ns.abs_diff(row.opened_ns) < AGE_NS_MAX;
+    while rows.front().is_some_and(|row| !is_current(transport, row.session)) {
+        rows.pop_front();
+    }
+    let is_usable = |row: &SpareRow| {
+        row.zone.as_deref() == zone
+            && wall_ns.abs_diff(row.opened_ns) < AGE_NS_MAX
+            && is_current(transport, row.session)
+    };
     let at = rows.iter().rposition(is_usable)?;
     if transport.mutant_enabled(SPARE_ROW_REUSED) {
-        return Some(rows[at].id);
+        return Some(rows[at].clone());
     }
-    rows.remove(at).map(|row| row.id)
+    rows.remove(at)
 }
 
 /// Empties the pool, because one of its rows was missing. The others may have been lost or have expired with it.
@@ -59,12 +82,13 @@ pub async fn open_spare_row<H: TransactionHost>(
 ) {
     let Ok(id) = id_led_in(host, zone.as_deref(), options).await else { return };
     let opened_ns = host.caller().0.wall_ns();
-    if ledger::create(host, &ledger::pending_row(id, Vec::new(), opened_ns), options).await.is_ok() {
+    if let Ok(session) = ledger::create(host, &ledger::pending_row(id, Vec::new(), opened_ns), options).await
+    {
         let mut rows = lock(&host.caller().0.state().spare_rows.0);
         if rows.len() == ROWS_MAX {
             rows.pop_front();
         }
-        rows.push_back(SpareRow { id, zone, opened_ns });
+        rows.push_back(SpareRow { id, session, zone, opened_ns });
     }
 }
 

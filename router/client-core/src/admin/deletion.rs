@@ -1,6 +1,6 @@
 //! Deletes tables. The control plane first backs up one that has point-in-time recovery.
 
-use crate::client::{Client, random};
+use crate::client::Client;
 use evenkeel_caller::{Cause, Error};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_wire::message::DeleteTable;
@@ -29,7 +29,8 @@ impl Client {
         backup_timeout: Duration,
     ) -> Result<TableRow, Error> {
         let timeout = self.deadline().saturating_duration_since(Instant::now());
-        let (deadline, call) = (self.deadline() + backup_timeout, random());
+        let deadline = self.deadline() + backup_timeout;
+        let call = self.inner().unique_id() as u64;
         let left = || timeout.min(deadline.saturating_duration_since(Instant::now()));
         loop {
             match self.within(left()).attempt_deletion(name, call).await {

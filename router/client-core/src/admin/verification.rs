@@ -2,7 +2,7 @@
 
 use crate::admin::Admin;
 use crate::admin::control::{Control, control_requests};
-use crate::client::{Client, random};
+use crate::client::Client;
 use evenkeel_caller::Error;
 use evenkeel_model::key::{KeySchema, decode_key};
 use evenkeel_model::{Attributes, Timestamp};
@@ -149,8 +149,8 @@ impl Admin<'_> {
     ) -> Result<Vec<RegionComparison>, Error> {
         let (schema, repair_from) =
             (self.client.describe_table(table).await?.schema, options.repair_from.clone());
-        let mut request =
-            VerifyReplicas { table: table.to_owned(), run: random(), from: Vec::new(), repair_from };
+        let run = self.client.inner().unique_id() as u64;
+        let mut request = VerifyReplicas { table: table.to_owned(), run, from: Vec::new(), repair_from };
         let (mut active, mut waiting) = (Vec::<Segment>::new(), VecDeque::from([(Vec::new(), None)]));
         let (mut tallies, mut partitions) = (BTreeMap::<String, Tally>::new(), 0);
         loop {

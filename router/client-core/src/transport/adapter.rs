@@ -1,6 +1,6 @@
 //! Runs [`evenkeel_caller`] on QUIC and tokio.
 
-use crate::client::{Inner, random};
+use crate::client::Inner;
 use crate::routing::lookups::PendingLookup;
 use crate::telemetry::trace::{Trace, record_attempt, record_result};
 use crate::transport::exchange::exchange;
@@ -50,7 +50,8 @@ impl Transport for Inner {
     }
 
     fn random(&self) -> u64 {
-        random()
+        // The ids of transactions are made of these bits.
+        self.unique_id() as u64
     }
 
     fn timeout_at<F: Future>(

@@ -1,5 +1,6 @@
 //! A connection to one shard: two lanes and their in-flight requests.
 
+use crate::client::local_entropy;
 use crate::erased::{AnyMessage, BoxFuture};
 use crate::limits::{
     CONNECT_HEAD_START, CONNECT_TIMEOUT, CONNECTION_UNACKNOWLEDGED_BYTES_MAX, CONNECTION_WINDOW_BYTES,
@@ -15,7 +16,7 @@ use crate::transport::links::Link;
 use crate::transport::pending::{ConnectionLost, InlineRequest, Waiter};
 use crate::transport::race::first;
 use bytes::Bytes;
-use evenkeel_caller::{Cause, Counters, Error, LaneChoice, RequestWriter, SeedFailure, Target, lock};
+use evenkeel_caller::{Cause, Counters, Error, LaneChoice, RequestWriter, SeedFailure, Target, Tokens, lock};
 use evenkeel_congestion::DnsCache;
 use evenkeel_model::{ClusterId, NodeId, ShardAddr};
 use evenkeel_trust::Trust;
@@ -143,6 +144,8 @@ pub(crate) struct Dialer {
     /// All node addresses, as reported by nodes.
     nodes: Mutex<Vec<NodeAddress>>,
     names: Arc<DnsCache>,
+    /// The client's write tokens, whose session changes with its connections.
+    pub(crate) tokens: Arc<Tokens>,
 }
 
 impl Dialer {
@@ -154,7 +157,18 @@ impl Dialer {
         counters: Arc<Counters>,
     ) -> Dialer {
         let (started, nodes) = (Instant::now(), Mutex::default());
-        Dialer { endpoint, tls, cluster, incarnation, counters, started, nodes, names: Arc::default() }
+        let tokens = Arc::new(Tokens::new(local_entropy()));
+        Dialer {
+            endpoint,
+            tls,
+            cluster,
+            incarnation,
+            counters,
+            started,
+            nodes,
+            names: Arc::default(),
+            tokens,
+        }
     }
 
     /// Microseconds since the client began.
@@ -338,6 +352,8 @@ impl Dialer {
         let line = self.connect(address, name)?;
         let handshake = self.send_hello(&line, address).await?;
         check_revocation(&trust, &line)?;
+        // This precedes every request on the connection, so clones that send new writes on it have different sessions.
+        self.tokens.renew(line.nonce.get().copied().unwrap_or_else(local_entropy));
         let (watched, started) = (line.clone(), self.started);
         tokio::spawn(async move {
             let distrusted = async {
@@ -590,6 +606,21 @@ mod tests {
         }
         cluster.data().version = 10;
         cluster.client().await;
+    }
+
+    #[tokio::test]
+    async fn a_connection_renews_the_session_with_bits_from_its_handshake() {
+        let cluster = Cluster::start().await;
+        let dialer = dialer(&cluster.config(), Arc::default()).unwrap();
+        let expected = Tokens::clone(&dialer.tokens);
+        let mut nonces = HashSet::new();
+        for _ in 0..2 {
+            let connection = dialer.dial(&cluster.config().seeds[0]).await.unwrap();
+            let nonce = *connection.line.nonce.get().unwrap();
+            assert!(nonces.insert(nonce));
+            expected.renew(nonce);
+            assert_eq!(dialer.tokens.session(), expected.session());
+        }
     }
 
     #[tokio::test]

@@ -3,6 +3,7 @@
 //!
 //! Concurrent callers share one connection attempt. It runs as its own task, so it continues if they give up.
 
+use crate::client::local_entropy;
 use crate::limits::{CONNECT_MAX_WAIT, READ_AVOID_TIME, SUSPICION};
 use crate::tls::{METADATA_SERVER_NAME, SERVER_NAME};
 use crate::transport::connection::{ConnectFailure, Connection, Dialer};
@@ -189,7 +190,11 @@ impl Link {
     /// Marks the shard unresponsive, so that others are preferred.
     pub(crate) fn suspect(&self) {
         // The first attempt to reconnect is due at once.
-        self.reconnect_at_us.fetch_max(1, Ordering::Relaxed);
+        let is_first = self.reconnect_at_us.fetch_max(1, Ordering::Relaxed) == 0;
+        if is_first {
+            // In a clone of a snapshot the other connections are lost too, but take new writes until that is noticed.
+            self.dialer.tokens.renew(local_entropy());
+        }
     }
 
     /// Whether the shard was unresponsive and has not been reconnected since. Reconnects in the background, so that no

@@ -73,11 +73,32 @@ async fn ambiguous_attempts_are_retried_with_the_same_token() {
         let tokens = cluster.tokens();
         assert_eq!((tokens.len(), client.statistics().retries), (3, 1), "action {at}");
         assert_eq!(tokens[0], tokens[1], "action {at}: repeated under the same token");
-        assert!(tokens[1].0 == tokens[2].0 && tokens[1].1 < tokens[2].1, "action {at}: {tokens:?}");
+        assert!(tokens[1].1 < tokens[2].1, "action {at}: {tokens:?}");
+        let is_connection_kept = matches!(action(), Action::Refuse(_));
+        assert_eq!(tokens[1].0 == tokens[2].0, is_connection_kept, "action {at}: {tokens:?}");
         cluster.next(Kind::Get, action());
         assert!(client.get("plain", key("a")).await.is_ok(), "action {at}");
         assert_eq!(cluster.seen(Kind::Get), 2, "action {at}");
     }
+}
+
+#[tokio::test]
+async fn a_write_that_waits_for_a_new_connection_gets_a_new_session() {
+    let cluster = Cluster::start(1).with_table("plain", 1);
+    let client = client_with(&cluster, |_| ()).await;
+    client.put("plain", item("a", 1)).await.unwrap();
+    let mut held = cluster.hold(Kind::Get, 1);
+    let reader = client.clone();
+    let reading = tokio::spawn(async move { reader.get("plain", key("a")).await });
+    let request = held.recv().await.unwrap();
+    // No request notices the loss, so the next write is the one that connects.
+    reading.abort();
+    assert!(reading.await.is_err());
+    request.close_connection();
+    until(|| client.statistics().connections_lost > 0).await;
+    client.put("plain", item("a", 2)).await.unwrap();
+    let tokens = cluster.tokens();
+    assert!(tokens.len() == 2 && tokens[0].0 != tokens[1].0, "{tokens:?}");
 }
 
 #[tokio::test]

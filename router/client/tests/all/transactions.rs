@@ -192,6 +192,20 @@ async fn a_transaction_commits_although_all_spare_rows_are_gone() {
 }
 
 #[tokio::test]
+async fn a_spare_row_is_cancelled_and_not_prepared_on_a_new_connection() {
+    let (cluster, client) = spread().await;
+    cluster.next(Kind::Prepare, Action::CloseConnection);
+    put_all(&client, 2).await.unwrap();
+    assert!(all_are(&client, 2).await);
+    let mut data = cluster.data();
+    let ledger = data.table(LEDGER).unwrap().id;
+    let own = data.partitions.values().filter(|partition| partition.row.table == ledger);
+    let rows = own.flat_map(|partition| partition.items.values());
+    let parse = |row: &Vec<u8>| LedgerRow::from_attributes(&ItemView::parse(row).unwrap().to_attributes());
+    assert_eq!(rows.filter(|row| parse(row).unwrap().state == State::Cancelled).count(), 1);
+}
+
+#[tokio::test]
 async fn a_transaction_whose_decision_was_sent_before_the_client_was_closed_may_be_made() {
     let (cluster, client) = without_spare_row().await;
     let mut held = cluster.hold(Kind::Update, 1);

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use evenkeel_caller::{
     BudgetPolicy, Caller, CallerState, Cause, Deadline, Error, Failure, HedgePolicy, Hedging, LaneChoice,
     LookupMode, LookupOutcome, Outcome, PrefetchedRoute, RequestWriter, RetryBudget, RetryPolicy, Route,
-    RouteCache, StageTimes, Target, TimedCall, Tokens, Transport, lock, refusal,
+    RouteCache, SpareRows, StageTimes, Target, TimedCall, Tokens, Transport, lock, refusal,
 };
 use evenkeel_host::memory::TestRuntime;
 use evenkeel_host::{Mutant, Runtime};
@@ -85,6 +85,10 @@ pub struct SimTransport {
     avoided_until: RefCell<BTreeMap<CoreAddr, Duration>>,
     /// The stage times of its slowest request.
     pub slowest: Cell<StageTimes>,
+    /// The cores to which a clone still has the connections of its snapshot. They deliver nothing.
+    dead_connections: RefCell<BTreeSet<CoreAddr>>,
+    /// Whether a lost connection ends its session. Losses are so frequent that such a client uses few spare rows.
+    renews_session: Cell<bool>,
     this: Weak<SimTransport>,
     state: CallerState,
     pub(super) faults: Faults,
@@ -116,7 +120,29 @@ fn warm_hedging() -> Mutex<Hedging> {
 
 impl SimTransport {
     /// A client with an empty cache. Its zone, hedging and retry limit vary with `id`.
-    pub fn new(id: u64, env: &Rc<Environment>, mut faults: Faults) -> Rc<SimTransport> {
+    pub fn new(id: u64, env: &Rc<Environment>, faults: Faults) -> Rc<SimTransport> {
+        SimTransport::with_session(id, env, faults, Tokens::new(u128::from(id) + 1), SpareRows::default())
+    }
+
+    /// A clone from a snapshot of this client's machine.
+    pub fn restore(&self, id: u64) -> Rc<SimTransport> {
+        let tokens = Tokens::clone(&self.state.tokens);
+        let clone =
+            SimTransport::with_session(id, &self.env, self.faults, tokens, self.state.spare_rows.clone());
+        let Shape { nodes, cores, .. } = *self.env.shape;
+        let all = (0..nodes).flat_map(|node| (0..cores).map(move |core| CoreAddr { node, core }));
+        clone.dead_connections.borrow_mut().extend(all);
+        clone.renews_session.set(true);
+        clone
+    }
+
+    fn with_session(
+        id: u64,
+        env: &Rc<Environment>,
+        mut faults: Faults,
+        tokens: Tokens,
+        spare_rows: SpareRows,
+    ) -> Rc<SimTransport> {
         // A real connection stays up while its request waits for another region.
         let round_trip =
             Duration::from_millis(env.shape.round_trips_ms.into_iter().flatten().max().unwrap_or(0));
@@ -129,13 +155,13 @@ impl SimTransport {
             budget: Mutex::new(RetryBudget::new(BudgetPolicy::default(), 0)),
             zone: Some(format!("zone-{}", id % 3)),
             hedging: id.is_multiple_of(2).then(warm_hedging),
-            tokens: Tokens::new(u128::from(id) + 1),
+            tokens: Arc::new(tokens),
             counters: Arc::default(),
             closed: false.into(),
             is_stretched: env.shape.round_trips_ms.is_some().into(),
             isolation: Default::default(),
             leaderless_until_us: Default::default(),
-            spare_rows: Default::default(),
+            spare_rows,
             waiting_writes: Arc::default(),
         };
         Rc::new_cyclic(|this| SimTransport {
@@ -150,6 +176,8 @@ impl SimTransport {
             read_avoid_time: Cell::default(),
             avoided_until: RefCell::default(),
             slowest: Cell::default(),
+            dead_connections: RefCell::default(),
+            renews_session: Cell::new(id % 3 == 1),
             this: this.clone(),
             state,
             faults,
@@ -225,6 +253,11 @@ impl SimTransport {
         let (to, id) = (core_of(link.place), self.random());
         let mut buffer = BytesMut::new();
         encode(RequestWriter { buffer: &mut buffer, request_id: id, timeout_us });
+        if self.dead_connections.borrow().contains(&to) {
+            self.sleep(ROUND_TRIP).await;
+            self.dead_connections.borrow_mut().remove(&to);
+            return Err("connection of a snapshot".to_owned());
+        }
         let request = frame::open(buffer.freeze()).expect("the client encodes valid frames");
         if self.once_in(self.faults.replay_once_in) {
             self.replay_later(to, &request);
@@ -349,6 +382,10 @@ impl Transport for SimTransport {
     }
 
     fn suspect(&self, link: &Target) {
+        if self.renews_session.get() {
+            // The id stands for the bits of the next handshake.
+            self.state.tokens.renew(self.id.into());
+        }
         self.suspected.borrow_mut().extend(self.faults.remembers_losses.then(|| core_of(link.place)));
     }
 

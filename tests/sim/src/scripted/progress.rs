@@ -1,6 +1,7 @@
 //! Scenes in which clients must make progress while a fault lasts.
 
 pub mod bandwidth;
+pub mod clones;
 pub mod isolation;
 pub mod staleness;
 pub mod writes;

@@ -1,6 +1,9 @@
 //! Writes on real nodes, in virtual time.
 
+use evenkeel_caller::mutants::SPARE_ROW_OUTLIVES_SESSION;
 use evenkeel_history::{Image, Request};
+use evenkeel_partition::mutants::TOKEN_NOT_BOUND;
+use evenkeel_sim::scripted::progress::clones::{self, wrong_keys};
 use evenkeel_sim::scripted::progress::writes::{Method, WriteScene};
 
 const KEYS: usize = WriteScene::KEYS;
@@ -37,5 +40,17 @@ fn no_late_copy_of_a_batch_overwrites_a_later_one() {
     for turn in 0..12 {
         scene.put(Method::Batch, &all);
         assert!(all.iter().all(|key| scene.has_last_value(*key)), "batch {turn}");
+    }
+}
+
+#[test]
+fn each_write_of_the_clones_of_a_snapshot_is_applied_once() {
+    for (method, mutant) in [
+        (clones::Method::Updates, &[TOKEN_NOT_BOUND]),
+        (clones::Method::Batch, &[TOKEN_NOT_BOUND]),
+        (clones::Method::Transaction, &[SPARE_ROW_OUTLIVES_SESSION]),
+    ] {
+        assert_eq!(wrong_keys(method, 1, &[]), [0; 0], "{method:?}");
+        assert!(!wrong_keys(method, 1, mutant).is_empty(), "{method:?} with {mutant:?}");
     }
 }

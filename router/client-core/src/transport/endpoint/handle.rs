@@ -44,6 +44,8 @@ pub(crate) struct SharedConnection {
     pub(super) handle: OnceLock<ConnectionHandle>,
     /// The key of the peer's certificate.
     pub(crate) key: OnceLock<Fingerprint>,
+    /// Bits that depend on the peer's random numbers, and so differ between connections even if ours repeat.
+    pub(crate) nonce: OnceLock<u128>,
     /// Whether the handshake is complete.
     pub(super) is_established: AtomicBool,
     /// Datagrams received.
@@ -75,6 +77,7 @@ impl SharedConnection {
             counters,
             handle: OnceLock::new(),
             key: OnceLock::new(),
+            nonce: OnceLock::new(),
             is_established: AtomicBool::new(false),
             received: AtomicU64::new(0),
             is_blocked: Default::default(),

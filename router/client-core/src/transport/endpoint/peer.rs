@@ -14,6 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+/// The label of the TLS exporter (RFC 8446, section 7.5) that gives a connection its nonce.
+const NONCE_LABEL: &[u8] = b"EXPORTER-evenkeel-session";
+
 /// Why the client closes a connection. The codes are the same as the nodes'.
 #[derive(Clone, Copy)]
 pub(super) enum Close {
@@ -115,6 +118,10 @@ impl Peer {
         }
         if let Some(key) = Fingerprint::of_peer(self.quic.crypto_session().peer_identity().as_deref()) {
             self.line.key.get_or_init(|| key);
+        }
+        let mut nonce = [0; 16];
+        if self.quic.crypto_session().export_keying_material(&mut nonce, NONCE_LABEL, &[]).is_ok() {
+            self.line.nonce.get_or_init(|| u128::from_le_bytes(nonce));
         }
         self.line.is_established.store(true, Ordering::Relaxed);
         Ok(())
