@@ -81,12 +81,12 @@ impl<T: Transport> Caller<'_, T> {
     }
 
     /// Writes one item. A write without a token gets one, so that it is applied at most once.
+    #[expect(clippy::manual_async_fn, reason = "an `async fn` would store the arguments a second time")]
     pub fn write(
         self,
         write: WriteItem<'_>,
         options: Options<'_, T>,
     ) -> impl Future<Output = Result<Written, Error>> {
-        // An `async fn` would store the arguments a second time.
         async move {
             loop {
                 let named = NamedWrite::new(&write, &self.0.state().tokens);
