@@ -142,6 +142,10 @@ fn not_ready_cause(not_ready: NotReady) -> Cause {
     }
 }
 
+fn tree_cause(error: &evenkeel_storage::TreeError) -> Cause {
+    if error.is_transient() { Cause::Overloaded } else { Cause::Damaged }
+}
+
 impl From<Panicked> for Rejection {
     fn from(panicked: Panicked) -> Rejection {
         Rejection::new(Cause::Panicked, panicked.to_string())
@@ -157,7 +161,7 @@ impl From<ReadError> for Rejection {
             }
             ReadError::Item(_) => Cause::Failed,
             ReadError::Panicked(_) => Cause::Panicked,
-            ReadError::Engine(evenkeel_storage::ReadError::Tree(_)) => Cause::Damaged,
+            ReadError::Engine(evenkeel_storage::ReadError::Tree(ref error)) => tree_cause(error),
             ReadError::Conflict => Cause::TransactionConflict,
             ReadError::NotCaughtUp => Cause::Starting,
             ReadError::NotServing => Cause::RegionNotServing,

@@ -8,7 +8,7 @@ use evenkeel_host::{
     memory::{CERTAIN_PPM, Faults, MemoryDisk, TestRuntime},
 };
 use evenkeel_model::{Slot, Timestamp};
-use evenkeel_storage::{Damage, tree::page::PAGE_MAGIC};
+use evenkeel_storage::{Damage, LogRead, OpenError, ReadError, tree::page::PAGE_MAGIC};
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 const ITEMS: u64 = 60;
@@ -153,4 +153,46 @@ fn reads_that_succeed_again_clear_only_a_mark_that_they_have_caused() {
         assert_eq!(runtime.block_on(&disk, engine.scrubber().reread(P1)), differs_at.is_none());
         assert_eq!(engine.damage().damage(P1), differs_at.map(|_| Damage::Differs));
     }
+}
+
+#[test]
+fn reads_that_the_kernel_refuses_are_no_damage_and_leave_no_gap() {
+    let (runtime, disk) = (TestRuntime::new(2), flushed());
+    let (engine, _) = open(&runtime, &disk, config()).unwrap();
+    let first_frame = engine.wal().next_frame();
+    (ITEMS + 1..=ITEMS + 5).for_each(|slot| append(&runtime, &disk, &engine, slot, 2));
+    engine.apply_to(P1, Slot(ITEMS + 5));
+    disk.set_faults(Faults {
+        read_error_ppm: CERTAIN_PPM,
+        are_read_errors_transient: true,
+        ..Faults::default()
+    });
+
+    let failed = runtime.block_on(&disk, engine.reader().get(P1, key(30).as_bytes())).err().unwrap();
+    assert!(matches!(&failed, ReadError::Tree(error) if error.is_transient()), "{failed}");
+    assert!(try_items(&runtime, &disk, &engine, P1).is_err());
+    assert!(runtime.block_on(&disk, engine.trees().checkpoint(P1, &[])).is_err());
+    runtime.block_on(&disk, engine.scrubber().scrub_once(1 << 20, |fault| panic!("{fault}")));
+    assert_eq!(engine.damage().damage(P1), None);
+
+    let (timer, recovering) = (runtime.clone(), disk.clone());
+    runtime.spawn(async move {
+        timer.sleep(Duration::from_secs(1)).await;
+        recovering.set_faults(Faults::default());
+    });
+    let read = runtime.block_on(&disk, engine.wal().read_log(first_frame, u64::MAX, |_, _| ()));
+    assert!(matches!(read, LogRead::Upto(frame) if frame >= first_frame + 5), "{read:?}");
+    flush_and_commit(&runtime, &disk, &engine, P1, &[]);
+    assert_eq!(items(&runtime, &disk, &engine, P1).len() as u64, ITEMS);
+}
+
+#[test]
+fn a_start_whose_reads_are_refused_fails_without_finding_corruption() {
+    let (runtime, disk) = (TestRuntime::new(2), flushed());
+    disk.set_faults(Faults {
+        read_error_ppm: CERTAIN_PPM,
+        are_read_errors_transient: true,
+        ..Faults::default()
+    });
+    assert!(matches!(open(&runtime, &disk, config()), Err(OpenError::Disk(error)) if error.is_transient()));
 }

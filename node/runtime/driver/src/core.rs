@@ -157,6 +157,12 @@ impl Core {
         self.reactor.disable_completion_skipping();
     }
 
+    /// For tests: gives each of the next submissions of file operations a fault. Returns the earlier ones that were not used.
+    #[doc(hidden)]
+    pub fn inject_io_faults(&self, faults: Vec<crate::IoFault>) -> Vec<crate::IoFault> {
+        self.reactor.inject_faults(faults)
+    }
+
     /// Makes the core poll instead of sleeping, for `duration` from now. It still counts as idle, so background work runs.
     #[inline]
     pub fn busy_poll(&self, duration: Duration) {

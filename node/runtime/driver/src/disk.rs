@@ -1,8 +1,7 @@
 //! The storage engine's disk: file I/O through the core's reactor.
 //!
 //! An append is submitted when called, using registered buffers and files where the kernel allows, and is durable when
-//! its future resolves. Every error, including a short write, is final. Nothing is retried, because the kernel may drop
-//! unwritten data after a failed fsync.
+//! its future resolves. The reactor has already resubmitted whatever may be repeated, so nothing is retried here.
 
 use crate::files::OpenError;
 use crate::{

@@ -53,6 +53,7 @@ pub use machine::{Requirements, diagnose};
 pub use memory::{memory_bytes, memory_share_bytes};
 pub use probe::probe_core;
 pub use quinn_udp::{EcnCodepoint, Transmit};
+pub use reactor::IoFault;
 pub use runtime::CoreRuntime;
 pub use self_test::SelfTest;
 pub use stall::Stall;

@@ -19,6 +19,13 @@ pub const POLL_INTERVAL_NS: u64 = 200_000;
 /// Threads per core that read, write and sync pages with the portable backend.
 pub const PAGE_IO_THREADS: usize = 4;
 
+/// How often a read is resubmitted after EAGAIN or EINTR: for about 0.1 s, because a request may be waiting.
+pub const READ_RESUBMISSIONS_MAX: u32 = 7;
+/// The same for a write: for about 30 s, because its failure stops the shard.
+pub const WRITE_RESUBMISSIONS_MAX: u32 = 300;
+/// The pause before a resubmission doubles up to this.
+pub const RESUBMISSION_PAUSE_MS_MAX: u64 = 100;
+
 /// The oldest kernel that Evenkeel is tested on.
 pub const KERNEL_MIN: (u32, u32) = (6, 1);
 /// File descriptors per core, excluding data files: rings, events, timers, socket.

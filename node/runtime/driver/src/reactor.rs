@@ -4,25 +4,30 @@
 //! - an operation is submitted when called or in a batch, at the latest before the core sleeps; its future only waits;
 //! - an operation's buffer and file stay in its slot until its last completion is reaped, even if the future was
 //!   dropped;
-//! - a failed operation is never retried;
+//! - a read or write may be [resubmitted](resubmission) in its slot, but a sync that has failed never is;
 //! - with io_uring, only vectored reads allocate in steady state.
 #![expect(unsafe_code, reason = "the backends borrow memory for longer than a call")]
 
 mod epoll;
+mod faults;
 mod idle;
 mod operations;
+mod resubmission;
 mod thread_pool;
 mod uring;
 
+pub use faults::IoFault;
 pub use operations::{OpenFile, WriteMode};
 pub use uring::probe_io_uring;
 
-use crate::{buffer::BufferPool, busy_poll::Reads, cycles::Cycles, limits::RING_COMPLETIONS};
+use crate::{buffer::BufferPool, busy_poll::Reads, cycles::Cycles, limits::RING_COMPLETIONS, timer};
 use epoll::Epoll;
 use operations::{FileOperation, Owned};
+use resubmission::Attempts;
 use slab::Slab;
 use std::{
     cell::{Cell, OnceCell, RefCell},
+    collections::VecDeque,
     fmt,
     future::Future,
     io, mem,
@@ -30,7 +35,7 @@ use std::{
     pin::Pin,
     rc::Rc,
     task::{Context, Poll, Waker},
-    time::Duration,
+    time::{Duration, Instant},
 };
 use thread_pool::ThreadPool;
 use uring::{Progress, Uring};
@@ -46,6 +51,28 @@ struct Slot {
     abandoned: bool,
     waker: Option<Waker>,
     owned: Owned,
+    /// `None` for a poll.
+    attempts: Option<Attempts>,
+    /// For tests: the fault of the current submission.
+    fault: Option<IoFault>,
+}
+
+impl Slot {
+    fn new(owned: Owned, attempts: Option<Attempts>) -> Slot {
+        Slot { progress: Progress::SINGLE, abandoned: false, waker: None, owned, attempts, fault: None }
+    }
+
+    /// Call it after the last completion of a submission. Returns the pause before the next one, if there is one.
+    fn complete(&mut self) -> Option<Duration> {
+        let attempts = self.attempts.as_mut()?;
+        if let Some(fault) = self.fault.take() {
+            fault.report(attempts.operation(), &mut self.progress.results);
+        }
+        let pause = attempts.complete(&mut self.progress.results, &mut self.owned)?;
+        // Its future keeps waiting.
+        self.progress = Progress::SINGLE;
+        Some(pause)
+    }
 }
 
 /// The I/O of one core.
@@ -64,6 +91,10 @@ pub struct Reactor {
     busy_poll: Cell<Option<(Cycles, u64)>>,
     /// Submission is deferred to form a batch.
     is_held: Cell<bool>,
+    /// The slots that wait for their resubmission, and when it is due. The backend has nothing of theirs.
+    paused: RefCell<Vec<(Instant, u32)>>,
+    /// For tests: the faults of the next submissions.
+    faults: RefCell<VecDeque<IoFault>>,
 }
 
 /// Batching guard: submits the queued operations on drop.
@@ -102,6 +133,8 @@ impl Reactor {
             reads: Rc::default(),
             busy_poll: Cell::new(None),
             is_held: Cell::new(false),
+            paused: RefCell::default(),
+            faults: RefCell::default(),
         })
     }
 
@@ -116,6 +149,11 @@ impl Reactor {
     /// Behaves as on a kernel before 5.17.
     pub fn disable_completion_skipping(&self) {
         self.with_uring(|uring| uring.skips_completions = false);
+    }
+
+    /// Replaces the faults of the next submissions, and returns the unused ones.
+    pub fn inject_faults(&self, faults: Vec<IoFault>) -> Vec<IoFault> {
+        self.faults.replace(faults.into()).into()
     }
 
     /// The core's pool of buffers. The first call registers it with io_uring.
@@ -135,12 +173,9 @@ impl Reactor {
 
     /// Resolves when `fd` is ready for one of `events` (of `poll(2)`), or in error.
     pub fn poll(self: &Rc<Self>, fd: &impl AsRawFd, events: i16) -> Submission {
-        self.start(Owned::default(), |backend, index| {
-            match backend {
-                Backend::Uring(uring) => uring.queue_poll(index, fd.as_raw_fd(), events as u32),
-                Backend::Portable(epoll, _) => epoll.submit(index, fd.as_raw_fd(), events as u32),
-            }
-            Progress::SINGLE
+        self.start(Slot::new(Owned::default(), None), |backend, index, _| match backend {
+            Backend::Uring(uring) => uring.queue_poll(index, fd.as_raw_fd(), events as u32),
+            Backend::Portable(epoll, _) => epoll.submit(index, fd.as_raw_fd(), events as u32),
         })
     }
 
@@ -176,26 +211,34 @@ impl Reactor {
 
     /// Starts an operation on memory that `owned` holds.
     fn submit(self: &Rc<Self>, file: &Rc<OpenFile>, operation: FileOperation, owned: Owned) -> Submission {
-        self.start(owned.with_file(file), |backend, index| match backend {
-            // SAFETY: the slot holds the memory and the file until the last completion.
-            Backend::Uring(uring) => unsafe { uring.queue(index, file, operation) },
-            Backend::Portable(_, threads) => {
-                // SAFETY: the slot holds the memory and the file until the result is taken or the backend dropped.
-                unsafe { threads.submit(index, file.fd.as_raw_fd(), operation) };
-                Progress::SINGLE
-            }
-        })
+        let slot = Slot::new(owned.with_file(file), Some(Attempts::new(operation)));
+        self.start(slot, |backend, index, slot| self.queue(backend, index, slot))
     }
 
-    /// Gives an operation a slot and submits it, unless submission is [held](Self::hold).
-    fn start(self: &Rc<Self>, owned: Owned, queue: impl FnOnce(&mut Backend, u32) -> Progress) -> Submission {
+    /// Hands what is left of a slot's file operation to the backend.
+    fn queue(&self, backend: &mut Backend, index: u32, slot: &mut Slot) {
+        let attempts = slot.attempts.as_ref().expect("a poll is queued elsewhere");
+        let mut operation = attempts.operation();
+        slot.fault = self.faults.borrow_mut().pop_front();
+        if let Some(fault) = slot.fault {
+            operation = fault.distort(operation, &slot.owned);
+        }
+        let file = slot.owned.file();
+        slot.progress = match backend {
+            // SAFETY: the slot holds the memory and the file until the last completion.
+            Backend::Uring(uring) => unsafe { uring.queue(index, file, operation, attempts.was_refused()) },
+            // SAFETY: the slot holds the memory and the file until the result is taken or the backend dropped.
+            Backend::Portable(_, threads) => unsafe { threads.submit(index, file.fd.as_raw_fd(), operation) },
+        };
+    }
+
+    /// Stores an operation's slot and submits it, unless submission is [held](Self::hold).
+    fn start(self: &Rc<Self>, slot: Slot, queue: impl FnOnce(&mut Backend, u32, &mut Slot)) -> Submission {
         let index = {
             let mut slots = self.slots.borrow_mut();
-            let index =
-                slots.insert(Slot { progress: Progress::SINGLE, abandoned: false, waker: None, owned })
-                    as u32;
-            slots[index as usize].progress = queue(&mut self.backend.borrow_mut(), index);
-            index
+            let index = slots.insert(slot);
+            queue(&mut self.backend.borrow_mut(), index as u32, &mut slots[index]);
+            index as u32
         };
         if self.with_uring(|uring| !self.is_held.get() || uring.is_full()) {
             self.turn();
@@ -216,10 +259,35 @@ impl Reactor {
                 }
             };
             any |= self.reap();
-            if is_done {
+            if !self.queue_due() && is_done {
                 return any;
             }
         }
+    }
+
+    /// Queues the resubmissions that are due, as far as they fit. Returns whether any was due.
+    fn queue_due(&self) -> bool {
+        let mut paused = self.paused.borrow_mut();
+        if paused.is_empty() {
+            return false;
+        }
+        let now = timer::now();
+        let mut is_any_due = false;
+        paused.retain(|&(due, index)| {
+            is_any_due |= due <= now;
+            if due > now || self.with_uring(Uring::is_full) {
+                return true;
+            }
+            self.queue(&mut self.backend.borrow_mut(), index, &mut self.slots.borrow_mut()[index as usize]);
+            false
+        });
+        is_any_due
+    }
+
+    /// Time until the next resubmission is due.
+    fn until_resubmission(&self) -> Option<Duration> {
+        let due = self.paused.borrow().iter().map(|&(due, _)| due).min()?;
+        Some(due.saturating_duration_since(timer::now()))
     }
 
     fn reap(&self) -> bool {
@@ -232,19 +300,22 @@ impl Reactor {
             let slot = &mut slots[index as usize];
             slot.progress.results[part] = result;
             slot.progress.outstanding -= 1;
-            if slot.progress.outstanding == 0 {
-                if slot.abandoned {
-                    released.push(slots.remove(index as usize));
-                } else {
-                    woken.extend(slot.waker.take());
-                }
+            if slot.progress.outstanding > 0 {
+                return;
+            }
+            if let Some(pause) = slot.complete() {
+                self.paused.borrow_mut().push((timer::now() + pause, index));
+            } else if slot.abandoned {
+                released.push(slots.remove(index as usize));
+            } else {
+                woken.extend(slot.waker.take());
             }
         };
         match &mut *self.backend.borrow_mut() {
             Backend::Uring(uring) => uring.completions().for_each(complete),
             Backend::Portable(epoll, threads) => {
-                let results = epoll.results().chain(threads.results());
-                results.map(|(index, result)| (index, 0, result)).for_each(complete);
+                let polls = epoll.results().map(|(index, result)| (index, 0, result));
+                polls.chain(threads.completions()).for_each(complete);
             }
         }
         // Wakers run arbitrary code and dropping a file re-enters the reactor, so no borrow may be held.
@@ -259,7 +330,7 @@ impl Reactor {
         let mut slots = self.slots.borrow_mut();
         let slot = &mut slots[index as usize];
         slot.abandoned = true;
-        let is_pending_poll = slot.progress.outstanding > 0 && !slot.owned.has_file();
+        let is_pending_poll = slot.progress.outstanding > 0 && slot.attempts.is_none();
         let waker = slot.waker.take();
         let done = (slot.progress.outstanding == 0).then(|| slots.remove(index as usize));
         // Dropping a waker or a file may re-enter the reactor.
@@ -295,14 +366,19 @@ impl Drop for Reactor {
             return;
         }
         let mut is_draining = self.with_uring(Uring::cancel_all);
-        while is_draining && !self.slots.get_mut().is_empty() {
+        while is_draining {
+            // No completion would come for these.
+            for (_, index) in self.paused.take() {
+                self.slots.get_mut().remove(index as usize);
+            }
+            if self.slots.get_mut().is_empty() {
+                return;
+            }
             is_draining = self.with_uring(|uring| uring.wait());
             self.reap();
         }
-        if !is_draining {
-            // The kernel may still access the buffers of in-flight operations, so leak them.
-            mem::forget(self.slots.replace(Slab::new()));
-        }
+        // The kernel may still access the buffers of in-flight operations, so leak them.
+        mem::forget(self.slots.replace(Slab::new()));
     }
 }
 

@@ -21,6 +21,7 @@ mod disk;
 mod idle;
 mod lifecycle;
 mod pages;
+mod resubmission;
 mod scheduling;
 mod udp;
 mod wake;
@@ -36,6 +37,7 @@ fn main() -> ExitCode {
         idle::TESTS,
         lifecycle::TESTS,
         pages::TESTS,
+        resubmission::TESTS,
         scheduling::TESTS,
         udp::TESTS,
         wake::TESTS,

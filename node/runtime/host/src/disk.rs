@@ -255,6 +255,13 @@ impl DiskError {
         DiskError { read_bytes, ..DiskError::new("read", Some(file), offset, source) }
     }
 
+    /// Whether the kernel kept refusing a read with EAGAIN or EINTR. That says nothing about the data or the device, so it
+    /// is never damage.
+    pub fn is_transient(&self) -> bool {
+        self.read_bytes > 0
+            && matches!(self.source.kind, io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
+    }
+
     /// Whether the file system has no space, or the user's quota has none.
     pub fn is_disk_full(&self) -> bool {
         matches!(self.source.kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)

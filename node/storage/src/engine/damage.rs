@@ -4,7 +4,8 @@
 //! installing [other content](super::install). Until then, only access to the corrupt data fails.
 //!
 //! A read that fails may succeed later, and a fault of the storage network fails the reads of all replicas at once. A mark
-//! that only I/O errors have caused is therefore cleared when those reads succeed. Any other mark stays.
+//! that only I/O errors have caused is therefore cleared when those reads succeed. Any other mark stays. A
+//! [transient](DiskError::is_transient) error marks nothing.
 //!
 //! Finding an intact replica is the caller's job.
 
@@ -150,6 +151,9 @@ impl<D: Disk, R: Runtime> DamageTracker<D, R> {
 
     /// Records an unreadable tree page.
     pub(super) fn on_error(&self, epoch: ContentVersion, error: &TreeError) {
+        if error.is_transient() {
+            return;
+        }
         // A page file that rejects writes is not corrupt, nor is a page whose key is wrong.
         if let TreeError::Page(PageError::Disk(_) | PageError::Corrupt { .. }) | TreeError::Malformed { .. } =
             error

@@ -9,7 +9,7 @@ use crate::wal::{
     record::{RecordFault, RecordView, read_record},
     segment::LiveSegment,
 };
-use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
+use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, Runtime};
 use std::rc::Rc;
 
 /// A cursor over WAL frames.
@@ -22,6 +22,26 @@ pub(super) struct Frames<'a, D: Disk, R: Runtime> {
     offset: u64,
     next: u64,
     reported_bytes: u64,
+}
+
+/// Why a frame was not read.
+pub(super) enum Unreadable {
+    /// The error is [transient](DiskError::is_transient), and the same read may be repeated.
+    Refused,
+    /// What is there instead.
+    Found(String),
+}
+
+impl From<DiskError> for Unreadable {
+    fn from(error: DiskError) -> Unreadable {
+        if error.is_transient() { Unreadable::Refused } else { Unreadable::Found(error.to_string()) }
+    }
+}
+
+impl From<&str> for Unreadable {
+    fn from(found: &str) -> Unreadable {
+        Unreadable::Found(found.to_owned())
+    }
 }
 
 /// The records of a frame, as they are stored.
@@ -56,29 +76,30 @@ impl<'a, D: Disk, R: Runtime> Frames<'a, D, R> {
         self.reader.read_bytes() - std::mem::replace(&mut self.reported_bytes, self.reader.read_bytes())
     }
 
-    /// Advances over the next frame, returning its length in bytes and its records. `None` if it is gone or corrupt.
-    pub(super) async fn pass(&mut self) -> Option<(u64, Records<'_>)> {
+    /// Advances over the next frame, returning its length in bytes and its records.
+    pub(super) async fn pass(&mut self) -> Result<(u64, Records<'_>), Unreadable> {
         // The first frame of each segment is indexed.
         let indexed = self.wal.indexed_at(self.next).filter(|location| location.frame == self.next);
         if let Some(FrameLocation { segment, offset, .. }) = indexed {
-            self.segment = self.wal.readable_segment(segment)?;
+            self.segment = self.wal.readable_segment(segment).ok_or("a reused segment")?;
             self.offset = offset;
         }
         if self.offset >= self.segment_bytes {
-            return None;
+            return Err("the end of the segment".into());
         }
         let segment = self.segment;
         let offset = self.offset;
-        let (header, _) = frame_at(&mut self.reader, self.segment_bytes, segment, offset).await.ok()?;
+        let (header, _) = frame_at(&mut self.reader, self.segment_bytes, segment, offset).await?;
         if header.sequence != self.next {
-            return None;
+            return Err("another frame".into());
         }
         let frame_bytes = u64::from(header.frame_bytes);
+        let bytes = self.reader.piece(segment.file, offset, header.frame_bytes as usize).await?;
         self.next += 1;
         self.offset = offset + frame_bytes;
-        let bytes = self.reader.piece(segment.file, offset, header.frame_bytes as usize).await.ok()?;
         let cipher = self.wal.state.pages.cipher().map(AsRef::as_ref);
-        Some((frame_bytes, Records(frame::records(cipher, &header, bytes, &mut self.plaintext).ok()?)))
+        let records = frame::records(cipher, &header, bytes, &mut self.plaintext);
+        Ok((frame_bytes, Records(records.map_err(|_| "a frame that cannot be decrypted")?)))
     }
 }
 
@@ -120,24 +141,26 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
     }
 }
 
-/// The frame of a segment at `offset`, and its checksum; otherwise a description of what is there.
+/// The frame of a segment at `offset`, and its checksum.
 pub(super) async fn frame_at<D: Disk>(
     reader: &mut Reader<D>,
     segment_bytes: u64,
     segment: LiveSegment,
     offset: u64,
-) -> Result<(FrameHeader, u128), String> {
+) -> Result<(FrameHeader, u128), Unreadable> {
     let remaining_bytes = usize::try_from(segment_bytes - offset).unwrap_or(usize::MAX);
-    let block = reader.piece(segment.file, offset, BLOCK_BYTES).await.map_err(|error| error.to_string())?;
+    let block = reader.piece(segment.file, offset, BLOCK_BYTES).await?;
     let claim = frame::claim(block, remaining_bytes).filter(|claim| claim.segment == segment.sequence);
-    let claim = claim.ok_or_else(|| "no valid frame header for its segment".to_owned())?;
-    let bytes = reader.piece(segment.file, offset, claim.frame_bytes).await;
-    match frame::open(bytes.map_err(|error| error.to_string())?) {
+    let claim = claim.ok_or("no valid frame header for its segment")?;
+    let bytes = reader.piece(segment.file, offset, claim.frame_bytes).await?;
+    match frame::open(bytes) {
         Ok(frame) => Ok(frame),
-        Err(FrameFault::Absent) => Err("no frame".to_owned()),
+        Err(FrameFault::Absent) => Err("no frame".into()),
         Err(FrameFault::Broken { expected, found }) => {
-            Err(format!("one whose checksum is {found:032x} instead of {expected:032x}"))
+            Err(Unreadable::Found(format!("one whose checksum is {found:032x} instead of {expected:032x}")))
         }
-        Err(FrameFault::Unsupported { what, found }) => Err(format!("one whose {what} is {found}")),
+        Err(FrameFault::Unsupported { what, found }) => {
+            Err(Unreadable::Found(format!("one whose {what} is {found}")))
+        }
     }
 }

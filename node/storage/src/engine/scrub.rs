@@ -12,7 +12,7 @@
 
 use super::checkpoint::schedule::Schedule;
 use super::damage::{ContentVersion, DamageTracker};
-use super::frames::frame_at;
+use super::frames::{Unreadable, frame_at};
 use super::state::EngineState;
 use crate::background::{DEFAULT_RATE, IoClass, PacedWork};
 use crate::{
@@ -362,7 +362,9 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         let mut began_ns = None;
         while let Some((page, checked)) = walk.step().await {
             self.scrubber.progress.borrow_mut().counts.pages += 1;
-            if let Err(fault) = checked {
+            // The next round checks what the kernel has refused to read.
+            let is_refused = matches!(&checked, Err(Fault::Unreadable(error)) if error.is_transient());
+            if !is_refused && let Err(fault) = checked {
                 match &fault {
                     Fault::Unreadable(error) => self.scrubber.damage.on_error(epoch, error),
                     Fault::OutOfPlace { .. } => {
@@ -467,7 +469,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         segment_bytes: u64,
         segment: LiveSegment,
         offset: u64,
-    ) -> Result<(FrameHeader, u128), String> {
+    ) -> Result<(FrameHeader, u128), Unreadable> {
         let mut read = frame_at(reader, segment_bytes, segment, offset).await;
         if read.is_err() {
             // A large read may have failed because of another frame's block.
@@ -511,7 +513,9 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
                     continue;
                 }
                 Ok((header, _)) => format!("frame {}", header.sequence),
-                Err(found) => found,
+                Err(Unreadable::Found(found)) => found,
+                // The next round checks the rest of the segment.
+                Err(Unreadable::Refused) => return Some(None),
             };
             let is_live = self.scrubber.state.log.borrow().ring.live().any(|live| live == segment);
             if !is_live {

@@ -9,7 +9,7 @@
 //!
 //! A reader that keeps up can be served from an in-memory buffer (`wal::tail_cache`) without disk reads.
 
-use super::frames::{Frames, Records, WalReader};
+use super::frames::{Frames, Records, Unreadable, WalReader};
 use crate::background::IoClass;
 use crate::limits::{SHORT_READ_BYTES, TAIL_READ_BYTES};
 use crate::pace::Pacer;
@@ -17,6 +17,10 @@ use crate::wal::record::{RecordFault, RecordView};
 use crate::wal::tail_cache::{Batch, TailCache};
 use evenkeel_host::{Disk, Runtime};
 use std::future::poll_fn;
+use std::time::Duration;
+
+/// Pause before a read that the kernel has refused is repeated.
+const REFUSED_READ_PAUSE: Duration = Duration::from_millis(100);
 
 /// Payload bytes that are visited between two checks of the time slice. A frame can have several MiB.
 const VISIT_STEP_BYTES: usize = 64 * 1024;
@@ -86,8 +90,14 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
                 return LogRead::Upto(frames.next().max(from));
             }
             let frame = frames.next();
-            let Some((frame_bytes, records)) = frames.pass().await else {
-                return self.broken_at(frame, next);
+            let (frame_bytes, records) = match frames.pass().await {
+                Ok(passed) => passed,
+                // Skipping the frame would leave a gap in the archive.
+                Err(Unreadable::Refused) => {
+                    self.state.runtime.sleep(REFUSED_READ_PAUSE).await;
+                    continue;
+                }
+                Err(Unreadable::Found(_)) => return self.broken_at(frame, next),
             };
             if frame >= from {
                 bytes += frame_bytes;

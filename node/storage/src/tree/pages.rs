@@ -24,6 +24,13 @@ pub enum TreeError {
     Space(#[from] SpaceError),
 }
 
+impl TreeError {
+    /// Whether it is only a [refused read](evenkeel_host::DiskError::is_transient).
+    pub fn is_transient(&self) -> bool {
+        matches!(self, TreeError::Page(PageError::Disk(error)) if error.is_transient())
+    }
+}
+
 /// A page of a tree in memory.
 pub(crate) struct TreePage<D: Disk> {
     pub reference: PageReference,

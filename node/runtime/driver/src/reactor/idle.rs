@@ -64,7 +64,12 @@ impl Reactor {
         if self.busy_poll.get().is_some_and(|(since, duration_ns)| since.elapsed_ns() < duration_ns) {
             return std::hint::spin_loop();
         }
-        let timeout = || timer::until_next().map_or(SLEEP_MAX, |rest| rest.min(SLEEP_MAX));
+        let timeout = || {
+            [timer::until_next(), self.until_resubmission()]
+                .into_iter()
+                .flatten()
+                .fold(SLEEP_MAX, Duration::min)
+        };
         match &*self.backend.borrow() {
             Backend::Uring(_) if self.reads.keep_awake() => return,
             Backend::Uring(uring) => uring.sleep(timeout()),

@@ -1,8 +1,8 @@
 //! File operations on the core's reactor: reads, writes and syncs.
 //!
-//! A short read or write is an error.
+//! A read or write that stays short, such as one past the end of its file, is an error.
 
-use super::{Reactor, Submission};
+use super::{Backend, Reactor, Submission};
 use crate::buffer::IoBuffer;
 use std::{
     future::Future,
@@ -31,9 +31,46 @@ pub enum WriteMode {
 #[derive(Clone, Copy, Debug)]
 pub enum FileOperation {
     Read { offset: u64, address: *mut u8, length: u32 },
-    ReadVectored { offset: u64, regions: *const libc::iovec, count: u32 },
+    ReadVectored { offset: u64, regions: *const libc::iovec, count: u32, length: u32 },
     Write { offset: u64, address: *const u8, length: u32, registered: Option<u16>, mode: WriteMode },
     Sync,
+}
+
+impl FileOperation {
+    /// The bytes to transfer.
+    pub(super) fn length(self) -> u32 {
+        match self {
+            Self::Read { length, .. } | Self::ReadVectored { length, .. } | Self::Write { length, .. } => {
+                length
+            }
+            Self::Sync => 0,
+        }
+    }
+
+    /// Leaves out the first `bytes`, which a short transfer has done.
+    pub(super) fn advance(&mut self, bytes: u32, owned: &mut Owned) {
+        assert!(bytes < self.length(), "something is left");
+        let (offset, length) = match self {
+            Self::Read { offset, address, length } => {
+                *address = address.wrapping_add(bytes as usize);
+                (offset, length)
+            }
+            Self::Write { offset, address, length, .. } => {
+                *address = address.wrapping_add(bytes as usize);
+                (offset, length)
+            }
+            Self::ReadVectored { offset, regions, count, length } => {
+                let vectored = owned.vectored.as_mut().expect("a vectored read owns its regions");
+                vectored.advance(bytes as usize);
+                *regions = vectored.regions.as_ptr();
+                *count = vectored.regions.len() as u32;
+                (offset, length)
+            }
+            Self::Sync => unreachable!("a sync has no length"),
+        };
+        *offset += u64::from(bytes);
+        *length -= bytes;
+    }
 }
 
 /// An open file, registered with io_uring if an entry was free.
@@ -66,9 +103,13 @@ impl Owned {
         Owned { file: Some(Rc::clone(file)), ..self }
     }
 
-    /// True for every operation except a poll.
-    pub(super) fn has_file(&self) -> bool {
-        self.file.is_some()
+    pub(super) fn file(&self) -> &OpenFile {
+        self.file.as_ref().expect("only a poll has no file")
+    }
+
+    /// What a vectored read has yet to fill.
+    pub(super) fn regions(&self) -> &[libc::iovec] {
+        self.vectored.as_ref().map_or(&[], |vectored| &vectored.regions)
     }
 }
 
@@ -77,6 +118,19 @@ impl Owned {
 struct VectoredBuffers {
     buffers: Vec<IoBuffer>,
     regions: Vec<libc::iovec>,
+}
+
+impl VectoredBuffers {
+    /// Removes the first `bytes` from the regions.
+    fn advance(&mut self, mut bytes: usize) {
+        self.regions.retain_mut(|region| {
+            let filled = bytes.min(region.iov_len);
+            bytes -= filled;
+            region.iov_base = region.iov_base.wrapping_byte_add(filled);
+            region.iov_len -= filled;
+            region.iov_len > 0
+        });
+    }
 }
 
 impl Reactor {
@@ -98,9 +152,11 @@ impl Reactor {
         assert!(bytes <= buffer.len(), "{bytes} bytes of a buffer of {}", buffer.len());
         let length = u32::try_from(bytes).expect("a buffer is smaller than 4 GiB");
         let (address, registered) = (buffer.address().cast_const(), buffer.registered_index());
+        let is_portable = matches!(*self.backend.borrow(), Backend::Portable(..));
+        let mode = if mode == WriteMode::Dsync && is_portable { WriteMode::Linked } else { mode };
         let write = FileOperation::Write { offset, address, length, registered, mode };
         let operation = self.submit(file, write, Owned { buffer: Some(buffer), ..Owned::default() });
-        BufferOperation { operation, bytes, linked: mode == WriteMode::Linked }
+        BufferOperation { operation, bytes }
     }
 
     /// Fills all of `buffer`.
@@ -112,7 +168,7 @@ impl Reactor {
         // While other reads are in flight, this one may wait for a batch.
         let is_batched = self.reads.in_flight() > 1 && self.queued() + 1 < READ_BATCH;
         let operation = if is_batched { self.deferred(submit) } else { submit() };
-        BufferOperation { operation, bytes, linked: false }
+        BufferOperation { operation, bytes }
     }
 
     /// Fills all of `buffers` with one vectored read.
@@ -122,12 +178,13 @@ impl Reactor {
         offset: u64,
         buffers: Vec<IoBuffer>,
     ) -> io::Result<Vec<IoBuffer>> {
-        let bytes = buffers.iter().map(|buffer| buffer.len()).sum();
+        let bytes: usize = buffers.iter().map(|buffer| buffer.len()).sum();
+        let length = u32::try_from(bytes).expect("a read is smaller than 4 GiB");
         let region =
             |buffer: &IoBuffer| libc::iovec { iov_base: buffer.address().cast(), iov_len: buffer.len() };
         let vectored = Box::new(VectoredBuffers { regions: buffers.iter().map(region).collect(), buffers });
         let (regions, count) = (vectored.regions.as_ptr(), vectored.regions.len() as u32);
-        let read = FileOperation::ReadVectored { offset, regions, count };
+        let read = FileOperation::ReadVectored { offset, regions, count, length };
         let (results, owned) =
             self.submit(file, read, Owned { vectored: Some(vectored), ..Owned::default() }).await;
         check(results[0], bytes)?;
@@ -159,7 +216,6 @@ fn check(result: i32, expected: usize) -> io::Result<()> {
 pub struct BufferOperation {
     operation: Submission,
     bytes: usize,
-    linked: bool,
 }
 
 impl Future for BufferOperation {
@@ -167,10 +223,7 @@ impl Future for BufferOperation {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let (results, owned) = std::task::ready!(Pin::new(&mut self.operation).poll(context));
-        let mut outcome = check(results[0], self.bytes);
-        if self.linked && outcome.is_ok() {
-            outcome = check(results[1], 0);
-        }
+        let outcome = check(results[0], self.bytes).and_then(|()| check(results[1], 0));
         Poll::Ready((outcome, owned.buffer.expect("an operation on a buffer gives it back")))
     }
 }

@@ -110,14 +110,25 @@ impl Uring {
         unsafe { self.ring.submission().push(&removal) }.expect("a full queue is submitted at once");
     }
 
-    /// Queues a file operation, and returns which completions to expect.
+    /// Queues a file operation, and returns which completions to expect. With `may_block` it runs on a kernel worker, and
+    /// skips the non-blocking attempt that returns EAGAIN.
     ///
     /// # Safety
     /// Its memory and `file` must stay valid, and the memory untouched, until the last of them.
-    pub unsafe fn queue(&mut self, index: u32, file: &OpenFile, operation: FileOperation) -> Progress {
+    pub unsafe fn queue(
+        &mut self,
+        index: u32,
+        file: &OpenFile,
+        operation: FileOperation,
+        may_block: bool,
+    ) -> Progress {
         // SAFETY: the entries name only what the caller keeps valid.
         let push = |uring: &mut Uring, part, entry| unsafe { uring.push(index, part, entry) };
-        let first = entry(file, operation);
+        let first = entry(file, operation).flags(if may_block {
+            squeue::Flags::ASYNC
+        } else {
+            squeue::Flags::empty()
+        });
         let FileOperation::Write { mode: WriteMode::Linked, length, .. } = operation else {
             push(self, 0, first);
             return Progress::SINGLE;
@@ -223,7 +234,7 @@ fn entry(file: &OpenFile, operation: FileOperation) -> squeue::Entry {
         FileOperation::Read { offset, address, length } => {
             on_file!(Read(address, length)).offset(offset).build()
         }
-        FileOperation::ReadVectored { offset, regions, count } => {
+        FileOperation::ReadVectored { offset, regions, count, .. } => {
             on_file!(Readv(regions, count)).offset(offset).build()
         }
         FileOperation::Write { offset, address, length, registered, mode } => {

@@ -27,6 +27,8 @@ pub struct Faults {
     /// A bit in the data being read is permanently flipped on the medium.
     pub rot_ppm: u32,
     pub read_error_ppm: u32,
+    /// Those reads fail with EAGAIN instead of an I/O error.
+    pub are_read_errors_transient: bool,
     /// A write or append fails, and any of its sectors may be written.
     pub write_error_ppm: u32,
     /// A sync fails, and any of the writes that it should have made durable may be lost.

@@ -253,7 +253,9 @@ impl State {
         }
         if self.faults.happens(self.faults.config.read_error_ppm) {
             self.faults.counts.read_errors += 1;
-            return Err(DiskError::of_read(file, offset, bytes, &io::ErrorKind::Other.into()));
+            let is_transient = self.faults.config.are_read_errors_transient;
+            let kind = if is_transient { io::ErrorKind::WouldBlock } else { io::ErrorKind::Other };
+            return Err(DiskError::of_read(file, offset, bytes, &kind.into()));
         }
         if self.faults.happens(self.faults.config.rot_ppm) {
             let at = offset + self.faults.random.below(bytes as u64);

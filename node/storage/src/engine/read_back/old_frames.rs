@@ -63,7 +63,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
             if self.state.log.borrow().closing() {
                 return None;
             }
-            let (frame_bytes, records) = frames.pass().await?;
+            let (frame_bytes, records) = frames.pass().await.ok()?;
             index.add_frame(at, records.0);
             for record in records.flatten().filter(|record| self.precedes_index(&record.header)) {
                 let RecordHeader { partition, generation, slot, .. } = record.header;
