@@ -1,11 +1,13 @@
 //! The panic hook. A [contained](containment) panic fails one request. Any other one on a core is recorded, and ends the process.
 
+pub mod file;
 pub mod records;
+pub mod sites;
 
 use crate::stalls::LogLimiter;
 use evenkeel_host::containment;
 use evenkeel_model::{NodeId, PartitionId, TableId};
-use evenkeel_node_service::NodePanics;
+use evenkeel_node_service::{NodePanics, WorkKind};
 use evenkeel_process::output::{self, Stderr};
 use evenkeel_storage::{Attribution, Work};
 use evenkeel_wire::Kind;
@@ -92,7 +94,7 @@ pub fn look_up_tables(table_of: impl Fn(PartitionId) -> Option<TableId> + 'stati
 fn describe(panic: &PanicHookInfo<'_>) -> Record {
     let table_of = |id| TABLE_OF.try_with(|table_of| table_of.borrow().as_ref()?(id)).ok().flatten();
     let (partition, table, operation) = match Attribution::current() {
-        Some(Work::Replica(id)) => (id, table_of(id), None),
+        Some(Work::Replica(id, _)) => (id, table_of(id), None),
         Some(Work::Request { kind, target: Some((table, id)) }) => (id, Some(table), Kind::from_number(kind)),
         Some(Work::Request { kind, target: None }) => (PartitionId::CATALOGUE, None, Kind::from_number(kind)),
         None => (PartitionId::CATALOGUE, None, None),
@@ -111,6 +113,10 @@ fn describe(panic: &PanicHookInfo<'_>) -> Record {
 
 /// With several nodes in one process, the panic has crashed all of them. A request counts once per node.
 fn save(record: &Record, own: &Arc<RegisteredShard>, shards: &[Weak<RegisteredShard>]) {
+    let work = match Attribution::current() {
+        Some(Work::Replica(_, activity)) => Some(WorkKind::Replica(activity)),
+        _ => record.operation.map(WorkKind::Request),
+    };
     let mut nodes = BTreeSet::from([own.node]);
     let is_affected = |shard: &Arc<RegisteredShard>| {
         shard.node != own.node && (nodes.insert(shard.node) || record.operation.is_none())
@@ -118,7 +124,7 @@ fn save(record: &Record, own: &Arc<RegisteredShard>, shards: &[Weak<RegisteredSh
     for shard in
         [Arc::clone(own)].into_iter().chain(shards.iter().filter_map(Weak::upgrade).filter(is_affected))
     {
-        if let Err(error) = records::add(&shard.directory, record) {
+        if let Err(error) = records::add(&shard.directory, record, work) {
             tracing::error!("cannot record the panic in {}: {error}", shard.directory.display());
         }
     }

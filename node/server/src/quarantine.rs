@@ -1,14 +1,15 @@
 //! Quarantines the replicas of a shard that have [panicked](crate::panics) repeatedly, and reports them until they are gone.
 
 use crate::core_types::{CoreService, ShardDisk};
-use crate::panics::records::{self, NodeRecords, Record};
+use crate::panics::file::PanicFile;
+use crate::panics::records::{NodeRecords, Record};
 use crate::panics::{self, RegisteredShard};
 use crate::store::Store;
 use evenkeel_driver::CoreRuntime;
 use evenkeel_host::Runtime;
 use evenkeel_model::{PartitionId, TableId};
-use evenkeel_node_service::{NodePanics, PlantedPanic, quarantine_message};
-use evenkeel_partition::table_of;
+use evenkeel_node_service::{HeldWork, NodePanics, PlantedPanic, WorkKind, quarantine_message};
+use evenkeel_partition::{needed_held_work, table_of};
 use evenkeel_storage::{Engine, Recovery};
 use evenkeel_wire::Kind;
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ pub fn read_panics(store: &Store) -> (NodePanics, QuarantinedTables) {
         .inspect_err(|error| tracing::error!("cannot read the panic records: {error}"))
         .unwrap_or_default();
     let planted = store.shards.iter().flat_map(|shard| planted_panics(&shard.directory)).collect();
-    (NodePanics::new(records.last(), records.operations(), planted), records.tables())
+    (NodePanics::new(records.last(), records.operations(), records.held_work(), planted), records.tables())
 }
 
 /// For tests. Each line of the file has a table, the number of a kind of request, and `fatal` or `contained`.
@@ -70,21 +71,30 @@ impl Quarantine {
         let directory = shard.directory.clone();
         let recovered: BTreeMap<PartitionId, TableId> =
             recovery.partitions.iter().filter_map(|found| Some((found.id, table_of(found)?))).collect();
-        let updated = records::update(&directory, |records| {
+        let waiting = hold_back(shard.panics.held_work(), engine, recovery);
+        let updated = PanicFile::update(&directory, |PanicFile { records, .. }| {
             records.retain(|record| {
                 record.operation.is_some()
                     || record.partition == PartitionId::CATALOGUE
                     || engine.generation(record.partition).is_some()
             });
             add_siblings(records, &recovered, tables);
+            add_waiting(records, &waiting);
             records.clone()
         });
         let unusable =
             |error: &_| tracing::error!("cannot use the panic records in {}: {error}", directory.display());
         let with_reason =
             |record: Record| Some((record.partition, (record.clone(), reason(&record, tables)?)));
-        let replicas: BTreeMap<_, _> =
-            updated.inspect_err(unusable).unwrap_or_default().into_iter().filter_map(with_reason).collect();
+        let records = updated.inspect_err(unusable).unwrap_or_default();
+        let mut replicas: BTreeMap<_, _> = records.iter().cloned().filter_map(with_reason).collect();
+        // These must not run even if the file is unusable.
+        for (&id, HeldWork { work, location, .. }) in &waiting {
+            let record = records.iter().find(|record| record.partition == id && record.operation.is_none());
+            let reason =
+                format!("it needs work of the kind `{work}`, which panicked at {location} for two tables");
+            replicas.entry(id).or_insert((record.cloned().unwrap_or_default(), reason));
+        }
         panics::register(shard);
         panics::look_up_tables(move |id| recovered.get(&id).copied());
         for found in &recovery.partitions {
@@ -127,12 +137,41 @@ impl Quarantine {
                 for id in watched.extract_if(.., |id| shard.broken_replica(*id).is_none()) {
                     shard.health().set_quarantined(id, None);
                     let is_kept = |record: &Record| record.partition != id || record.operation.is_some();
-                    if let Err(error) = records::update(&self.directory, |records| records.retain(is_kept)) {
+                    if let Err(error) =
+                        PanicFile::update(&self.directory, |file| file.records.retain(is_kept))
+                    {
                         tracing::warn!(node, partition = id.0, "cannot clear the panic record: {error}");
                     }
                 }
             }
             std::future::pending().await
+        }
+    }
+}
+
+/// Holds back work in an engine. Returns the replicas that cannot run without it.
+fn hold_back(
+    held: &[HeldWork],
+    engine: &Engine<ShardDisk, CoreRuntime>,
+    recovery: &Recovery,
+) -> BTreeMap<PartitionId, HeldWork> {
+    for one in held {
+        if let WorkKind::Replica(activity) = one.work {
+            engine.hold_back(activity);
+        }
+    }
+    let needed = |found| {
+        let work = WorkKind::Replica(needed_held_work(engine, found)?);
+        held.iter().find(|one| one.work == work).cloned()
+    };
+    recovery.partitions.iter().filter_map(|found| Some((found.id, needed(found)?))).collect()
+}
+
+/// Gives each replica that waits for held work a record, so that an operator can release the work through any of them.
+fn add_waiting(records: &mut Vec<Record>, waiting: &BTreeMap<PartitionId, HeldWork>) {
+    for (&partition, held) in waiting {
+        if !records.iter().any(|record| record.partition == partition && record.operation.is_none()) {
+            records.push(Record { partition, location: held.location.clone(), ..Record::default() });
         }
     }
 }

@@ -267,6 +267,7 @@ async fn work(
             was_full = is_full;
         }
     };
+    let _held_work = (plan.shard == ShardId(0)).then(|| service.context.report_held_work());
     let quarantine = quarantine.watch(service);
     let watching = async {
         unless(drive.follow_free_space(&service.context.runtime), quarantine).await;

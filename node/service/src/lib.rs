@@ -67,7 +67,7 @@ pub use identity::{Identity, bootstrap_catalogue, catalogue_members};
 pub use keys::{KeyFuture, KeyManager};
 pub use metadata::MetadataService;
 pub use node_state::NodeState;
-pub use panics::{NodePanics, PlantedPanic, QuarantinedOperation};
+pub use panics::{HeldWork, NodePanics, PlantedPanic, QuarantinedOperation, WorkKind};
 pub use rebuild::Rebuild;
 pub use relay::Relay;
 pub use response::{Rejection, damage_message, quarantine_message, reply};

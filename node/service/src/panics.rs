@@ -1,14 +1,15 @@
-//! What a node's shards know of its panics: the last one, and the operations that they reject because of earlier ones.
+//! What a node's shards know of its panics: the last one, and the work that they reject because of earlier ones.
 
 use crate::context::ShardContext;
 use crate::response::{Rejection, Response, reply};
 use evenkeel_host::{Disk, Runtime, containment};
 use evenkeel_model::{PartitionId, TableId};
-use evenkeel_partition::{Job, Partition};
-use evenkeel_storage::{Attribution, Work};
+use evenkeel_partition::{Job, Partition, Retry};
+use evenkeel_storage::{Activity, Attribution, Work};
 use evenkeel_wire::message::{AskPanic, LastPanic, PanicReport};
 use evenkeel_wire::{Cause, Frame, Kind, decode};
 use std::cell::RefCell;
+use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
 /// An operation that has crashed the node repeatedly on one table.
@@ -21,11 +22,48 @@ pub struct QuarantinedOperation {
     pub location: String,
 }
 
+/// A kind of work that a panic is attributed to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WorkKind {
+    Request(Kind),
+    Replica(Activity),
+}
+
+impl fmt::Display for WorkKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            WorkKind::Request(kind) => write!(f, "{kind:?}"),
+            WorkKind::Replica(activity) => f.write_str(activity.name()),
+        }
+    }
+}
+
+/// A kind of work that has crashed the node at one location for two tables, and is held back for all.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeldWork {
+    pub work: WorkKind,
+    /// The partition and location of the last panic.
+    pub partition: PartitionId,
+    pub location: String,
+}
+
+impl fmt::Display for HeldWork {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let HeldWork { work, partition, location } = self;
+        write!(
+            f,
+            "work of the kind `{work}` is held back for all tables, because it panicked at {location} for two; install a \
+             fix, run `evenkeel partition release {partition}` on the node and restart it"
+        )
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct NodePanics {
     last: Mutex<Option<PanicReport>>,
     /// Fixed while the node runs, because such a panic ends it.
     operations: Vec<QuarantinedOperation>,
+    held: Vec<HeldWork>,
     /// For tests: the panics that requests cause.
     planted: Vec<PlantedPanic>,
 }
@@ -74,9 +112,14 @@ impl NodePanics {
     pub fn new(
         last: Option<PanicReport>,
         operations: Vec<QuarantinedOperation>,
+        held: Vec<HeldWork>,
         planted: Vec<PlantedPanic>,
     ) -> Self {
-        NodePanics { last: Mutex::new(last), operations, planted }
+        NodePanics { last: Mutex::new(last), operations, held, planted }
+    }
+
+    pub fn held_work(&self) -> &[HeldWork] {
+        &self.held
     }
 
     pub fn set_last(&self, panic: PanicReport) {
@@ -94,12 +137,12 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
     /// Attributes the current request to a replica's table.
     ///
     /// # Errors
-    /// Its operation is quarantined on that table.
+    /// Its operation is quarantined on that table, or on all.
     #[inline]
     pub(crate) fn begin_operation(&self, replica: &Partition<D, R>) -> Result<(), Rejection> {
-        let NodePanics { operations, planted, .. } = &*self.node.panics;
+        let NodePanics { operations, held, planted, .. } = &*self.node.panics;
         match Attribution::set_target(replica.row().table, replica.row().id) {
-            Some(kind) if !operations.is_empty() || !planted.is_empty() => {
+            Some(kind) if !operations.is_empty() || !held.is_empty() || !planted.is_empty() => {
                 self.check_operation(replica, kind)
             }
             _ => Ok(()),
@@ -114,11 +157,30 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
         {
             return Err(Rejection::new(Cause::OperationQuarantined, operation.message()));
         }
+        let is_held = |held: &&HeldWork| matches!(held.work, WorkKind::Request(held) if held as u16 == kind);
+        if replica.row().id != PartitionId::CATALOGUE
+            && let Some(held) = panics.held.iter().find(is_held)
+        {
+            return Err(Rejection::new(Cause::OperationQuarantined, held.to_string()));
+        }
         let is_planted = |one: &&PlantedPanic| {
             one.kind as u16 == kind && self.table_name(table).as_deref() == Some(&one.table)
         };
         panics.planted.iter().find(is_planted).inspect(|planted| planted.trigger());
         Ok(())
+    }
+
+    /// Reports the work that is held back, until the result is dropped. Call it on one shard.
+    pub fn report_held_work(&self) -> Vec<Retry> {
+        let report = |held: &HeldWork| {
+            let is_settings = held.work == WorkKind::Replica(Activity::Settings);
+            let job = if is_settings { Job::HeldSettings } else { Job::HeldWork };
+            // Each has a record of its own, because several may name one partition.
+            let record = self.shard.health().retry(job, held.partition);
+            record.failed(held);
+            record
+        };
+        self.node.panics.held.iter().map(report).collect()
     }
 
     /// Reports the quarantined operations of tables that still exist. Call it every second, on one shard.

@@ -200,7 +200,8 @@ impl From<WriteError> for Rejection {
             WriteError::Forgotten => Cause::OutcomeForgotten,
             WriteError::Log(_) => Cause::WalFailed,
             WriteError::Panicked(_) => Cause::Panicked,
-            WriteError::Read(evenkeel_storage::ReadError::Tree(_)) => Cause::Damaged,
+            WriteError::HeldBack(_) => Cause::OperationQuarantined,
+            WriteError::Read(evenkeel_storage::ReadError::Tree(error)) => tree_cause(error),
         };
         let message = match error.retry_after() {
             // Waiting does not free a disk.

@@ -3,6 +3,7 @@
 //! This is thread-local state because a panic hook takes no context. Work that partitions share, such as writing the WAL
 //! or committing a checkpoint, runs in tasks of its own and belongs to no partition.
 
+use crate::Activity;
 use evenkeel_model::{PartitionId, TableId};
 use std::{cell::Cell, future::poll_fn, pin::Pin};
 
@@ -14,7 +15,7 @@ thread_local! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
     /// A replica's own work, such as applying entries or flushing.
-    Replica(PartitionId),
+    Replica(PartitionId, Activity),
     /// A request with the number of its kind. It has a target once it has found its replica.
     Request { kind: u16, target: Option<(TableId, PartitionId)> },
 }
@@ -27,8 +28,8 @@ pub struct Attribution {
 
 impl Attribution {
     #[inline]
-    pub fn enter(id: PartitionId) -> Attribution {
-        Attribution { outer: CURRENT.replace(Some(Work::Replica(id))) }
+    pub fn enter(id: PartitionId, activity: Activity) -> Attribution {
+        Attribution { outer: CURRENT.replace(Some(Work::Replica(id, activity))) }
     }
 
     #[inline]
@@ -57,10 +58,14 @@ impl Drop for Attribution {
 }
 
 /// Attributes every poll of a background task to `id`, but not what runs while the task waits. Allocates once.
-pub fn attributed<F: Future>(id: PartitionId, task: F) -> impl Future<Output = F::Output> {
+pub fn attributed<F: Future>(
+    id: PartitionId,
+    activity: Activity,
+    task: F,
+) -> impl Future<Output = F::Output> {
     let mut task = Box::pin(task);
     poll_fn(move |context| {
-        let _attribution = Attribution::enter(id);
+        let _attribution = Attribution::enter(id, activity);
         task.as_mut().poll(context)
     })
 }
@@ -86,11 +91,11 @@ mod tests {
 
     #[test]
     fn work_is_attributed_to_the_innermost_partition_and_only_while_it_runs() {
-        let task = pin!(attributed(PartitionId(1), async {
-            let inner = attributed(PartitionId(2), async { Attribution::current() }).await;
+        let task = pin!(attributed(PartitionId(1), Activity::Ttl, async {
+            let inner = attributed(PartitionId(2), Activity::Ttl, async { Attribution::current() }).await;
             assert_eq!(
                 (inner, Attribution::current()),
-                [2, 1].map(|id| Some(Work::Replica(PartitionId(id)))).into()
+                [2, 1].map(|id| Some(Work::Replica(PartitionId(id), Activity::Ttl))).into()
             );
             std::future::pending::<()>().await;
         }));

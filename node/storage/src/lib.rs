@@ -8,6 +8,7 @@
 //!
 //! The crate is unaware of replication, user tables, sockets and the kernel.
 
+mod activity;
 mod attribution;
 mod background;
 mod encryption;
@@ -34,6 +35,7 @@ pub mod wal;
 
 use evenkeel_model::log::bytes;
 
+pub use activity::Activity;
 pub use attribution::{Attribution, Work, attributed, attributed_request};
 pub use background::{BackgroundQueue, DEFAULT_RATE, DriveBudget, DriveLimits, IoClass, IoCounts, PacedWork};
 pub use engine::congestion::RoomNeeded;

@@ -27,6 +27,7 @@ use crate::{
         RECENT_PART, REMEMBERED_PART, RESERVED_PART, WAITING_BYTES_MAX, WAITING_PART, WAITING_TOGETHER_PART,
     },
     pace::urgent,
+    partition::frozen::Isolation,
     partition::{Partition, PartitionStatus, Stage, cost},
     space::{Manifest, ManifestRow},
     wal::recovery::RecordLocation,
@@ -341,7 +342,15 @@ impl Partitions {
     /// Whether a flush may start: none is running or blocked, the partition is not sealed, and recovery needs no
     /// earlier partition with its id.
     pub(crate) fn can_flush(&self, id: PartitionId) -> bool {
-        self.get(id).is_some_and(Partition::can_flush) && !self.is_split_pending(id)
+        self.get(id).is_some_and(Partition::can_flush)
+            && !self.is_split_pending(id)
+            && !self.is_flush_held_back(id)
+    }
+
+    /// A quarantined partition is still spilled, which builds no tree.
+    pub(crate) fn is_flush_held_back(&self, id: PartitionId) -> bool {
+        self.quarantine.is_held_back(id, crate::Activity::Flushes)
+            && self.get(id).is_some_and(|one| matches!(one.status.isolation, Isolation::InService))
     }
 
     /// Marks the partition with this checkpoint as corrupt, in future checkpoints too.
@@ -431,7 +440,8 @@ impl Partitions {
         last: Option<PartitionId>,
     ) -> impl Iterator<Item = (PartitionId, &Partition)> {
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
-        self.totals.flushable.range((from, Bound::Unbounded)).filter_map(|&id| Some((id, self.get(id)?)))
+        let ids = self.totals.flushable.range((from, Bound::Unbounded));
+        ids.filter(|&&id| !self.is_flush_held_back(id)).filter_map(|&id| Some((id, self.get(id)?)))
     }
 
     /// The next partition with a tree after `last`, by id; the first if `last` is `None`.

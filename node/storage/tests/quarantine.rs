@@ -8,7 +8,9 @@ use evenkeel_host::{
     memory::{MemoryDisk, TestRuntime},
 };
 use evenkeel_model::{Ballot, Generation, PartitionId, Slot};
-use evenkeel_storage::{Child, Engine, EngineConfig, Entry, OpenError, RecoveredPartition, Recovery};
+use evenkeel_storage::{
+    Activity, Child, Engine, EngineConfig, Entry, OpenError, RecoveredPartition, Recovery,
+};
 use std::{rc::Rc, time::Duration};
 
 const LAST: u64 = 40;
@@ -243,4 +245,35 @@ fn the_catalogue_is_never_quarantined() {
 #[test]
 fn an_encrypted_partition_is_spilled_and_released() {
     encrypted(a_quarantined_partition_survives_three_times_the_wal_and_is_released_unchanged);
+}
+
+#[test]
+fn flushes_and_scrubs_that_are_held_back_run_only_for_the_catalogue() {
+    let (runtime, disk, engine) = started_with(EngineConfig { memtable_bytes_max: 1 << 20, ..config() });
+    let append = |id, slot| {
+        let Ok(appended) = engine.append_next(id, put(slot, &format!("k{slot}"), &[1; 9000])) else {
+            return false;
+        };
+        runtime.block_on(&disk, appended).unwrap();
+        engine.apply_to(id, Slot(slot));
+        true
+    };
+    assert!(append(P1, 1));
+    flush_and_commit(&runtime, &disk, &engine, P1, &[]);
+    engine.hold_back(Activity::Flushes);
+    engine.hold_back(Activity::Scrubs);
+    engine.inject_flush_panic(P1);
+    runtime.block_on(&disk, engine.scrubber().scrub_once(1 << 20, |fault| panic!("{fault}")));
+    assert_eq!(engine.scrubber().scrub_counts().pages, 0);
+
+    let rejected_slot = (2..).find(|&slot| !append(P1, slot)).unwrap();
+    let due =
+        runtime.block_on(&disk, runtime.within(Duration::from_secs(1), engine.schedule().checkpoints_due()));
+    assert!(due.flatten().is_none_or(|due| due.is_empty()));
+    assert!(runtime.block_on(&disk, engine.trees().checkpoint(P1, &[])).is_err());
+    assert_eq!(items(&runtime, &disk, &engine, P1).len() as u64, rejected_slot - 1);
+
+    runtime.block_on(&disk, engine.create_partition(PartitionId::CATALOGUE, G1, b"catalogue")).unwrap();
+    assert!(append(PartitionId::CATALOGUE, 1));
+    flush_and_commit(&runtime, &disk, &engine, PartitionId::CATALOGUE, &[]);
 }

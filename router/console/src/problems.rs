@@ -19,6 +19,9 @@ const DISK_SPACE: &str = "disk_space";
 const SLOW_DRIVE: &str = "slow_drive";
 const REREAD: &str = "reread";
 const QUARANTINED_OPERATION: &str = "quarantined_operation";
+/// The same for work that is held back for all tables.
+const HELD_WORK: &str = "held_work";
+const HELD_SETTINGS: &str = "held_settings";
 const FULL_DISK_REMEDY: &str = "to free disk space, delete items, indexes or tables, discard stream records with \
     `evenkeel table discard-stream`, enlarge the disk, or add a node to its zone; see docs/health.md#a-full-disk";
 const JOB_FAILS: &str = "A background job keeps failing.";
@@ -151,7 +154,9 @@ fn job_finding(problems: &Problems, jobs: &[&FailingJob]) -> Finding {
     let at =
         if is_one_shard { format!("node {node}, shard {}", place.shard) } else { format!("node {node}") };
     let evidence = match (kind.as_str(), partition) {
-        (CLOCK, None) | (QUARANTINED_OPERATION, _) => format!("node {node}: {error}"),
+        (CLOCK, None) | (QUARANTINED_OPERATION | HELD_WORK | HELD_SETTINGS, _) => {
+            format!("node {node}: {error}")
+        }
         (CLOCK, Some(_)) => format!("{subject}{error}"),
         (SLOW, _) => format!("{at} is slow and hands over its leaders: {error}"),
         (PATH | SLOW_DRIVE | REREAD, _) => format!("{subject}{at}: {error}"),
@@ -168,9 +173,10 @@ fn job_finding(problems: &Problems, jobs: &[&FailingJob]) -> Finding {
         SLOW_DRIVE => ("A drive is slow.", "slow-drives"),
         PATH => ("A network path is broken.", "a-broken-path"),
         QUARANTINED_OPERATION => ("An operation is quarantined.", "quarantine"),
+        HELD_WORK | HELD_SETTINGS => ("A kind of work is quarantined.", "quarantine"),
         _ => (JOB_FAILS, "background-jobs"),
     };
-    problem(summary, &evidence, section).critical_if(kind == QUARANTINED_OPERATION)
+    problem(summary, &evidence, section).critical_if(section == "quarantine")
 }
 
 pub fn panic_as_json(panic: &PanicReport) -> Value {

@@ -7,9 +7,11 @@
 use evenkeel_cluster_tests::cluster::node_file;
 use evenkeel_cluster_tests::processes::{ChildGuard, partitions, pid, signal, until_synced};
 use evenkeel_cluster_tests::{Dev, binary, data_directory, until};
+use evenkeel_wire::Kind;
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 const TABLE: &str = "poisoned";
 const ITEMS: u64 = 30;
@@ -156,6 +158,140 @@ async fn settings_that_panic_in_every_partition_quarantine_their_table_and_statu
         status.contains(&format!("node {survivor} last panicked"))
     );
     assert!(status.contains("no quorum") && !status.contains("planted"), "{status}");
+}
+
+/// Creates tables with items, and returns the ids of each one's partitions.
+async fn fill_all(dev: &Dev, tables: &[String]) -> Vec<Vec<String>> {
+    let mut http = dev.http().await;
+    for table in tables {
+        http.create_table(table, &[("k", "S")]).await;
+        http.put(table, &json!({ "k": { "S": "a" } })).await;
+    }
+    let listed = partitions(dev).await;
+    let ids_of = |table: &String| {
+        let of_table = listed.iter().filter(|partition| partition["table"] == *table);
+        of_table.map(|partition| partition["partition"].to_string()).collect()
+    };
+    tables.iter().map(ids_of).collect()
+}
+
+/// Waits until `status` shows that a node holds back a kind of work. Returns the partition that it says to release.
+async fn until_held_back(dev: &Dev, work: &str) -> String {
+    let finding = format!("`{work}` is held back for all tables, because it panicked at");
+    let partition = |line: &str| Some(line.split_once("partition release ")?.1.split_once('`')?.0.to_owned());
+    let status =
+        until!(status = String::from_utf8(dev.run(&["status"]).stdout).unwrap(), status.contains(&finding));
+    status.lines().filter(|line| line.contains(&finding)).find_map(partition).unwrap()
+}
+
+async fn until_served(dev: &Dev, table: &str) {
+    let put = json!({"TableName": table, "Item": { "k": { "S": "a" } }});
+    until!(dev.http().await.try_call("PutItem", &put).await.is_ok_and(|answer| answer.status == 200));
+}
+
+#[tokio::test]
+async fn settings_that_panic_for_eight_tables_are_held_back_for_all_after_a_few_crashes() {
+    let directory = data_directory();
+    let (data, path) = (directory.path(), directory.path().to_str().unwrap());
+    let dev = Dev::start_with(data, &["--cores-per-node", "1"]);
+    // Its last log entry is that of its settings.
+    dev.http().await.create_table("idle", &[("k", "S")]).await;
+    let tables: Vec<String> = (0..9).map(|number| format!("table{number}")).collect();
+    let ids = fill_all(&dev, &tables).await.concat();
+    let (unrelated, changed) = tables.split_last().unwrap();
+    assert!(dev.stop().status.success());
+    for node in 1..=3 {
+        fs::write(injection(data, node).with_file_name("inject-settings-panic"), ids.join("\n")).unwrap();
+    }
+    let dev = Dev::try_start_with_faults(data, &["--processes"]).unwrap();
+    let ttl = json!({"Enabled": true, "AttributeName": "expires"});
+    // The response waits for the partitions, so this waits only until the catalogue has the change.
+    let enable_ttl = async |table: &String| {
+        let update = json!({"TableName": table, "TimeToLiveSpecification": ttl});
+        let describe = json!({"TableName": table});
+        let is_changed = async || {
+            let described = dev.http().await.try_call("DescribeTimeToLive", &describe).await;
+            described.is_ok_and(|answer| answer.text().contains("expires"))
+        };
+        until!({
+            let mut http = dev.http().await;
+            drop(
+                tokio::time::timeout(Duration::from_secs(1), http.try_call("UpdateTimeToLive", &update))
+                    .await,
+            );
+            is_changed().await
+        });
+    };
+    evenkeel_host::join::all(changed.iter().map(enable_ttl)).await;
+    // Once one node reports it, no more settings are sent, so the others may never get that far.
+    until_held_back(&dev, "settings").await;
+    until_served(&dev, "idle").await;
+    until_served(&dev, unrelated).await;
+    // Up to three panics quarantine a node's first table, and the next one is in its second.
+    assert!(dev.logged().matches(EXITS).count() <= 3 * 4, "{}", dev.logged());
+    dev.stop();
+
+    // A partition that one release has covered is rejected by the next.
+    for id in &ids {
+        binary::run(&["partition", "release", id, "--data", path]).await;
+    }
+    let dev = Dev::start(data);
+    for table in changed {
+        let describe = json!({"TableName": table});
+        until!(
+            dev.http()
+                .await
+                .call("DescribeTimeToLive", describe.clone())
+                .await
+                .to_string()
+                .contains("ENABLED")
+        );
+        assert_eq!(dev.http().await.count(table).await, 1);
+    }
+    assert!(!dev.logged().contains("quarantined"), "{}", dev.logged());
+}
+
+#[tokio::test]
+async fn flushes_and_requests_that_panic_for_two_tables_are_held_back_for_all_until_their_release() {
+    let directory = data_directory();
+    let (data, path) = (directory.path(), directory.path().to_str().unwrap());
+    let dev = Dev::start_with(data, &["--nodes", "1", "--cores-per-node", "1"]);
+    let tables = ["first", "second", "third"].map(String::from);
+    let ids = fill_all(&dev, &tables).await;
+    assert!(dev.stop().status.success());
+    let get = |table: &str| json!({"TableName": table, "Key": { "k": { "S": "a" } }});
+    let requests = injection(data, 1).with_file_name("inject-request-panics");
+    let lines = tables.iter().map(|table| format!("{table} {} fatal\n", Kind::Get as u16));
+    fs::write(requests, lines.collect::<String>()).unwrap();
+    for table in &tables[..2] {
+        let mut dev = Dev::try_start_with_faults(data, &[]).unwrap();
+        drop(dev.http().await.try_call("GetItem", &get(table)).await);
+        assert_eq!(dev.wait().status.code(), Some(1));
+    }
+    for ids in &ids[..2] {
+        fs::write(injection(data, 1), &ids[0]).unwrap();
+        if let Ok(mut dev) = Dev::try_start_with_faults(data, &[]) {
+            crash(&dev, &ids[0], 1).await;
+            dev.wait();
+        }
+    }
+    fs::write(injection(data, 1), ids.concat().join("\n")).unwrap();
+    let dev = Dev::try_start_with_faults(data, &[]).unwrap();
+    let _flush = ChildGuard::spawn(&mut dev.command(&["partition", "scrub", &ids[2][0]]));
+    let answer = dev.http().await.try_call("GetItem", &get("third")).await.unwrap();
+    assert!(answer.status == 500 && answer.text().contains("held back for all tables"), "{}", answer.text());
+    let named = [until_held_back(&dev, "Get").await, until_held_back(&dev, "flushes").await];
+    for table in &tables {
+        until_served(&dev, table).await;
+        assert_eq!(dev.http().await.count(table).await, 1);
+    }
+    // Both have panicked in the same partition.
+    assert_eq!(named[0], named[1]);
+    binary::printed(&["partition", "release", &named[0], "--data", path]).await;
+    assert!(dev.stop().status.success());
+    let dev = Dev::start(data);
+    dev.http().await.call("GetItem", get("third")).await;
+    dev.text_of(&["partition", "scrub", &ids[2][0]]);
 }
 
 #[tokio::test]

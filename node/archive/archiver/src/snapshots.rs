@@ -12,7 +12,9 @@ use bytes::Bytes;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::{Generation, PartitionId, Slot, Timestamp};
 use evenkeel_partition::{Job, Partition};
-use evenkeel_storage::{IoClass, KeyAndImage, Pinned, Position, ReadError, TooManyFrozen, attributed};
+use evenkeel_storage::{
+    Activity, IoClass, KeyAndImage, Pinned, Position, ReadError, TooManyFrozen, attributed,
+};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -55,6 +57,8 @@ pub(crate) enum SnapshotError {
     Here(#[from] ReadError),
     #[error(transparent)]
     Archive(#[from] RebuildError),
+    #[error("{}", evenkeel_partition::WriteError::HeldBack(Activity::Archive))]
+    HeldBack,
 }
 
 impl From<ObjectError> for SnapshotError {
@@ -112,7 +116,7 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
             return;
         }
         let snapshots = Rc::clone(self);
-        self.context.spawn(attributed(id, async move {
+        self.context.spawn(attributed(id, Activity::Archive, async move {
             let _turn = snapshots.request_turns.acquire().await.expect("it is never closed");
             snapshots.queued.borrow_mut().remove(&id);
             if snapshots.is_due(id, generation) {
@@ -126,16 +130,18 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
     fn is_due(&self, id: PartitionId, generation: Generation) -> bool {
         self.logs.are_stale(id, self.context.engine.counts(id).bytes, self.context.runtime.wall_ns())
             && self.context.led_here(id, generation).is_some()
+            && !self.context.engine.is_held_back(id, Activity::Archive)
             && !self.in_flight.borrow().contains(&id)
     }
 
     /// Starts a snapshot of the local replica, if it is the leader and no snapshot is in progress.
     pub(crate) fn start_local(self: &Rc<Self>, id: PartitionId, generation: Generation, lost: LostInterval) {
-        if !self.in_flight.borrow_mut().insert(id) {
+        if self.context.engine.is_held_back(id, Activity::Archive) || !self.in_flight.borrow_mut().insert(id)
+        {
             return;
         }
         let snapshots = Rc::clone(self);
-        self.context.spawn(attributed(id, async move {
+        self.context.spawn(attributed(id, Activity::Archive, async move {
             let result = snapshots.snapshot_local(id, generation, lost).await;
             snapshots.conclude(id, result);
         }));

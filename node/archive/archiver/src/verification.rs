@@ -20,7 +20,7 @@ use bytes::Bytes;
 use evenkeel_host::{Disk, RateLimiter, Runtime};
 use evenkeel_model::{Generation, PartitionId, Slot};
 use evenkeel_partition::{Agreement, Partition};
-use evenkeel_storage::attributed;
+use evenkeel_storage::{Activity, attributed};
 use evenkeel_wire::message::{KeyRange, ReferenceCompared};
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
@@ -227,7 +227,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
         compared.insert(id, begun.clone());
         drop(compared);
         let (verifications, partition) = (Rc::clone(self), Rc::clone(partition));
-        self.context.spawn(attributed(id, async move {
+        self.context.spawn(attributed(id, Activity::Archive, async move {
             let failure = verifications.compare(&partition).await.err().map(|error| error.to_string());
             verifications.note(id, |compared| (compared.is_over, compared.failure) = (true, failure));
         }));
@@ -235,6 +235,9 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
     }
 
     async fn compare(&self, partition: &Partition<D, R>) -> Result<(), SnapshotError> {
+        if partition.is_held_back(Activity::Archive) {
+            return Err(SnapshotError::HeldBack);
+        }
         let _turn = self.turn.acquire().await.expect("it is never closed");
         let (pinned, at, _) = partition.content()?;
         let id = partition.row().id;

@@ -6,7 +6,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
 use evenkeel_model::changes::StreamShard;
 use evenkeel_model::{Generation, ItemView, PartitionId, ReplicaDescriptor, Slot, encode_item};
-use evenkeel_partition::{CreateError, Partition, ReadError, Shard, WriteError, attributed};
+use evenkeel_partition::{Activity, CreateError, Partition, ReadError, Shard, WriteError, attributed};
 use evenkeel_paxos::Member;
 use evenkeel_wire::message::{
     AskFeed, ConfigureReplication, FeedState, GrowGroup, IndexCursorState, PassLead, RenewDuties,
@@ -49,12 +49,16 @@ pub async fn create_member<D: Disk, R: Runtime>(
 async fn run_on_replica<D: Disk, R: Runtime, T>(
     shard: &Shard<D, R>,
     (id, generation): (PartitionId, Generation),
+    activity: Activity,
     max_wait: Duration,
     command: impl AsyncFnOnce(&Partition<D, R>) -> Result<T, WriteError>,
 ) -> Result<T, WriteError> {
     let partition = shard.serving(id, generation).ok_or(WriteError::NotOwned(id))?;
+    if partition.is_held_back(activity) {
+        return Err(WriteError::HeldBack(activity));
+    }
     partition.until_led(max_wait).await;
-    attributed(id, command(&partition)).await
+    attributed(id, activity, command(&partition)).await
 }
 
 /// Proposes table settings if the local replica leads, and returns once they are chosen. Waits up to `max_wait` for a
@@ -65,7 +69,7 @@ pub async fn renew_settings<D: Disk, R: Runtime>(
     max_wait: Duration,
 ) -> Result<(), WriteError> {
     let renew = async |partition: &Partition<D, R>| partition.renew_settings(command.settings).await;
-    run_on_replica(shard, (command.partition, command.generation), max_wait, renew).await
+    run_on_replica(shard, (command.partition, command.generation), Activity::Settings, max_wait, renew).await
 }
 
 /// Like [`renew_settings`], for table features.
@@ -75,7 +79,7 @@ pub async fn renew_features<D: Disk, R: Runtime>(
     max_wait: Duration,
 ) -> Result<(), WriteError> {
     let renew = async |partition: &Partition<D, R>| partition.changelog().update_features(command.row).await;
-    run_on_replica(shard, (command.partition, command.generation), max_wait, renew).await
+    run_on_replica(shard, (command.partition, command.generation), Activity::Settings, max_wait, renew).await
 }
 
 /// Like [`renew_settings`], for the replication of a global table.
@@ -85,8 +89,14 @@ pub async fn configure_replication<D: Disk, R: Runtime>(
     max_wait: Duration,
 ) -> Result<ReplicationConfigured, WriteError> {
     let configure = async |partition: &Partition<D, R>| partition.global().configure(&command.config).await;
-    let last_write =
-        run_on_replica(shard, (command.partition, command.generation), max_wait, configure).await?;
+    let last_write = run_on_replica(
+        shard,
+        (command.partition, command.generation),
+        Activity::Regions,
+        max_wait,
+        configure,
+    )
+    .await?;
     Ok(ReplicationConfigured { last_write })
 }
 
@@ -126,10 +136,14 @@ pub async fn split_partition<D: Disk, R: Runtime>(
     }
     let parent = shard.serving(command.partition, command.generation).ok_or(ReconfigureError::NotHere)?;
     let planned = PlannedSplit { key: command.key.clone(), left: command.left, right: command.right };
+    if parent.is_held_back(Activity::Splits) {
+        return Err(ReconfigureError::InProgress(WriteError::HeldBack(Activity::Splits).to_string()));
+    }
     let ended = {
+        let mut split =
+            pin!(attributed(command.partition, Activity::Splits, parent.splitter().split(&planned)));
         // No slot is higher, so this is just a sleep.
-        let (mut split, mut late) =
-            (pin!(parent.splitter().split(&planned)), pin!(parent.changed(Slot(u64::MAX), max_wait)));
+        let mut late = pin!(parent.changed(Slot(u64::MAX), max_wait));
         poll_fn(|context| match split.as_mut().poll(context) {
             Poll::Ready(ended) => Poll::Ready(ended),
             Poll::Pending => late.as_mut().poll(context).map(|_| Ok(())),

@@ -32,7 +32,7 @@ mod ttl_backfill;
 
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_partition::{Partition, Shard};
+use evenkeel_partition::{Activity, Partition, Shard};
 use routes::Routes;
 use shared::Shared;
 pub use shared::{Counts, RateLimits};
@@ -69,7 +69,7 @@ pub async fn run_workers<D: Disk, R: Runtime, W: Transport>(
             continue;
         }
         let (shared, in_flight, on_global) = (Rc::clone(&shared), Rc::clone(&in_flight), on_global.clone());
-        runtime.spawn(evenkeel_partition::attributed(partition.row().id, async move {
+        runtime.spawn(evenkeel_partition::attributed(partition.row().id, Activity::Workers, async move {
             let announce = async {
                 progress::until(|| partition.global().state().is_some()).await;
                 on_global(&partition);

@@ -17,12 +17,24 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::GlobalIndex;
 use evenkeel_model::changes::Head;
-use evenkeel_partition::{Job, Partition};
+use evenkeel_partition::{Activity, Job, Partition, attributed};
 use std::future::pending;
 use std::pin::Pin;
 
 /// A worker that runs while its partition is supervised.
 type Worker<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
+
+/// Attributes a worker's panics to its activity. It never runs if that is held back.
+fn worker<'a, D: Disk, R: Runtime>(
+    partition: &Partition<D, R>,
+    activity: Activity,
+    work: impl Future<Output = ()> + 'a,
+) -> Worker<'a> {
+    if partition.is_held_back(activity) {
+        return Box::pin(pending());
+    }
+    Box::pin(attributed(partition.row().id, activity, work))
+}
 
 /// Runs a partition's workers until the tenure ends or the table row is newer than `version`, which queues a new work
 /// item. May return earlier if no work is left, but must not miss work that starts in the same event loop turn.
@@ -33,6 +45,9 @@ pub(crate) async fn supervise<D: Disk, R: Runtime, W: Transport>(
     shared: &Shared<R, W>,
 ) {
     let seeing = async {
+        if partition.is_held_back(Activity::Workers) {
+            return pending().await;
+        }
         let head = head_of(partition, tenure, &shared.runtime).await;
         supervise_all(partition, tenure, &head, shared).await;
         pending::<()>().await;
@@ -63,7 +78,10 @@ async fn supervise_all<D: Disk, R: Runtime, W: Transport>(
     if task.as_ref().is_some_and(|task| task.is_deleted) {
         let progress = Progress::new(std::iter::empty());
         let trimmer = Trimmer::new(partition, tenure, shared, &progress);
-        let workers: [Worker<'_>; 2] = [Box::pin(purge(partition, tenure, shared)), Box::pin(trimmer.run())];
+        let workers: [Worker<'_>; 2] = [
+            worker(partition, Activity::Streams, purge(partition, tenure, shared)),
+            worker(partition, Activity::Streams, trimmer.run()),
+        ];
         all(workers).await;
         return;
     }
@@ -77,23 +95,33 @@ async fn supervise_all<D: Disk, R: Runtime, W: Transport>(
         if let Some(&sent) = head.sent.iter().find(|sent| sent.index == index.table) {
             let follower =
                 IndexPropagator::new(partition, tenure, shared, (table, index), head.feed, &progress);
-            parts.push(Box::pin(follower.run(head, sent)));
+            parts.push(worker(partition, Activity::Indexes, follower.run(head, sent)));
         }
     }
     // TTL frees space, so its backfill does not queue behind that of a full index.
     let (index_walks, ttl_walks) = head.walks.iter().cloned().partition(is_for_index);
     // Workers that wait for index progress are polled after the propagators.
-    parts.push(Box::pin(run_backfills(partition, tenure, index_walks, &progress, shared)));
-    parts.push(Box::pin(run_backfills(partition, tenure, ttl_walks, &progress, shared)));
+    parts.push(worker(
+        partition,
+        Activity::Indexes,
+        run_backfills(partition, tenure, index_walks, &progress, shared),
+    ));
+    parts.push(worker(
+        partition,
+        Activity::Ttl,
+        run_backfills(partition, tenure, ttl_walks, &progress, shared),
+    ));
     if !head.shards.is_empty() {
-        parts.push(Box::pin(maintain_shards(partition, tenure, head.shards.clone(), &shared.runtime)));
+        let maintenance = maintain_shards(partition, tenure, head.shards.clone(), &shared.runtime);
+        parts.push(worker(partition, Activity::Streams, maintenance));
     }
     if table.is_some() && head.feed != 0 {
         let trimmer = Trimmer::new(partition, tenure, shared, &progress);
-        parts.push(Box::pin(trimmer.run()));
+        parts.push(worker(partition, Activity::Streams, trimmer.run()));
     }
-    parts.push(Box::pin(backfill_ttl(partition, tenure, head, shared)));
-    parts.push(Box::pin(TtlSweeper::new(partition, tenure, shared).run()));
-    parts.push(Box::pin(recover(partition, tenure, &shared.routes, &shared.runtime, &shared.counts)));
+    parts.push(worker(partition, Activity::Ttl, backfill_ttl(partition, tenure, head, shared)));
+    parts.push(worker(partition, Activity::Ttl, TtlSweeper::new(partition, tenure, shared).run()));
+    let recovery = recover(partition, tenure, &shared.routes, &shared.runtime, &shared.counts);
+    parts.push(worker(partition, Activity::Transactions, recovery));
     all(parts).await;
 }

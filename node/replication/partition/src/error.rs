@@ -163,6 +163,9 @@ pub enum WriteError {
     /// The image to be replaced could not be read; nothing was done.
     #[error(transparent)]
     Read(#[from] storage::ReadError),
+    /// This kind of work has crashed the node for two tables; nothing was done.
+    #[error("work of the kind `{}` is held back for all tables, because it panicked twice; see `evenkeel status`", .0.name())]
+    HeldBack(storage::Activity),
 }
 
 /// Why a partition cannot take a write or command yet, although its engine could.

@@ -71,11 +71,15 @@ pub enum Job {
     WalSegment,
     /// Serving an operation that is rejected on a table, because it has crashed the node.
     QuarantinedOperation,
+    /// Doing a kind of work that is held back for all tables, because it has crashed the node for two.
+    HeldWork,
+    /// The same for table settings, which the control plane then sends to no partition.
+    HeldSettings,
 }
 
 impl Job {
     /// All kinds, in the order of their discriminants.
-    pub const ALL: [Job; 24] = [
+    pub const ALL: [Job; 26] = [
         Job::Transaction,
         Job::IndexPropagation,
         Job::Backfill,
@@ -100,6 +104,8 @@ impl Job {
         Job::Reread,
         Job::WalSegment,
         Job::QuarantinedOperation,
+        Job::HeldWork,
+        Job::HeldSettings,
     ];
 
     /// Whether it reports a condition of the shard, with a metric of its own, instead of failed work.
@@ -109,9 +115,13 @@ impl Job {
 
     fn reported_after(self) -> Duration {
         match self {
-            Job::Slow | Job::DiskFull | Job::Reread | Job::WalSegment | Job::QuarantinedOperation => {
-                Duration::ZERO
-            }
+            Job::Slow
+            | Job::DiskFull
+            | Job::Reread
+            | Job::WalSegment
+            | Job::QuarantinedOperation
+            | Job::HeldWork
+            | Job::HeldSettings => Duration::ZERO,
             Job::Path | Job::SlowDrive => BRIEF_REPORTED_AFTER,
             _ => REPORTED_AFTER,
         }
@@ -119,7 +129,12 @@ impl Job {
 
     fn expires_after(self) -> Duration {
         match self {
-            Job::Path | Job::SlowDrive | Job::Reread | Job::QuarantinedOperation => BRIEF_EXPIRES_AFTER,
+            Job::Path
+            | Job::SlowDrive
+            | Job::Reread
+            | Job::QuarantinedOperation
+            | Job::HeldWork
+            | Job::HeldSettings => BRIEF_EXPIRES_AFTER,
             Job::DiskFull => DISK_FULL_EXPIRES_AFTER,
             _ => EXPIRES_AFTER,
         }
@@ -152,6 +167,8 @@ impl Job {
             Job::Reread => "reread",
             Job::WalSegment => "wal_segment",
             Job::QuarantinedOperation => "quarantined_operation",
+            Job::HeldWork => "held_work",
+            Job::HeldSettings => "held_settings",
         }
     }
 }

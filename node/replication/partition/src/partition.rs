@@ -449,7 +449,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Starts a task whose panics are attributed to this partition.
     #[track_caller]
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        self.hub.runtime.spawn(storage::attributed(self.row.id, task));
+        self.hub.runtime.spawn(storage::attributed(self.row.id, storage::Activity::Replication, task));
     }
 
     /// The current tenure, or a redirect if this replica does not lead.

@@ -44,7 +44,7 @@ use evenkeel_paxos::{
     Action, Anchor, EntryKind, Environment, Input, MemberId, Message, Output, Record, Replica, ReplicaRole,
     Time, Token, Vote,
 };
-use evenkeel_storage::{Durable, Entry, Operation, Position, Refused, WalFailed};
+use evenkeel_storage::{Activity, Attribution, Durable, Entry, Operation, Position, Refused, WalFailed};
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -437,6 +437,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             "nothing is applied to data that is being replaced"
         );
         self.partition.catch_up().extend_backlogs(slot);
+        let _attribution = Attribution::enter(self.id(), Activity::Writes);
         while let Some(point) = self.apply_to_point(group, slot) {
             self.partition.scrub().on_point(group, point, slot);
         }
@@ -448,6 +449,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
         self.partition.retention().keep_back(group);
         if group.split.is_some() {
+            let _attribution = Attribution::enter(self.id(), Activity::Splits);
             self.partition.splitter().end(group);
         }
     }
@@ -464,6 +466,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         } = group;
         let mut point = None;
         let mut has_new_features = false;
+        let mut has_new_settings = false;
         self.engine().apply(self.id(), slot, |entry| {
             check_schedule.pass(entry);
             self.partition.watches.pass(entry);
@@ -474,9 +477,11 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                     pending_tokens.remove(&(metadata.token.session, metadata.token.sequence));
                     sessions.record(metadata, entry.slot, entry.timestamp, first_image(entry));
                 }
-                Some(EntryMetadata::Settings(next)) => {
+                Some(EntryMetadata::Settings(next)) if next.version > settings.version => {
+                    let _attribution = Attribution::enter(self.id(), Activity::Settings);
                     assert!(!self.hub().config.planted_settings_panics.contains(&self.id()), "planted panic");
                     settings.renew(*next);
+                    has_new_settings = true;
                     sessions.pass(entry.timestamp);
                 }
                 Some(EntryMetadata::Split(last)) => {
@@ -486,22 +491,30 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                 Some(
                     next @ (EntryMetadata::Table(_) | EntryMetadata::TxnState(_) | EntryMetadata::Global(_)),
                 ) => {
+                    let is_table = matches!(next, EntryMetadata::Table(_));
+                    let _attribution = is_table.then(|| Attribution::enter(self.id(), Activity::Settings));
+                    has_new_settings |= is_table;
                     if features.pass(next) && leads {
                         self.hub().work_queue.add(self.id());
                     }
-                    self.partition.vectors().start(features);
                     has_new_features = true;
                     sessions.pass(entry.timestamp);
                 }
-                Some(EntryMetadata::Members(_) | EntryMetadata::ConsistencyPoint) | None => {
-                    sessions.pass(entry.timestamp)
-                }
+                Some(
+                    EntryMetadata::Settings(_) | EntryMetadata::Members(_) | EntryMetadata::ConsistencyPoint,
+                )
+                | None => sessions.pass(entry.timestamp),
             }
             point = (metadata == Some(EntryMetadata::ConsistencyPoint)).then_some(entry.slot);
             if point.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         sessions.shrink(self.hub().config.outcomes_bytes_max);
+        if has_new_settings && split.is_none() {
+            self.partition.record_applied();
+        }
         if has_new_features {
+            let _attribution = has_new_settings.then(|| Attribution::enter(self.id(), Activity::Settings));
+            self.partition.vectors().start(features);
             self.partition.transactions().update_reservation(group);
         }
         point
@@ -641,7 +654,7 @@ impl<D: Disk, R: Runtime> Writes for Partition<D, R> {
     }
 
     fn persisted(&self, token: Token) {
-        let _attribution = evenkeel_storage::Attribution::enter(self.row.id);
+        let _attribution = Attribution::enter(self.row.id, Activity::Replication);
         let mut group = self.group.borrow_mut();
         let group = &mut *group;
         if group.paused {

@@ -20,6 +20,7 @@ mod ranges;
 pub(crate) mod repair;
 pub(crate) mod verifier;
 
+use crate::Activity;
 use crate::message::{Body, ConsistencyDigest};
 use crate::partition::{Partition, component};
 use crate::replication::Group;
@@ -172,7 +173,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
             comparing.is_in_flight = true;
             comparing.last = Comparison { number: comparing.last.number + 1, ..Comparison::default() };
             let comparer = Comparer { partition: self.partition.weak(), runtime: self.hub().runtime.clone() };
-            self.partition.spawn(async move { comparer.run(point).await });
+            self.partition.spawn_as(Activity::Scrubs, async move { comparer.run(point).await });
         }
     }
 
@@ -273,7 +274,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         let Some(tree) = self.engine().trees().consistency_tree(self.id()) else { return };
         self.pin_trees();
         let this = self.partition.this();
-        self.partition.spawn(async move {
+        self.partition.spawn_as(Activity::Scrubs, async move {
             // The leader will ask again, and then give up.
             let Ok(bytes) = tree.page(page, kind).await else { return };
             this.replication().send_body(&this.group.borrow(), to, Body::Page(page.to_message(&bytes)));

@@ -29,7 +29,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, NodeId, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_paxos::{Member, MemberId, MemberKind, Time};
 use evenkeel_storage::{
-    AdoptError, Attribution, CheckpointError, Engine, EngineStatistics, FlushCounts, Fullness,
+    Activity, AdoptError, Attribution, CheckpointError, Engine, EngineStatistics, FlushCounts, Fullness,
     PartitionError, RecoveredPartition, Recovery, ScrubCounts,
 };
 use rustc_hash::FxHashMap;
@@ -119,7 +119,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let shard = Shard { core: Rc::new(core) };
         let due = shard.core.engine.finish_recovery(recovery);
         for found in &recovery.partitions {
-            let _attribution = Attribution::enter(found.id);
+            let _attribution = Attribution::enter(found.id, Activity::Replication);
             if shard.is_quarantined(found.id) {
                 shard.core.isolate(found);
                 continue;
@@ -259,6 +259,9 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
                 partition: id,
                 reason: format!("it describes partition {}", row.id),
             });
+        }
+        if self.core.engine.is_held_back(id, Activity::Replication) {
+            return Err(CreateError::Quarantined { partition: id });
         }
         self.evict_conflicting(&row, initial_members, member).await?;
         if self.core.is_here(&row, member)? || self.core.has_descendant(&row) {
@@ -441,7 +444,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     fn deliver(&self, address: ShardAddr, message: GroupMessage) {
         let GroupMessage { partition, generation, from, to, body } = message;
-        let _attribution = Attribution::enter(partition);
+        let _attribution = Attribution::enter(partition, Activity::Replication);
         if let Some(partition) = self.partition(partition, generation) {
             partition.replication().record_chosen(&body);
             partition.replication().receive(address, from, to, body);
@@ -471,9 +474,11 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             partition.into_iter().for_each(|partition| partition.replication().send_notice());
         }
         for id in self.hub.timers.due_checks(self.hub.now()) {
-            let _attribution = Attribution::enter(id);
+            let _attribution = Attribution::enter(id, Activity::Scrubs);
             let partition = self.partitions.borrow().get(&id).cloned();
-            partition.into_iter().for_each(|partition| partition.scrub().write_point());
+            if let Some(partition) = partition.filter(|partition| !partition.is_held_back(Activity::Scrubs)) {
+                partition.scrub().write_point();
+            }
         }
         if self.hub.peers.support_due().is_some_and(|due| due <= self.hub.now()) {
             self.check_disk();
@@ -513,7 +518,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Ticks these groups, unless they must keep waiting.
     fn tick_groups(&self, ids: Vec<PartitionId>, may_proceed: impl Fn(&Partition<D, R>) -> bool) {
         for id in ids {
-            let _attribution = Attribution::enter(id);
+            let _attribution = Attribution::enter(id, Activity::Replication);
             let partition = self.partitions.borrow().get(&id).cloned();
             match partition {
                 Some(partition) if partition.is_split() => self.start_children(&partition),

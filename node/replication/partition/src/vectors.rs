@@ -12,6 +12,7 @@ pub use cost::SearchCost;
 pub use items::{HitItems, ItemOverflow};
 pub use search::{Nearest, VectorQuery};
 
+use crate::Activity;
 use crate::format::features::FeatureState;
 use crate::partition::{Partition, component};
 use crate::shard::Shard;
@@ -184,7 +185,7 @@ impl<'a, D: Disk, R: Runtime> Vectors<'a, D, R> {
         };
         let codes = Rc::clone(self.codes.get_or_init(|| Rc::new(codes)));
         self.partition.watch_keys(PENDING_KEYS_MAX);
-        self.partition.spawn(worker::run(self.partition.this(), codes));
+        self.partition.spawn_as(Activity::Vectors, worker::run(self.partition.this(), codes));
     }
 
     /// Divides the codes between the children of a split. All replicas split at once, so none could serve for another

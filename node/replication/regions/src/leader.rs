@@ -12,7 +12,7 @@ use crate::{Counts, RequestError};
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
-use evenkeel_partition::{Partition, WriteError, attributed};
+use evenkeel_partition::{Activity, Partition, WriteError, attributed};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -44,13 +44,16 @@ impl<D: Disk, R: Runtime> Replicator<D, R> {
 
     /// Starts the workers of a partition for the rest of its tenure, unless they are running.
     pub fn start(self: &Rc<Self>, partition: &Rc<Partition<D, R>>) {
+        if partition.is_held_back(Activity::Regions) {
+            return;
+        }
         let Some(tenure) = partition.tenure().filter(|_| self.leader(partition).is_err()) else { return };
         let (core, partition, id) = (Rc::clone(&self.core), Rc::clone(partition), partition.row().id);
         let (followers, merges, tombstones, applied) = Default::default();
         let leader = Rc::new(Leader { core, partition, tenure, followers, merges, tombstones, applied });
         self.leaders.borrow_mut().insert(id, Rc::downgrade(&leader));
         let replicator = Rc::clone(self);
-        self.core.runtime.spawn(attributed(id, async move {
+        self.core.runtime.spawn(attributed(id, Activity::Regions, async move {
             unless(leader.partition.changelog().until_outdated(tenure, u64::MAX), leader.supervise()).await;
             let mut leaders = replicator.leaders.borrow_mut();
             if leaders.get(&id).is_some_and(|current| current.as_ptr() == Rc::as_ptr(&leader)) {

@@ -5,31 +5,28 @@
 //! | in the work of one replica | that replica |
 //! | in the work of two replicas of one table | all of the table's replicas on the node |
 //! | in requests of one kind to one table | those requests, on the node |
+//! | at one [location](super::sites), in one kind of work for two tables | that kind of work for all tables, on the node |
 //!
-//! Each shard directory has a text file with one line per partition and kind of request. A line has the partition, the
+//! Each shard's [file](super::file) has one line per partition and kind of request. A line has the partition, the
 //! number of panics, the Unix time of the last one, the operator's decision, `panicked at` and the location. The decision
 //! is `keep`, `rebuild`, or `released=` and a Unix time. The partition is followed by `/TABLE` if that is known, and then by `/KIND` for a request. Work for no partition counts as the catalogue's,
-//! which is never quarantined. The file is padded and overwritten in place, so recording works on a full disk.
-//! No data depends on it: if a line is lost, the replica runs again and is quarantined again.
+//! which is never quarantined.
 
+use super::file::PanicFile;
+use super::sites::{self, Site};
 use evenkeel_model::{PartitionId, TableId};
-use evenkeel_node_service::QuarantinedOperation;
+use evenkeel_node_service::{HeldWork, QuarantinedOperation, WorkKind};
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::PanicReport;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::OpenOptions;
-use std::io::{self, Read};
-use std::os::unix::fs::FileExt;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-const FILE: &str = "panics";
-/// Padding for new lines.
-const SPARE_BYTES: usize = 4096;
 const QUARANTINE_PANICS: u32 = 2;
 /// Panics that are further apart do not add up.
-const WINDOW_SECONDS: u64 = 24 * 3600;
+pub const WINDOW_SECONDS: u64 = 24 * 3600;
 
 /// The panics of one replica's own work, or of one kind of request to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +34,7 @@ pub struct Record {
     pub partition: PartitionId,
     pub table: Option<TableId>,
     pub operation: Option<Kind>,
-    /// 0 for a replica that is quarantined only with its table.
+    /// 0 for a replica that is quarantined only with its table, or with work that is held back.
     pub count: u32,
     pub last_seconds: u64,
     /// An operator wants the replica replaced.
@@ -48,9 +45,12 @@ pub struct Record {
     pub location: String,
 }
 
-/// The records of all of a node's shards, oldest first.
+/// The records and sites of all of a node's shards, oldest first.
 #[derive(Debug, Default)]
-pub struct NodeRecords(Vec<Record>);
+pub struct NodeRecords {
+    records: Vec<Record>,
+    sites: Vec<Site>,
+}
 
 impl Record {
     /// Whether its own panics quarantine its subject.
@@ -84,7 +84,16 @@ impl Record {
         self.operation == other.operation && (is_same_table || self.partition == other.partition)
     }
 
-    fn parse(line: &str) -> Option<Record> {
+    /// Whether it is of the same work and location as a site.
+    fn is_at(&self, site: &Site) -> bool {
+        let operation = match site.work {
+            WorkKind::Request(kind) => Some(kind),
+            WorkKind::Replica(_) => None,
+        };
+        self.operation == operation && self.location == site.location
+    }
+
+    pub fn parse(line: &str) -> Option<Record> {
         let mut fields = line.split(' ');
         let mut subject = fields.next()?.split('/');
         let partition = PartitionId(subject.next()?.parse().ok()?);
@@ -127,18 +136,19 @@ impl NodeRecords {
     /// # Errors
     /// A file cannot be read.
     pub fn read<'a>(shards: impl IntoIterator<Item = &'a Path>) -> io::Result<NodeRecords> {
-        let mut records = Vec::new();
+        let mut all = NodeRecords::default();
         for shard in shards {
-            if file_of(shard).try_exists()? {
-                records.extend(parse(&std::fs::read(file_of(shard))?));
-            }
+            let file = PanicFile::read(shard)?;
+            all.records.extend(file.records);
+            all.sites.extend(file.sites);
         }
-        records.sort_by_key(|record| record.last_seconds);
-        Ok(NodeRecords(records))
+        all.records.sort_by_key(|record| record.last_seconds);
+        all.sites.sort_by_key(|site| site.seconds);
+        Ok(all)
     }
 
     pub fn last(&self) -> Option<PanicReport> {
-        self.0.iter().rfind(|record| record.count > 0).map(|record| record.report(true))
+        self.records.iter().rfind(|record| record.count > 0).map(|record| record.report(true))
     }
 
     /// The tables whose replicas are all quarantined, each with the panic that decided it.
@@ -148,7 +158,7 @@ impl NodeRecords {
     }
 
     pub fn operations(&self) -> Vec<QuarantinedOperation> {
-        let quarantined = self.repeated().chain(self.0.iter().filter(|record| record.is_quarantined()));
+        let quarantined = self.repeated().chain(self.records.iter().filter(|record| record.is_quarantined()));
         let operation = |record: &Record| {
             let (table, kind) = record.table.zip(record.operation)?;
             let (partition, location) = (record.partition, record.location.clone());
@@ -157,10 +167,26 @@ impl NodeRecords {
         quarantined.filter_map(operation).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
+    pub fn held_work(&self) -> Vec<HeldWork> {
+        sites::held_work(&self.sites)
+    }
+
+    /// The sites that hold back work, and that a partition has caused or is quarantined by.
+    fn holds_of(&self, id: PartitionId) -> Vec<&Site> {
+        let is_related = |site: &&Site| {
+            site.partition == id
+                || self.records.iter().any(|record| record.partition == id && record.is_at(site))
+        };
+        sites::repeated(&self.sites).filter(is_related).collect()
+    }
+
     /// The records that closely follow one with the same cause in another partition.
     fn repeated(&self) -> impl Iterator<Item = &Record> {
-        let counted =
-            || self.0.iter().filter(|record| record.count > 0 && record.partition != PartitionId::CATALOGUE);
+        let counted = || {
+            self.records
+                .iter()
+                .filter(|record| record.count > 0 && record.partition != PartitionId::CATALOGUE)
+        };
         let is_repeated = move |(index, record): &(usize, &Record)| {
             counted().take(*index).any(|earlier| {
                 earlier.partition != record.partition
@@ -171,20 +197,28 @@ impl NodeRecords {
         counted().enumerate().filter(is_repeated).map(|(_, record)| record)
     }
 
-    /// The records through which a partition is quarantined, or has quarantined an operation.
+    /// The records through which a partition is quarantined, or has quarantined an operation. If it has to do with work
+    /// that is held back, all records of that location.
     fn causes(&self, id: PartitionId) -> Vec<Record> {
         let (tables, operations) = (self.tables(), self.operations());
         let is_cause = |record: &&Record| match record.operation {
             Some(kind) => operations.iter().any(|one| (Some(one.table), one.kind) == (record.table, kind)),
             None => record.is_quarantined() || record.table.is_some_and(|table| tables.contains_key(&table)),
         };
-        self.0.iter().filter(|record| record.partition == id).filter(is_cause).cloned().collect()
+        let holds = self.holds_of(id);
+        let is_held = |record: &Record| holds.iter().any(|site| record.is_at(site));
+        self.records
+            .iter()
+            .filter(|record| record.partition == id && is_cause(record) || is_held(record))
+            .cloned()
+            .collect()
     }
 }
 
-/// Ends the quarantine of a partition's replicas in these shards at their next start, with that of its table and of the
-/// operations that panicked on it. One more panic quarantines them again. With `rebuild`, a replica is replaced from the
-/// others instead. Returns the shards that it has changed. The node may be running.
+/// Ends the quarantine of a partition's replicas in these shards at their next start, with that of its table, of the
+/// operations that panicked on it, and of the work that is held back with it. One more panic quarantines a replica or an
+/// operation again. With `rebuild`, a replica is replaced from the others instead. Returns the shards that it has changed.
+/// The node may be running.
 ///
 /// # Errors
 /// A file cannot be read or written.
@@ -193,20 +227,21 @@ pub fn release_quarantine(shards: &[PathBuf], id: PartitionId, rebuild: bool) ->
     let mut causes = all.causes(id);
     causes.retain(|cause| !rebuild || cause.operation.is_none());
     let is_released = |record: &Record| causes.iter().any(|cause| cause.has_cause_of(record));
+    let holds = all.holds_of(id);
+    let is_site_released = |site: &Site| !rebuild && holds.iter().any(|hold| hold.has_cause_of(site));
     // Each cause keeps its last panic, which `status` shows.
     let last_of =
-        |cause: &Record| all.0.iter().rfind(|record| record.count > 0 && cause.has_cause_of(record));
+        |cause: &Record| all.records.iter().rfind(|record| record.count > 0 && cause.has_cause_of(record));
     let kept: Vec<&Record> = causes.iter().filter_map(last_of).collect();
     let mut changed = Vec::new();
     for shard in shards {
-        if !NodeRecords::read([shard.as_path()])?
-            .0
-            .iter()
-            .any(|record| is_released(record) && (!rebuild || record.partition == id))
-        {
+        let file = PanicFile::read(shard)?;
+        let is_changed = |record: &Record| is_released(record) && (!rebuild || record.partition == id);
+        if !file.records.iter().any(is_changed) && !file.sites.iter().any(is_site_released) {
             continue;
         }
-        update(shard, |records| {
+        PanicFile::update(shard, |PanicFile { records, sites }| {
+            sites.retain(|site| !is_site_released(site));
             if rebuild {
                 let own = records.iter_mut().filter(|record| record.partition == id && is_released(record));
                 return own.for_each(|record| record.rebuild = true);
@@ -224,8 +259,16 @@ pub fn release_quarantine(shards: &[PathBuf], id: PartitionId, rebuild: bool) ->
 }
 
 /// Counts a panic.
-pub fn add(shard: &Path, panic: &Record) -> io::Result<()> {
-    update(shard, |records| {
+pub fn add(shard: &Path, panic: &Record, work: Option<WorkKind>) -> io::Result<()> {
+    PanicFile::update(shard, |PanicFile { records, sites }| {
+        if let Some((work, table)) =
+            work.zip(panic.table).filter(|_| panic.partition != PartitionId::CATALOGUE)
+        {
+            let Record { partition, last_seconds: seconds, location, .. } = panic.clone();
+            let site = Site { work, table, partition, seconds, location };
+            sites.retain(|earlier| earlier.table != table || !earlier.has_cause_of(&site));
+            sites.push(site);
+        }
         let is_same =
             |record: &mut Record| (record.partition, record.operation) == (panic.partition, panic.operation);
         let earlier = records
@@ -237,38 +280,6 @@ pub fn add(shard: &Path, panic: &Record) -> io::Result<()> {
     })
 }
 
-/// Changes a shard's file under a lock, durably.
-///
-/// # Errors
-/// The file cannot be read or written.
-pub fn update<T>(shard: &Path, change: impl FnOnce(&mut Vec<Record>) -> T) -> io::Result<T> {
-    let mut file =
-        OpenOptions::new().read(true).write(true).create(true).truncate(false).open(file_of(shard))?;
-    file.lock()?;
-    let mut before = Vec::new();
-    file.read_to_end(&mut before)?;
-    let mut records = parse(&before);
-    let result = change(&mut records);
-    let mut after: Vec<u8> = records.iter().flat_map(|record| format!("{record}\n").into_bytes()).collect();
-    let padded_bytes = after.len() + SPARE_BYTES;
-    after.resize(after.len().max(before.len()), b' ');
-    if after != before {
-        file.write_all_at(&after, 0)?;
-        file.sync_data()?;
-    }
-    // On a full disk the existing padding has to do.
-    let _ = file.write_all_at(&b" ".repeat(padded_bytes.saturating_sub(after.len())), after.len() as u64);
-    Ok(result)
-}
-
-fn parse(file: &[u8]) -> Vec<Record> {
-    String::from_utf8_lossy(file).lines().filter_map(Record::parse).collect()
-}
-
-fn file_of(shard: &Path) -> PathBuf {
-    shard.join(FILE)
-}
-
 pub fn now_seconds() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs())
 }
@@ -276,6 +287,8 @@ pub fn now_seconds() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::panics::file::NAME;
+    use evenkeel_storage::Activity;
 
     /// Two shards of a node.
     struct Node(tempfile::TempDir);
@@ -293,10 +306,15 @@ mod tests {
 
         /// A table has ten partitions, which alternate between the shards.
         fn panic(&self, id: u64, operation: Option<Kind>, last_seconds: u64) {
-            let (partition, table, location) =
-                (PartitionId(id), Some(TableId(id / 10)), "a.rs:1:2".to_owned());
+            let work = operation.map_or(WorkKind::Replica(Activity::Flushes), WorkKind::Request);
+            self.panic_at(&format!("a.rs:{}:2", id / 10), id, work, last_seconds);
+        }
+
+        fn panic_at(&self, location: &str, id: u64, work: WorkKind, last_seconds: u64) {
+            let operation = if let WorkKind::Request(kind) = work { Some(kind) } else { None };
+            let (partition, table, location) = (PartitionId(id), Some(TableId(id / 10)), location.to_owned());
             let record = Record { partition, table, operation, last_seconds, location, ..Record::default() };
-            add(&self.shards()[id as usize % 2], &record).unwrap();
+            add(&self.shards()[id as usize % 2], &record, Some(work)).unwrap();
         }
 
         fn records(&self) -> NodeRecords {
@@ -306,11 +324,12 @@ mod tests {
         fn quarantined(&self) -> String {
             let records = self.records();
             let replicas =
-                records.0.iter().filter(|record| record.is_quarantined() && record.operation.is_none());
+                records.records.iter().filter(|record| record.is_quarantined() && record.operation.is_none());
             let mut names: Vec<String> =
                 replicas.map(|record| format!("replica {}", record.partition)).collect();
             names.extend(records.tables().keys().map(|table| format!("table {}", table.0)));
             names.extend(records.operations().iter().map(|one| format!("{:?} on {}", one.kind, one.table.0)));
+            names.extend(records.held_work().iter().map(|held| format!("{} on all", held.work)));
             names.join(", ")
         }
 
@@ -322,7 +341,7 @@ mod tests {
     #[test]
     fn only_repeated_recent_panics_quarantine_and_never_the_catalogue() {
         let node = Node::new();
-        std::fs::write(file_of(&node.shards()[1]), b"torn \xff\n9 2\n").unwrap();
+        std::fs::write(node.shards()[1].join(NAME), b"torn \xff\n9 2\n").unwrap();
         let late = WINDOW_SECONDS + 6;
         for (id, seconds) in [(0, 1), (0, 2), (0, 3), (28, 4), (17, 5), (17, late), (29, late)] {
             node.panic(id, None, seconds);
@@ -352,6 +371,63 @@ mod tests {
             node.panic(11, operation, now_seconds());
             assert_eq!(node.quarantined(), expected);
         }
+    }
+
+    #[test]
+    fn one_location_in_two_tables_holds_back_its_kind_of_work_until_either_is_released() {
+        let kinds = Activity::ALL.map(WorkKind::Replica).into_iter().chain([WorkKind::Request(Kind::Get)]);
+        for (work, released) in kinds.zip([11, 42].into_iter().cycle()) {
+            let node = Node::new();
+            let now = WINDOW_SECONDS + 2;
+            node.panic_at("a.rs:1:2", 51, work, 1);
+            node.panic_at("a.rs:1:2", 11, work, now);
+            node.panic_at("a.rs:1:2", 0, work, now);
+            node.panic_at("b.rs:1:2", 21, work, now);
+            node.panic_at("a.rs:1:2", 31, WorkKind::Request(Kind::Put), now);
+            assert_eq!(node.quarantined(), "");
+            node.panic_at("a.rs:1:2", 42, work, now + 1);
+            assert_eq!(node.release(21), 0);
+            assert_eq!(node.quarantined(), format!("{work} on all"));
+            assert_eq!(node.release(released), 2);
+            assert_eq!(node.quarantined(), "");
+            assert_eq!(node.release(released), 0);
+        }
+    }
+
+    #[test]
+    fn held_work_outlasts_the_records_of_deleted_tables_and_its_release_ends_their_quarantines() {
+        let settings = WorkKind::Replica(Activity::Settings);
+        for are_deleted in [false, true] {
+            let node = Node::new();
+            for id in [11, 11, 21] {
+                node.panic_at("a.rs:1:2", id, settings, 1);
+            }
+            assert_eq!(node.quarantined(), "replica 11, settings on all");
+            if are_deleted {
+                PanicFile::update(&node.shards()[1], |file| file.records.clear()).unwrap();
+                assert_eq!(node.quarantined(), "settings on all");
+            }
+            assert_eq!(node.release(21), 1);
+            assert_eq!(node.quarantined(), "");
+        }
+    }
+
+    /// Release 0.5.0 parses records as this one does, and drops all other lines.
+    #[test]
+    fn the_records_of_a_file_with_sites_are_those_of_the_previous_release() {
+        let node = Node::new();
+        let path = node.shards()[1].join(NAME);
+        std::fs::write(&path, "11/1/2 2 5 keep panicked at a.rs:1:2\n   ").unwrap();
+        node.panic_at("b.rs:3:4", 21, WorkKind::Replica(Activity::Settings), 6);
+        let text = std::fs::read_to_string(&path).unwrap();
+        let lines: Vec<&str> = text.trim_end().lines().collect();
+        let site = "site settings 2 21 6 b.rs:3:4";
+        assert_eq!(
+            lines,
+            ["11/1/2 2 5 keep panicked at a.rs:1:2", "21/2 1 6 keep panicked at b.rs:3:4", site]
+        );
+        assert_eq!(Record::parse(site), None);
+        assert_eq!(node.quarantined(), "Get on 1");
     }
 
     #[test]

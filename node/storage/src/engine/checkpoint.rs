@@ -27,6 +27,7 @@ use super::state::{EngineState, write_state};
 use crate::background::IoClass;
 use crate::partition::frozen::{ConsistencyPoint, Frozen};
 use crate::{
+    Activity,
     attribution::{Attribution, attributed},
     limits::FLUSH_RETRY_NS,
     memtable,
@@ -97,7 +98,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         id: PartitionId,
         state: &[u8],
     ) -> impl Future<Output = Result<(), CheckpointError>> + use<D, R> {
-        let _attribution = Attribution::enter(id);
+        let _attribution = Attribution::enter(id, Activity::Flushes);
         // The memtable is frozen now and not when the future is polled, so that it matches the caller's `state`.
         let begun = self.begin_flush(id, state).map(|flushing| {
             let of = flushing.of;
@@ -108,7 +109,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             let (flushing, of, in_flight) = begun?;
             let writer = &in_flight.writer;
             let flush = writer.state.pages.background().run_as(IoClass::Flush, writer.run_flush(flushing));
-            let flushed = attributed(id, flush).await;
+            let flushed = attributed(id, Activity::Flushes, flush).await;
             if let Some(error) = flushed.as_ref().err().and_then(CheckpointError::unreadable) {
                 writer.damage.on_error(of, error);
                 in_flight.back_off();

@@ -132,7 +132,12 @@ impl<D: Disk, R: Runtime> Defragmenter<D, R> {
     }
 
     async fn in_background<T>(&self, id: PartitionId, work: impl Future<Output = T>) -> T {
-        crate::attributed(id, self.trees.state.pages.background().run_as(IoClass::Fold, work)).await
+        crate::attributed(
+            id,
+            crate::Activity::Flushes,
+            self.trees.state.pages.background().run_as(IoClass::Fold, work),
+        )
+        .await
     }
 
     /// Returns whether the whole window is free afterwards. A snapshot, or a tree that cannot be rewritten, prevents that.

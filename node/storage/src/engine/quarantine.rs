@@ -4,7 +4,8 @@
 //! frees its memtable and unpins the WAL. Every start loads the spill again. If the partition is no longer quarantined
 //! then, it continues where it stopped, and its next checkpoint frees the spill.
 //!
-//! The caller decides at each start which partitions are quarantined. No data depends on that decision.
+//! The caller decides at each start which partitions are quarantined, and which kinds of work are held back for all of
+//! them. No data depends on those decisions.
 
 pub(super) mod spill;
 
@@ -15,6 +16,7 @@ use super::state::write_state;
 use super::{Engine, RecoveredPartition, Recovery};
 use crate::partition::frozen::{Frozen, Isolation};
 use crate::{
+    Activity,
     error::Refused,
     pace::Pacer,
     partition::Partition,
@@ -29,7 +31,14 @@ use std::{collections::HashMap, rc::Rc};
 pub(crate) struct Quarantine {
     /// The chunks of each spill, by its index.
     pub(super) chunks: HashMap<PageReference, Vec<StateReference>>,
+    held_back: Vec<Activity>,
     failing: Vec<PartitionId>,
+}
+
+impl Quarantine {
+    pub(crate) fn is_held_back(&self, id: PartitionId, activity: Activity) -> bool {
+        self.held_back.contains(&activity) && id != PartitionId::CATALOGUE
+    }
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
@@ -48,6 +57,22 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 partition.status.isolation = Isolation::Unsaved(Rc::new(found.clone()));
             }
         });
+    }
+
+    /// Holds back a kind of work for all partitions but the catalogue, until the engine is closed. The engine then starts
+    /// no such flush or scrub. For other kinds, the caller must [check](Self::is_held_back).
+    pub fn hold_back(&self, activity: Activity) {
+        self.inner.state.partitions.borrow_mut().quarantine.held_back.push(activity);
+    }
+
+    pub fn is_held_back(&self, id: PartitionId, activity: Activity) -> bool {
+        self.inner.state.partitions.borrow().quarantine.is_held_back(id, activity)
+    }
+
+    /// Whether any kind of work is held back.
+    #[inline]
+    pub fn holds_back_work(&self) -> bool {
+        !self.inner.state.partitions.borrow().quarantine.held_back.is_empty()
     }
 
     /// Stops even the spill of a quarantined partition, for when that panics too. The partition then pins the WAL.

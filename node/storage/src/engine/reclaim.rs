@@ -338,7 +338,12 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
         let step_bytes = state.pages.step_blocks() * BLOCK_BYTES as u64;
         let budget = ((margin.free() / BUDGET_PART).min(step_bytes / 2) >> pass.halvings).max(1);
         let fold = async { rewrite.flush(budget).fold_from(root, pass.next_key.clone()).await };
-        let folded = crate::attributed(id, state.pages.background().run_as(IoClass::Fold, fold)).await;
+        let folded = crate::attributed(
+            id,
+            crate::Activity::Flushes,
+            state.pages.background().run_as(IoClass::Fold, fold),
+        )
+        .await;
         let (root, next_key) = folded.inspect_err(|error| rewrite.on_error(error))?;
         // Scattered new items split the leaves of the base, which can take more than their runs did.
         if !rewrite.install(root, margin.spare()).await? {

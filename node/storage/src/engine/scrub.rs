@@ -16,6 +16,7 @@ use super::frames::{Unreadable, frame_at};
 use super::state::EngineState;
 use crate::background::{DEFAULT_RATE, IoClass, PacedWork};
 use crate::{
+    Activity,
     attribution::attributed,
     key_bounds::KeyBounds,
     limits::{
@@ -291,8 +292,10 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         };
         while let Some(id) = next {
             let key = std::mem::take(&mut key);
-            if !scrubber.state.is_quarantined(id) {
-                attributed(id, queue.run_as(IoClass::Scrub, self.walk(id, key))).await?;
+            let is_held_back =
+                scrubber.state.partitions.borrow().quarantine.is_held_back(id, Activity::Scrubs);
+            if !is_held_back && !scrubber.state.is_quarantined(id) {
+                attributed(id, Activity::Scrubs, queue.run_as(IoClass::Scrub, self.walk(id, key))).await?;
             }
             next = after(Some(id));
         }

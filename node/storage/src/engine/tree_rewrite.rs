@@ -35,7 +35,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let Partition { content, status, .. } = partitions.get(id)?;
         let is_own = status.part_of().is_none() && content.checkpoint()?.root == content.tree();
         let is_intact = self.damage.damage(id).is_none() && !self.state.is_quarantined(id);
-        if is_own && is_intact { content.tree() } else { None }
+        if is_own && is_intact && !partitions.is_flush_held_back(id) { content.tree() } else { None }
     }
 
     /// Starts a rewrite, unless the partition has no such root or cannot be flushed now.

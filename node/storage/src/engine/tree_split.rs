@@ -20,6 +20,7 @@ use super::state::write_state;
 use crate::background::IoClass;
 use crate::partition::frozen::Frozen;
 use crate::{
+    Activity,
     attribution::attributed,
     limits::FLUSH_RETRY_NS,
     memtable,
@@ -96,6 +97,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             let queue = writer.state.pages.background();
             let split = attributed(
                 splitting.parts[0].of.id,
+                Activity::Flushes,
                 queue.run_as(IoClass::Flush, writer.run_split(splitting)),
             )
             .await;
@@ -174,9 +176,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let bytes = splitting.parts.iter().map(|part| part.frozen.memtable_bytes).sum();
         let progress = FlushProgress::begin(&self.state, splitting.items, bytes);
         for (part, piece) in splitting.parts.iter_mut().zip(pieces.of_children) {
-            if attributed(part.of.id, self.spill_if_quarantined(&mut batch, part.of, &mut part.frozen, &pace))
-                .await?
-            {
+            let spill = self.spill_if_quarantined(&mut batch, part.of, &mut part.frozen, &pace);
+            if attributed(part.of.id, Activity::Flushes, spill).await? {
                 part.frozen.checkpoint.root = piece;
                 continue;
             }
@@ -184,7 +185,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             let Frozen { memtable, checkpoint, state, .. } = &mut part.frozen;
             let flush = self.tree_flush(of.id, &mut batch, &pace, budget);
             let on_change_flushed = || progress.pass();
-            let flushed = attributed(of.id, flush.run(piece, memtable, &on_change_flushed)).await;
+            let flushed =
+                attributed(of.id, Activity::Flushes, flush.run(piece, memtable, &on_change_flushed)).await;
             checkpoint.root = flushed.inspect_err(|error| self.damage.on_error(of, error))?;
             checkpoint.state = write_state(&mut batch, state).await?;
         }

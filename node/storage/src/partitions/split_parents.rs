@@ -148,6 +148,7 @@ impl Partitions {
         let others = || self.unsplit.values().filter(|other| !std::ptr::eq(*other, parent));
         let is_free = |part: &PartitionId| {
             self.get(*part).is_some_and(Partition::can_flush)
+                && !self.is_flush_held_back(*part)
                 && !others().any(|other| other.split.contains(part))
         };
         let is_stuck = now_ns < parent.retry_at_ns;

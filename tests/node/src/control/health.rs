@@ -120,6 +120,27 @@ fn quarantined_replicas_are_named_and_do_not_permit_removing_the_last_copy() {
 }
 
 #[test]
+fn no_partition_gets_settings_while_a_node_holds_them_back() {
+    let (cluster, id) = start();
+    let earlier = groups(&cluster);
+    let report_for = |seconds| {
+        for _ in 0..seconds {
+            cluster.machine(3).shard.health().record(Job::HeldSettings, id, &Err::<(), _>("held back"));
+            cluster.pass(SECOND);
+        }
+    };
+    report_for(3);
+    cluster.create_table("later");
+    report_for(10);
+    let new: Vec<_> = groups(&cluster).into_keys().filter(|id| !earlier.contains_key(id)).collect();
+    let has_settings = |cluster: &Cluster, id| {
+        cluster.machine(cluster.leader(id)).serving(id).unwrap().settings().version > 0
+    };
+    assert!(!new.is_empty() && !new.iter().any(|&id| has_settings(&cluster, id)));
+    assert!(cluster.until(60 * SECOND, |cluster| new.iter().all(|&id| has_settings(cluster, id))).is_some());
+}
+
+#[test]
 fn persistent_failures_are_reported_within_bounds_until_their_jobs_end() {
     let (cluster, id) = start();
     let record = cluster.machine(2).shard.health().clone();

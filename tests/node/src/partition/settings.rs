@@ -1,11 +1,11 @@
 //! Table settings across crashes, snapshots and late commands.
 
 use crate::harness::SECOND;
-use crate::partition::world::{World, descriptor, item, place, seeds};
+use crate::partition::world::{World, descriptor, engine_config, item, place, put, seeds};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionSettings, Throughput};
-use evenkeel_model::{ReplicaDescriptor, Slot};
-use evenkeel_partition::WriteError;
+use evenkeel_model::{ReplicaDescriptor, Slot, Timestamp};
+use evenkeel_partition::{Activity, WriteError, needed_held_work};
 use evenkeel_paxos::MemberKind;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -131,4 +131,64 @@ fn an_older_version_is_not_written_behind_a_newer_one_that_is_in_flight() {
     world.leader();
     world.settle(&[0, 1, 2]);
     assert_eq!(known(&world), [settings(5); 3]);
+}
+
+#[test]
+fn a_leader_that_holds_back_work_rejects_it_and_serves_the_rest() {
+    let (mut world, leader) = World::with_leader(7);
+    renew(&mut world, leader, 3).unwrap();
+    world.settle(&[0, 1, 2]);
+    (0..3).for_each(|core| world.engine(core).hold_back(Activity::Settings));
+    assert!(matches!(renew(&mut world, leader, 4), Err(WriteError::HeldBack(Activity::Settings))));
+    put(&mut world, leader, 11, "a").unwrap().unwrap();
+    // This repeats the settings in an entry.
+    let partition = world.partition(leader);
+    let time = Timestamp(partition.wall_ns() + 1);
+    world.run(5 * SECOND, async move { partition.close_time(time).await }).unwrap().unwrap();
+    world.settle(&[0, 1, 2]);
+    assert_eq!(known(&world), [settings(3); 3]);
+
+    world.engine(leader).hold_back(Activity::Writes);
+    assert!(matches!(put(&mut world, leader, 11, "b"), Some(Err(WriteError::HeldBack(Activity::Writes)))));
+    assert_eq!(world.leader(), leader);
+}
+
+#[test]
+fn a_follower_that_holds_back_settings_skips_no_entry_and_catches_up_once_released() {
+    let (mut world, leader) = World::with_leader(8);
+    world.settle(&[0, 1, 2]);
+    let follower = (leader + 1) % 3;
+    let applied = world.partition(follower).applied();
+    world.engine(follower).hold_back(Activity::Settings);
+    renew(&mut world, leader, 3).unwrap();
+    for key in 11..15 {
+        put(&mut world, leader, key, "a").unwrap().unwrap();
+        world.pass(2 * SECOND);
+    }
+    assert_eq!(world.partition(follower).applied(), applied);
+    assert_eq!(world.partition(follower).settings(), PartitionSettings::default());
+    world.restart(follower);
+    world.settle(&[0, 1, 2]);
+    assert_eq!(known(&world), [settings(3); 3]);
+}
+
+#[test]
+fn only_a_replica_that_has_yet_to_apply_settings_needs_them_at_its_start() {
+    let needed = |world: &World, core| {
+        let runtime = evenkeel_host::memory::TestRuntime::new(1);
+        let disk = world.copy_disk(core);
+        let (engine, recovery) =
+            evenkeel_storage::testing::open(&runtime, &disk, engine_config(core)).unwrap();
+        engine.hold_back(Activity::Settings);
+        needed_held_work(&engine, &recovery.partitions[0])
+    };
+    let (mut world, leader) = World::with_leader(9);
+    renew(&mut world, leader, 3).unwrap();
+    world.pass(2 * SECOND);
+    assert_eq!([0, 1, 2].map(|core| needed(&world, core)), [None; 3]);
+
+    world.cut_off(leader, true);
+    let partition = world.partition(leader);
+    world.run(SECOND, async move { partition.renew_settings(settings(4)).await });
+    assert_eq!(needed(&world, leader), Some(Activity::Settings));
 }

@@ -192,6 +192,7 @@ impl Monitor {
                     Job::SlowDrive => "this shard's drive is slow",
                     Job::Reread => "this shard's drive fails reads",
                     Job::QuarantinedOperation => "an operation is quarantined",
+                    Job::HeldWork | Job::HeldSettings => "a kind of work is quarantined",
                     _ => "a background job keeps failing",
                 };
                 tracing::warn!(

@@ -133,9 +133,14 @@ impl HealthReports {
 
     /// Whether a job that rebuilds replicas keeps failing. The rate so far then predicts nothing.
     pub fn is_healing_stalled(&self) -> bool {
-        let kinds = [Job::DiskSpace, Job::Snapshot, Job::Membership].map(Job::name);
+        self.reports_any(&[Job::DiskSpace, Job::Snapshot, Job::Membership])
+    }
+
+    /// Whether some shard reports one of these jobs.
+    pub fn reports_any(&self, jobs: &[Job]) -> bool {
         let shards = self.shards.borrow();
-        shards.values().flat_map(|entry| &entry.health.jobs).any(|job| kinds.contains(&job.kind.as_str()))
+        let mut reported = shards.values().flat_map(|entry| &entry.health.jobs);
+        reported.any(|failing| jobs.iter().any(|job| job.name() == failing.kind))
     }
 
     /// Adds the failing jobs and the oldest prepared transaction.

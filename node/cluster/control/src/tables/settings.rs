@@ -14,7 +14,7 @@ use evenkeel_model::catalogue::{
     PartitionRow, PartitionSettings, SettingsAckRow, TableRow, TableStatus, told_key,
 };
 use evenkeel_model::{ShardAddr, TableId, encode_item};
-use evenkeel_partition::WriteError;
+use evenkeel_partition::{Activity, Job, WriteError};
 use evenkeel_wire::message::{RenewDuties, RenewSettings};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -114,6 +114,11 @@ impl TableController<'_> {
 
     /// Sends this table row to all its partitions.
     pub(super) async fn send_to_groups(self, table: &TableRow) -> Result<(), StepError> {
+        // A leader that holds nothing back would crash, or stall the partition's writes behind an entry that its
+        // followers ignore.
+        if self.control.health.reports_any(&[Job::HeldSettings]) {
+            return Err(StepError::Waiting(WriteError::HeldBack(Activity::Settings).to_string()));
+        }
         let (update, rows) = (SettingsUpdate::from(table), self.catalogue.partitions_of(table).await?);
         let acked = at_most(GROUPS_AT_ONCE, rows.iter().map(|row| self.send_to_group(row, &update))).await;
         acked.into_iter().collect()

@@ -73,6 +73,7 @@ impl FinalError {
             | WriteError::Fenced
             | WriteError::Log(_)
             | WriteError::Panicked(_)
+            | WriteError::HeldBack(_)
             | WriteError::Read(_) => None,
         }
     }

@@ -127,6 +127,7 @@ pub(crate) enum ProposalRejected {
     /// They may have none once the pending entries have arrived.
     FollowerDisk,
     Group(paxos::ProposeError),
+    HeldBack(storage::Activity),
 }
 
 impl ProposalRejected {
@@ -526,6 +527,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         match refused {
             ProposalRejected::Engine(refused) => self.engine_error(refused),
             ProposalRejected::QuorumFull => WriteError::QuorumFull,
+            ProposalRejected::HeldBack(activity) => WriteError::HeldBack(activity),
             ProposalRejected::FollowerDisk => WriteError::Shortage(Shortage::FollowerDisk),
             ProposalRejected::Group(paxos::ProposeError::SwapPending | paxos::ProposeError::Full) => {
                 NotReady::AwaitingQuorum.into()
@@ -579,6 +581,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let wall_ns = if self.awaits_clock(group) { 0 } else { self.hub.clock.corrected(local_ns, now_ns) };
         let entry = make(slot, clock.tick(wall_ns));
         assert_eq!(entry.slot, slot, "an entry is built for the slot that it is given");
+        if let Some(activity) = self.held_work_in(std::slice::from_ref(&entry), &group.meta) {
+            return Err(ProposalRejected::HeldBack(activity));
+        }
         // Storage must agree first: once consensus has assigned the slot, the entry cannot be withdrawn.
         self.admit_entry(source, group, &entry)?;
         let checksum = entry.checksum(self.row.id, self.row.generation, end.checksum);

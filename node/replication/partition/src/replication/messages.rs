@@ -276,6 +276,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             // It is sent again.
             return None;
         }
+        if self.partition.held_work_in(&entries[here..], &self.group.borrow().meta).is_some() {
+            return None;
+        }
         if self.engine().admits_from(Source::Leader, row.id, &entries[here..]).is_err() {
             return Some(Append { from, message, entries, end });
         }

@@ -13,6 +13,7 @@ use super::verifier::Agreement;
 use super::{
     Comparer, Difference, POINT_TIMEOUT, POINTS_MAX, POLL_INTERVAL, RETRY_INTERVAL, Scrub, ScrubError,
 };
+use crate::Activity;
 use crate::message::Body;
 use crate::partition::Partition;
 use crate::shard::Shard;
@@ -107,7 +108,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         }
         let this = self.partition.weak();
         let runtime = self.hub().runtime.clone();
-        self.partition.spawn(async move {
+        self.partition.spawn_as(Activity::Scrubs, async move {
             let hashes = hash_at(&this, &runtime, point, &range).await;
             let Some(this) = this.upgrade().filter(|this| this.scrub().is_current(&range, point)) else {
                 return;

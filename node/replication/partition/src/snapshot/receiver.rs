@@ -16,6 +16,7 @@
 //!
 //! This module knows nothing of how the sender stores its data.
 
+use crate::Activity;
 use crate::format::membership::Membership;
 use crate::format::metadata::Metadata;
 use crate::health::Job;
@@ -127,7 +128,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         self.fetching.replace(Some(Fetch { from, queued_for: Some(goal), ..Fetch::default() }));
         let this = self.partition.weak();
         let hub = self.hub().clone();
-        self.partition.spawn(async move {
+        self.partition.spawn_as(Activity::Snapshots, async move {
             let admit = hub.transfers.lagging.acquire(1).await;
             let share = hub.transfers.active.acquire(1).await;
             copy(this, hub.runtime.clone(), (share, Some(admit))).await;
@@ -196,7 +197,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         *fetching = Some(Fetch { from, ..Fetch::default() });
         let this = self.partition.weak();
         let runtime = self.hub().runtime.clone();
-        self.partition.spawn(copy(this, runtime, (share, admit.flatten())));
+        self.partition.spawn_as(Activity::Snapshots, copy(this, runtime, (share, admit.flatten())));
         true
     }
 

@@ -4,6 +4,7 @@
 //! acknowledges all earlier pieces. If the receiver has announced a window, the sender reads ahead and keeps that many
 //! bytes in flight. Entries applied after the snapshot go into a [backlog](crate::replication::backlog).
 
+use crate::Activity;
 use crate::format::metadata::Metadata;
 use crate::message::{Body, PieceDelta, SnapshotEnd, SnapshotPiece};
 use crate::mutants;
@@ -195,7 +196,7 @@ impl<D: Disk, R: Runtime> SnapshotSender<'_, D, R> {
         let hub = self.hub().clone();
         let id = (pin.to, pin.created_ns);
         let bytes = std::mem::take(&mut pin.unpaid_bytes);
-        self.partition.spawn(async move {
+        self.partition.spawn_as(Activity::Snapshots, async move {
             hub.pacer.rate.charge(&hub.runtime, bytes, || (hub.config.snapshot_bytes_per_second)()).await;
             // A task that still waits when its core ends is never dropped, and would keep the shard's files open.
             if let Some(this) = this.upgrade() {

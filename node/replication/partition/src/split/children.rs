@@ -26,7 +26,9 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Generation, PartitionId, ReplicaDescriptor, Timestamp};
 use evenkeel_paxos::Member;
-use evenkeel_storage::{Child, Engine, PartitionError, PendingTreeSplit, RecoveredPartition};
+use evenkeel_storage::{
+    Activity, Attribution, Child, Engine, PartitionError, PendingTreeSplit, RecoveredPartition,
+};
 use std::rc::{Rc, Weak};
 
 /// A member that lacks the split entry after this long will never get it: the others have stopped.
@@ -154,6 +156,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Replaces a partition whose log has ended with its children. Retries soon if that is rejected.
     pub fn start_children(&self, parent: &Partition<D, R>) {
         assert!(parent.is_split(), "children start only after the split entry is applied");
+        let _attribution = Attribution::enter(parent.row().id, Activity::Splits);
         match self.open_children(parent) {
             Ok(()) => parent.lifecycle.finish_split(),
             Err(_) => {

@@ -142,7 +142,8 @@ impl<D: Disk, R: Runtime> KeyRotation<D, R> {
         let rows = partitions.iter().filter_map(|partition| {
             let row = partition.content.checkpoint().filter(|row| row.uses_key_below(rotation.key_id))?;
             let is_readable = self.damage.damage(row.id).is_none() && !self.state.is_quarantined(row.id);
-            (is_readable && may_flush(partition, now_ns)).then_some(row)
+            (is_readable && !partitions.is_flush_held_back(row.id) && may_flush(partition, now_ns))
+                .then_some(row)
         });
         let mut bytes = 0u64;
         let in_pages = rows.map_while(|row| {

@@ -246,7 +246,8 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
         let mut due = Vec::new();
         let mut listed = BTreeSet::new();
         for (index, id) in candidates.enumerate() {
-            if is(id, &|partition| may_flush(partition, now_ns)) {
+            let is_held_back = self.state.partitions.borrow().is_flush_held_back(id);
+            if !is_held_back && is(id, &|partition| may_flush(partition, now_ns)) {
                 let is_new = listed.insert(id);
                 if is_new {
                     due.push(id);
