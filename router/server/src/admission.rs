@@ -62,8 +62,6 @@ pub struct Admission {
     queues: Vec<Queue>,
     /// A body's table is unknown until it has been read, so all tables share this.
     pub body_wait_limit: WaitLimit,
-    /// The HTTP/2 bodies that have had to wait for memory, and are not complete yet.
-    pub waiting_streams: Cell<u32>,
     costs: Costs,
     /// Notified when requests of some class have become cheap, so that they stop waiting.
     became_cheap: Notify,
@@ -147,7 +145,6 @@ impl Admission {
         Admission {
             queues: overloads.until_us.iter().map(queue).collect(),
             body_wait_limit: WaitLimit::new(BODY_WAIT_US_MIN..=BODY_WAIT_US_MAX),
-            waiting_streams: Cell::new(0),
             costs: Costs::new(),
             became_cheap: Notify::new(),
             started: overloads.started,
@@ -260,7 +257,7 @@ impl Admission {
     ) -> Result<T, ApiError> {
         let body = body.clone();
         let request_bytes = sized(body.len(), move || parsed_bytes(&body)).await;
-        ticket::reserve(request_bytes, cost.response_bytes).await;
+        ticket::reserve(request_bytes, cost.response_bytes).await?;
         let mut admitted = Admitted {
             admission: self,
             queue,

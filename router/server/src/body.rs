@@ -1,42 +1,42 @@
 //! Receives request bodies within the memory budget.
 //!
-//! A body is charged as it arrives. Without room the router stops reading, so the rest waits at the client. A slow
-//! client would keep its memory from all others, so it is cut off as soon as another body waits.
-//!
-//! HTTP/2 goes on buffering a waiting body up to its stream's window, so the number of those is limited.
+//! A small body is part of its stream's charge. A larger one is charged as it arrives. Without room the router stops
+//! reading, so the rest waits at the client. A slow client would keep its memory from all others, so it is cut off as soon
+//! as another request needs that memory.
 
+mod source;
+
+use crate::account::Account;
 use crate::admission::{Admission, refused};
-use crate::connection::STREAMS_MAX;
+use crate::counts::{Counts, StreamEnd};
 use crate::head::Head;
-use crate::memory::{MemoryPermit, MemoryPool};
+use crate::lag::{CHECK_INTERVAL, Lag, STREAM_BYTES_PER_SECOND_MIN};
+use crate::memory::MemoryPermit;
 use crate::offload::sized;
 use bytes::Bytes;
 use evenkeel_authentication::RequestHead;
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::limits::REQUEST_BODY_BYTES_MAX;
 use http_body_util::BodyExt;
-use hyper::Version;
-use hyper::body::Body;
+use source::Source;
+pub use source::{Http2Body, RequestBody};
 use std::cell::Cell;
 use std::fmt::Display;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// A smaller body counts as part of its connection.
-pub const UNCHARGED_BYTES_MAX: usize = 16 * 1024;
+/// A body up to this size never waits for memory.
+pub const SMALL_BODY_BYTES_MAX: usize = 16 * 1024;
 /// How long a body may take to arrive, in addition to the time for its bytes.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// A body that arrives more slowly than this times out.
 const BYTES_PER_SECOND_MIN: u64 = 16 * 1024;
-/// While others wait for memory, a body may fall behind this rate by at most [`LAG_MAX`].
+/// While any body waits for memory, the connection of a large one must keep up this rate.
 const CONTENDED_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
-const LAG_MAX: Duration = Duration::from_secs(1);
-/// How often a body that makes no progress checks its limits.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Bodies are collected in blocks, because a growing buffer would be copied on the worker.
 const BLOCK_BYTES: usize = 64 * 1024;
-/// The HTTP/2 bodies that may wait for memory on one worker.
-const WAITING_STREAMS_MAX: u32 = 2 * STREAMS_MAX;
 
 #[derive(Debug)]
 pub struct ReceivedBody {
@@ -45,18 +45,32 @@ pub struct ReceivedBody {
     pub waited: Duration,
 }
 
-/// How far a client is behind the rate for contended memory. Waits for memory do not count.
-#[derive(Default)]
-struct Lag(Duration);
+/// How far a client is behind. Waits for memory do not count.
+struct Pace {
+    stream: Lag,
+    connection: Lag,
+}
 
-impl Lag {
-    fn record(&mut self, waited: Duration, bytes: usize) {
-        let earned = Duration::from_micros(bytes as u64 * 1_000_000 / CONTENDED_BYTES_PER_SECOND_MIN);
-        self.0 = (self.0 + waited).saturating_sub(earned);
+impl Pace {
+    fn new() -> Pace {
+        Pace {
+            stream: Lag::new(STREAM_BYTES_PER_SECOND_MIN),
+            connection: Lag::new(CONTENDED_BYTES_PER_SECOND_MIN),
+        }
     }
 
-    fn must_yield(&self, pool: &MemoryPool) -> bool {
-        self.0 > LAG_MAX && pool.has_waiters()
+    fn record(&mut self, waited: Duration, bytes: usize, connection_bytes: usize) {
+        self.stream.record(waited, bytes);
+        // The streams of an HTTP/2 connection share its bandwidth. A body that advances is as fast as its connection.
+        self.connection.record(waited, if bytes == 0 { 0 } else { bytes.max(connection_bytes) });
+    }
+
+    fn must_yield(&self, account: &Account, is_large: bool) -> bool {
+        let bodies = &account.memory.bodies;
+        if self.stream.is_excessive() && (account.must_yield() || is_large && bodies.must_yield(account.id)) {
+            return true;
+        }
+        is_large && self.connection.is_excessive() && bodies.has_waiters()
     }
 }
 
@@ -69,23 +83,13 @@ struct MemoryWait<'a> {
     waited: Duration,
     /// False once the router has ended the body itself. HTTP/2 cancels a request by dropping it.
     is_abandoned: bool,
-    is_http2: bool,
-    /// Whether it is among the worker's waiting streams. It stays there to its end.
-    is_counted: bool,
 }
 
 impl MemoryWait<'_> {
-    /// Returns false if the body has waited too long, or too many wait.
+    /// Returns false if the body has waited too long.
     async fn grow(&mut self, permit: &MemoryPermit, total_bytes: usize) -> bool {
         if permit.try_grow_to(total_bytes) {
             return true;
-        }
-        if self.is_http2 && !self.is_counted {
-            if self.admission.waiting_streams.get() >= WAITING_STREAMS_MAX {
-                return false;
-            }
-            self.admission.waiting_streams.update(|count| count + 1);
-            self.is_counted = true;
         }
         let limit = &self.admission.body_wait_limit;
         while self.waited < Duration::from_micros(limit.at(self.admission.now_us())) {
@@ -103,7 +107,6 @@ impl MemoryWait<'_> {
 
 impl Drop for MemoryWait<'_> {
     fn drop(&mut self) {
-        self.admission.waiting_streams.update(|count| count - u32::from(self.is_counted));
         if self.is_abandoned && !self.waited.is_zero() {
             let waited_us = self.waited.as_micros() as u64;
             self.admission.body_wait_limit.record_timeout(waited_us, self.admission.now_us());
@@ -117,9 +120,10 @@ impl Drop for MemoryWait<'_> {
 /// The body is too large, broken or too slow, or there is no memory for it.
 pub async fn read_body(
     head: &Head<'_>,
-    body: impl Body<Data = Bytes, Error: Display> + Unpin,
-    pool: &MemoryPool,
+    body: impl Source,
+    account: &Account,
     admission: &Admission,
+    counts: &Counts,
     connection_bytes: &Cell<u64>,
 ) -> Result<ReceivedBody, ApiError> {
     let announced = head.text("content-length").and_then(|length| length.parse::<u64>().ok());
@@ -129,10 +133,9 @@ pub async fn read_body(
     }
     let max_wait = TIMEOUT + Duration::from_secs(least / BYTES_PER_SECOND_MIN);
     let expected_bytes = if announced.is_some() { least as usize } else { REQUEST_BODY_BYTES_MAX };
-    let is_http2 = head.version == Version::HTTP_2;
-    let mut wait =
-        MemoryWait { admission, waited: Duration::ZERO, is_abandoned: true, is_http2, is_counted: false };
-    let collected = timeout(max_wait, collect(body, expected_bytes, pool, &mut wait, connection_bytes)).await;
+    let mut wait = MemoryWait { admission, waited: Duration::ZERO, is_abandoned: true };
+    let collected =
+        timeout(max_wait, collect(body, expected_bytes, account, &mut wait, counts, connection_bytes)).await;
     let collected = collected.unwrap_or_else(|_| {
         let text = format!("The body did not arrive within {} seconds", max_wait.as_secs());
         Err(ApiError::new(ErrorKind::Serialization, text))
@@ -142,16 +145,17 @@ pub async fn read_body(
 }
 
 async fn collect(
-    mut body: impl Body<Data = Bytes, Error: Display> + Unpin,
+    mut body: impl Source,
     expected_bytes: usize,
-    pool: &MemoryPool,
+    account: &Account,
     wait: &mut MemoryWait<'_>,
+    counts: &Counts,
     connection_bytes: &Cell<u64>,
 ) -> Result<Bytes, ApiError> {
     let mut blocks: Vec<Vec<u8>> = Vec::new();
     let mut total_bytes = 0;
     let mut permit = None;
-    let mut lag = Lag::default();
+    let mut pace = Pace::new();
     loop {
         let (began, bytes_before) = (Instant::now(), connection_bytes.get());
         let data = match timeout(CHECK_INTERVAL, body.frame()).await {
@@ -159,28 +163,31 @@ async fn collect(
             Ok(Some(frame)) => frame.map_err(unreadable)?.into_data().unwrap_or_default(),
             Err(_) => Bytes::new(),
         };
-        if blocks.is_empty() && data.len() <= UNCHARGED_BYTES_MAX && body.is_end_stream() {
+        if blocks.is_empty() && data.len() <= SMALL_BODY_BYTES_MAX && body.is_end_stream() {
             return Ok(data);
         }
-        // The streams of an HTTP/2 connection share its bandwidth. A body that advances is as fast as its connection.
-        let shared_bytes = if data.is_empty() { 0 } else { (connection_bytes.get() - bytes_before) as usize };
-        lag.record(began.elapsed(), data.len().max(shared_bytes));
+        pace.record(began.elapsed(), data.len(), (connection_bytes.get() - bytes_before) as usize);
         total_bytes += data.len();
         if total_bytes > REQUEST_BODY_BYTES_MAX {
             return Err(ApiError::too_large(REQUEST_BODY_BYTES_MAX));
         }
-        if total_bytes > UNCHARGED_BYTES_MAX {
-            if lag.must_yield(pool) {
-                return Err(refused("The body arrives too slowly while other requests wait for memory"));
-            }
-            let permit = permit.get_or_insert_with(|| pool.permit(expected_bytes));
-            if !wait.grow(permit, total_bytes).await {
-                return Err(refused("Not enough memory for more large requests"));
-            }
+        let is_large = total_bytes > SMALL_BODY_BYTES_MAX;
+        if pace.must_yield(account, is_large) && !body.is_end_stream() {
+            counts.stream_ended(StreamEnd::TooSlow);
+            return Err(refused("The body arrives too slowly while other requests wait for memory"));
         }
         match blocks.last_mut() {
             Some(block) if block.len() + data.len() <= BLOCK_BYTES => block.extend_from_slice(&data),
             _ => blocks.push(data.to_vec()),
+        }
+        drop(data);
+        if is_large {
+            let permit =
+                permit.get_or_insert_with(|| account.memory.bodies.permit_for(account.id, expected_bytes));
+            if !while_paused(&mut body, wait.grow(permit, total_bytes)).await {
+                counts.stream_ended(StreamEnd::NoMemory);
+                return Err(refused("Not enough memory for more large requests"));
+            }
         }
     }
     let body = Bytes::from(match blocks.len() {
@@ -193,6 +200,18 @@ async fn collect(
     })
 }
 
+async fn while_paused<T>(body: &mut impl Source, wait: impl Future<Output = T>) -> T {
+    let mut wait = pin!(wait);
+    poll_fn(|context| {
+        let polled = wait.as_mut().poll(context);
+        if polled.is_pending() {
+            body.poll_paused(context);
+        }
+        polled
+    })
+    .await
+}
+
 fn unreadable(error: impl Display) -> ApiError {
     ApiError::new(ErrorKind::Serialization, format!("The body could not be read to its end: {error}"))
 }
@@ -202,11 +221,17 @@ mod tests {
     use super::*;
     use crate::head::post;
     use crate::memory::tests::poll_now;
+    use crate::memory::{MemoryBudget, MemoryPool, NO_CONNECTION};
     use evenkeel_host::join::all;
-    use hyper::body::Frame;
+    use hyper::body::{Body, Frame};
     use std::convert::Infallible;
     use std::pin::Pin;
+    use std::rc::Rc;
     use std::task::{Context, Poll};
+
+    fn account(pool: &MemoryPool) -> Rc<Account> {
+        Account::new(NO_CONNECTION, MemoryBudget { bodies: pool.clone(), ..MemoryBudget::new(0, 0) })
+    }
 
     async fn read_body(
         head: &Head<'_>,
@@ -214,11 +239,13 @@ mod tests {
         pool: &MemoryPool,
         admission: &Admission,
     ) -> Result<ReceivedBody, ApiError> {
-        super::read_body(head, body, pool, admission, &Cell::new(0)).await
+        super::read_body(head, body, &account(pool), admission, &Counts::default(), &Cell::new(0)).await
     }
 
     /// This many chunks of 10,000 bytes, without a length.
     struct Chunks(usize);
+
+    impl Source for Chunks {}
 
     impl Body for Chunks {
         type Data = Bytes;
@@ -275,35 +302,36 @@ mod tests {
         assert_eq!(read_body(&head, Chunks(2), &pool, &admission).await.unwrap_err().status(), 503);
     }
 
-    #[tokio::test]
-    async fn only_so_many_http2_bodies_wait_for_memory() {
-        let (http1, http2) = (post([]), Head { version: Version::HTTP_2, ..post([]) });
-        let (pool, admission) = (MemoryPool::new(0), Admission::new());
-        let oldest = pool.permit(1);
-        let read = async |head, chunks| {
-            read_body(head, Chunks(chunks), &pool, &admission).await.map(drop).map_err(|error| error.status())
-        };
-        let mut waiting = Vec::from_iter((0..WAITING_STREAMS_MAX).map(|_| Box::pin(read(&http2, 2))));
-        waiting.push(Box::pin(read(&http1, 2)));
-        assert!(waiting.iter_mut().all(|body| poll_now(body).is_none()));
-        assert_eq!(poll_now(read(&http2, 2)), Some(Err(503)));
-        assert_eq!(read(&http2, 1).await, Ok(()));
-        drop(oldest);
-        assert!(all(waiting).await.iter().all(Result::is_ok));
-        assert_eq!(admission.waiting_streams.get(), 0);
-    }
-
     #[test]
     fn a_stalled_body_yields_only_to_one_that_waits() {
         let pool = MemoryPool::new(0);
-        let mut lag = Lag::default();
-        lag.record(Duration::from_secs(1), 15 << 20);
+        let account = account(&pool);
+        let mut pace = Pace::new();
+        pace.record(Duration::from_secs(1), 15 << 20, 0);
         let (_oldest, waiting) = (pool.permit(1), pool.permit(1));
         assert_eq!(poll_now(waiting.grow_to(1)), None);
-        assert!(!lag.must_yield(&pool));
-        lag.record(2 * LAG_MAX, 1000);
-        assert!(lag.must_yield(&pool), "earlier speed earns no pause");
+        assert!(!pace.must_yield(&account, true));
+        for _ in 0..8 {
+            pace.record(CHECK_INTERVAL, 1000, 0);
+        }
+        assert!(pace.must_yield(&account, true), "earlier speed earns no pause");
+        assert!(!pace.must_yield(&account, false), "a small body holds nothing of that pool");
         drop(waiting);
-        assert!(!lag.must_yield(&pool));
+        assert!(!pace.must_yield(&account, true));
+    }
+
+    #[test]
+    fn a_fast_connection_excuses_its_slow_bodies_only_until_another_one_waits() {
+        let pool = MemoryPool::new(100);
+        let mut pace = Pace::new();
+        for _ in 0..8 {
+            pace.record(CHECK_INTERVAL, 1, 1 << 20);
+        }
+        let [held, own, other] = [NO_CONNECTION, NO_CONNECTION, 1].map(|owner| pool.permit_for(owner, 100));
+        assert!(held.try_grow_to(100));
+        assert_eq!(poll_now(own.grow_to(1)), None);
+        assert!(!pace.must_yield(&account(&pool), true));
+        assert_eq!(poll_now(other.grow_to(1)), None);
+        assert!(pace.must_yield(&account(&pool), true));
     }
 }

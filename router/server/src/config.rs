@@ -317,7 +317,7 @@ impl RouterConfig {
         self.http.connections_max.min(self.available_connections.unwrap_or(usize::MAX))
     }
 
-    /// The memory for requests and responses in flight. The other half is for connections, caches and the allocator.
+    /// The memory for large requests and responses. The other half is for connections, streams, caches and the allocator.
     pub fn budget_bytes(&self) -> usize {
         let bytes = self.http.memory_bytes.or(self.available_memory_bytes).unwrap_or(MEMORY_BYTES_DEFAULT);
         usize::try_from(bytes / 2).unwrap_or(usize::MAX)

@@ -1,26 +1,32 @@
 //! Client connections: timeouts and the connection limit.
 //!
 //! Even an idle connection costs memory and a file descriptor. So it is closed, and counted, if its peer sends no
-//! request or stops reading responses. New connections over the limit are rejected.
+//! request or stops reading responses. New connections over the limit, or without room in
+//! their [pool](crate::account), are rejected.
 //!
 //! An HTTP/1 request runs to completion even if the client closes its side, because it may still read the response.
 
-use crate::counts::{CloseReason, Counts};
+use crate::account::{Account, Purpose};
+use crate::body::{RequestBody, SMALL_BODY_BYTES_MAX};
+use crate::counts::{CloseReason, Counts, StreamEnd};
+use crate::exchange::{answer, output_bytes, request_bytes};
 use crate::fast_path::{self, FastPathExit};
 use crate::head::Head;
+use crate::http2;
 use crate::https::Https;
-use crate::memory::MemoryPool;
+use crate::memory::{MemoryBudget, NO_CONNECTION};
 use crate::response::Response;
-use crate::scratch::Scratch;
+use crate::scratch::{Scratch, SendBuffer};
 use crate::stream::{Peer, Rewound, TimeoutStream};
 use bytes::Bytes;
-use evenkeel_http_parser::{HEAD_BYTES_MAX, Header};
-use hyper::body::Incoming;
-use hyper::rt::Executor;
+use evenkeel_http_parser::HEAD_BYTES_MAX;
+use http_body_util::Full;
+use hyper::Request;
+use hyper::body::{Body, Incoming};
+use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Request, Version};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
+use socket2::SockRef;
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::error::Error;
@@ -29,14 +35,14 @@ use std::io;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Poll, Waker};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::unconstrained;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 /// How long a peer may take to finish a TLS handshake, or a request head that it began on the fast path.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,11 +50,14 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an idle connection stays open after the listener closes, for a request that is already in transit.
 const CLOSE_GRACE: Duration = Duration::from_millis(250);
-const PING_INTERVAL: Duration = Duration::from_secs(30);
-/// A body that waits for memory holds its stream's window. An HTTP/2 connection's window is the sum of those, so that such
-/// bodies cannot stop the others.
-pub const STREAMS_MAX: u32 = 200;
-const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
+/// The kernel would otherwise take megabytes per connection that no pool counts, and hide whether the client reads.
+const UNSENT_BYTES_MAX: u32 = 128 * 1024;
+/// What a connection is charged in addition to its task: its socket and its first read buffer.
+const CONNECTION_BYTES: usize = 10 * 1024;
+/// The buffers of TLS during the handshake and afterwards, and those of hyper.
+const HANDSHAKE_BYTES: usize = 64 * 1024;
+const TLS_BYTES: usize = 20 * 1024;
+const HYPER_BYTES: usize = 2 * HEAD_BYTES_MAX;
 /// The response to a connection over the limit.
 const OVER_LIMIT: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\nretry-after: 1\r\nx-amz-retry-after: 1000\r\n\
@@ -59,23 +68,34 @@ const OVER_LIMIT: &[u8] =
 pub struct ConnectionSlots {
     taken: Arc<AtomicUsize>,
     max: Arc<AtomicUsize>,
-    idle_timeout: Duration,
-    head_timeout: Duration,
-    unread_timeout: Duration,
+    next_id: Arc<AtomicU64>,
+    memory: MemoryBudget,
+    timeouts: Timeouts,
+}
+
+#[derive(Clone, Copy)]
+pub struct Timeouts {
+    pub idle: Duration,
+    pub head: Duration,
+    pub unread: Duration,
 }
 
 /// A connection permit, released on drop.
 pub struct ConnectionSlot(Arc<AtomicUsize>);
 
 impl ConnectionSlots {
-    pub fn new(max: usize, idle_timeout: Duration) -> ConnectionSlots {
+    pub fn new(max: usize, idle_timeout: Duration, memory: MemoryBudget) -> ConnectionSlots {
         let max = Arc::new(max.into());
         ConnectionSlots {
             taken: Arc::default(),
             max,
-            idle_timeout,
-            head_timeout: HEAD_TIMEOUT.min(idle_timeout),
-            unread_timeout: UNREAD_TIMEOUT,
+            next_id: Arc::new((NO_CONNECTION + 1).into()),
+            memory,
+            timeouts: Timeouts {
+                idle: idle_timeout,
+                head: HEAD_TIMEOUT.min(idle_timeout),
+                unread: UNREAD_TIMEOUT,
+            },
         }
     }
 
@@ -98,7 +118,7 @@ impl Drop for ConnectionSlot {
 
 pub enum Content {
     Complete(Bytes),
-    Streaming(Incoming),
+    Streaming(RequestBody),
 }
 
 pub trait Handler: 'static {
@@ -112,21 +132,6 @@ pub trait Handler: 'static {
     ) -> impl Future<Output = Response>;
 
     fn counts(&self) -> &Counts;
-
-    /// The pool that request bodies are charged to, if any.
-    fn body_memory(&self) -> Option<&MemoryPool> {
-        None
-    }
-}
-
-/// Runs tasks on the worker's own thread.
-#[derive(Clone, Copy)]
-struct Local;
-
-impl<F: Future + 'static> Executor<F> for Local {
-    fn execute(&self, task: F) {
-        tokio::task::spawn_local(async move { drop(task.await) });
-    }
 }
 
 /// Serves one connection, over TLS if configured. On shutdown it finishes the in-flight request. `_drained` is dropped
@@ -145,70 +150,115 @@ pub async fn serve<A: Handler>(
             let max = slots.max.load(Ordering::Relaxed);
             tracing::warn!("rejecting connections beyond {max}; raise http.connections_max or `ulimit -n`, whichever limits them");
         });
-        answerer.counts().ended(CloseReason::TooMany);
-        if https.is_none() {
-            // The text fits into the socket's buffer; if not, it is not worth waiting for.
-            let _ = stream.try_write(OVER_LIMIT);
-        }
-        return;
+        return reject(&stream, https.is_some(), answerer.counts());
     };
-    let _open = answerer.counts().opened();
-    // Without it, small responses wait for the peer's delayed acknowledgement.
-    if stream.set_nodelay(true).is_err() {
-        return;
+    let account = Account::new(slots.next_id.fetch_add(1, Ordering::Relaxed), slots.memory.clone());
+    let is_tls = https.is_some();
+    let mut charge = account.charge(Purpose::Connection);
+    let task_bytes = output_bytes(|(stream, https, account, answerer, timeouts, stop)| {
+        serve_accepted::<A>(stream, https, account, answerer, timeouts, stop)
+    });
+    if !charge.try_resize(task_bytes + CONNECTION_BYTES) {
+        return reject(&stream, is_tls, answerer.counts());
     }
+    let _open = answerer.counts().opened();
+    let reason = tokio::select! {
+        biased;
+        reason = serve_accepted(stream, https, &account, &answerer, slots.timeouts, &stop) => reason,
+        () = account.evicted() => Some(CloseReason::TooMany),
+    };
+    if let Some(reason) = reason {
+        answerer.counts().ended(reason);
+    }
+}
+
+fn reject(stream: &TcpStream, is_tls: bool, counts: &Counts) {
+    counts.ended(CloseReason::TooMany);
+    if !is_tls {
+        // The text fits into the socket's buffer; if not, it is not worth waiting for.
+        let _ = stream.try_write(OVER_LIMIT);
+    }
+}
+
+/// Returns why the connection has ended, if the router has ended it. Other faults only concern the peer.
+async fn serve_accepted<A: Handler>(
+    stream: TcpStream,
+    https: Option<Https>,
+    account: &Rc<Account>,
+    answerer: &Rc<A>,
+    timeouts: Timeouts,
+    stop: &watch::Receiver<bool>,
+) -> Option<CloseReason> {
+    // Without it, small responses wait for the peer's delayed acknowledgement.
+    stream.set_nodelay(true).ok()?;
+    // Some sandboxes lack this option, and serve well without it.
+    let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+    let timed = |stream| TimeoutStream::new(stream, account.clone(), timeouts.unread);
     let Some(https) = https else {
-        let stream = TimeoutStream::new(stream, slots.unread_timeout);
-        return serve_http(stream.peer().clone(), stream, &answerer, &slots, &stop).await;
+        let stream = timed(stream);
+        return serve_http(stream.peer().clone(), stream, answerer, timeouts, stop).await;
     };
     let mut first = [0];
     tokio::select! {
         biased;
         // Some TCP health checks end with a reset.
-        peeked = stream.peek(&mut first) => if peeked.is_err() {
-            return;
-        },
-        () = sleep(slots.head_timeout) => return answerer.counts().ended(CloseReason::NoRequest),
-        () = closing(&stop) => return,
-    }
-    let handshake = https.accept(stream, |stream| TimeoutStream::new(stream, slots.unread_timeout));
-    match timeout(slots.head_timeout, handshake).await {
+        peeked = stream.peek(&mut first) => peeked.ok()?,
+        () = sleep(timeouts.head) => return Some(CloseReason::NoRequest),
+        () = closing(stop) => return None,
+    };
+    let Some(mut buffers) = account.try_charge(Purpose::Connection, HANDSHAKE_BYTES) else {
+        return Some(CloseReason::TooMany);
+    };
+    match timeout(timeouts.head, https.accept(stream, timed)).await {
         Ok(Ok(stream)) => {
+            buffers.resize(TLS_BYTES);
             let (socket, session) = stream.get_ref();
             let peer = socket.peer().clone();
             if session.alpn_protocol() == Some(b"h2") {
-                let activity = Activity::new(&peer, slots.idle_timeout);
-                let stream = Rewound { unread: Bytes::new(), stream };
-                return serve_hyper(stream, activity, &answerer, slots.idle_timeout, &stop).await;
+                let stream = Rewound { unread: Bytes::new(), charge: None, stream };
+                return Box::pin(http2::serve(stream, &peer, answerer, timeouts, stop)).await;
             }
-            serve_http(peer, stream, &answerer, &slots, &stop).await;
+            serve_http(peer, stream, answerer, timeouts, stop).await
         }
         // Load balancer health checks connect and send nothing.
-        Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+        Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => None,
         Ok(Err(error)) => {
             tracing::debug!(%error, "TLS handshake with a client failed");
-            answerer.counts().ended(CloseReason::NoTls);
+            Some(CloseReason::NoTls)
         }
-        Err(_) => answerer.counts().ended(CloseReason::NoRequest),
+        Err(_) => Some(CloseReason::NoRequest),
     }
 }
 
-/// Serves requests on the fast path, and with hyper from the first one that needs it.
+/// Serves requests on the fast path, and with a library from the first one that needs it.
 async fn serve_http<A: Handler>(
     peer: Rc<Peer>,
     mut stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     answerer: &Rc<A>,
-    slots: &ConnectionSlots,
+    timeouts: Timeouts,
     stop: &watch::Receiver<bool>,
-) {
-    match fast_path::serve(&mut stream, &peer, &**answerer, slots.idle_timeout, stop).await {
-        Ok(FastPathExit::Ended) => {}
-        Ok(FastPathExit::Idle) => answerer.counts().ended(CloseReason::NoRequest),
-        Ok(FastPathExit::Other(unread)) => {
-            let activity = Activity::new(&peer, slots.head_timeout);
-            serve_hyper(Rewound { unread, stream }, activity, answerer, slots.idle_timeout, stop).await;
-        }
-        Err(error) => count(answerer.counts(), &error),
+) -> Option<CloseReason> {
+    let unread = match fast_path::serve(&mut stream, &peer, &**answerer, timeouts.idle, stop).await {
+        Ok(FastPathExit::Ended) => return None,
+        Ok(FastPathExit::Idle) => return Some(CloseReason::NoRequest),
+        Ok(FastPathExit::Other(unread)) => unread,
+        Err(error) => return reason(&error),
+    };
+    // The library's own buffer takes a head and a small body at once. The rest of a large body may stay here for long.
+    let excess_bytes = unread.len().saturating_sub(SMALL_BODY_BYTES_MAX);
+    let Some(charge) = peer.account.try_charge(Purpose::Stream, excess_bytes) else {
+        drop(unread);
+        answerer.counts().stream_ended(StreamEnd::NoMemory);
+        stream.write_all(OVER_LIMIT).await.ok()?;
+        stream.shutdown().await.ok()?;
+        return None;
+    };
+    let is_http2 = unread.starts_with(http2::PREFACE_START);
+    let stream = Rewound { unread, charge: Some(charge), stream };
+    if is_http2 {
+        Box::pin(http2::serve(stream, &peer, answerer, timeouts, stop)).await
+    } else {
+        Box::pin(serve_hyper(stream, &peer, answerer, timeouts, stop)).await
     }
 }
 
@@ -231,143 +281,73 @@ pub async fn closing(stop: &watch::Receiver<bool>) {
     sleep(CLOSE_GRACE).await;
 }
 
-struct Activity {
-    peer: Rc<Peer>,
-    /// `None` before the first request.
-    version: Cell<Option<Version>>,
-    in_flight: Cell<usize>,
-    /// When the connection expires unless a request is in flight.
-    deadline: Cell<Instant>,
-}
-
-impl Activity {
-    fn new(peer: &Rc<Peer>, first_request_timeout: Duration) -> Rc<Activity> {
-        let deadline = Cell::new(Instant::now() + first_request_timeout);
-        Rc::new(Activity { peer: peer.clone(), version: None.into(), in_flight: 0.into(), deadline })
-    }
-
-    fn is_http1(&self) -> bool {
-        self.version.get().is_some_and(|version| version < Version::HTTP_2)
-    }
-
-    /// Resolves when a new or HTTP/2 connection has been idle for too long. hyper times HTTP/1 itself.
-    async fn expired(&self, idle_timeout: Duration) {
-        while !self.is_http1() {
-            let remaining = match self.in_flight.get() {
-                0 => self.deadline.get().saturating_duration_since(Instant::now()),
-                _ => idle_timeout,
-            };
-            if remaining.is_zero() {
-                return;
-            }
-            sleep(remaining.min(idle_timeout)).await;
-        }
-        std::future::pending().await
-    }
-}
-
-/// Keeps a connection from expiring until a request is answered or cancelled.
-struct ActiveRequest {
-    activity: Rc<Activity>,
-    idle_timeout: Duration,
-}
-
-impl ActiveRequest {
-    fn begin(activity: &Rc<Activity>, version: Version, idle_timeout: Duration) -> ActiveRequest {
-        activity.version.set(Some(version));
-        activity.in_flight.set(activity.in_flight.get() + 1);
-        ActiveRequest { activity: activity.clone(), idle_timeout }
-    }
-}
-
-impl Drop for ActiveRequest {
-    fn drop(&mut self) {
-        let Activity { peer, in_flight, deadline, .. } = &*self.activity;
-        peer.has_sent.set(false);
-        in_flight.set(in_flight.get() - 1);
-        deadline.set(Instant::now() + self.idle_timeout);
-    }
-}
-
-/// Serves any HTTP requests on a stream until either side closes it.
+/// Serves any HTTP/1 requests on a stream until either side closes it.
 async fn serve_hyper<A: Handler>(
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
-    activity: Rc<Activity>,
+    peer: &Rc<Peer>,
     answerer: &Rc<A>,
-    idle_timeout: Duration,
+    timeouts: Timeouts,
     stop: &watch::Receiver<bool>,
-) {
-    let mut builder = auto::Builder::new(Local);
+) -> Option<CloseReason> {
+    let Some(_buffers) = peer.account.try_charge(Purpose::Connection, HYPER_BYTES) else {
+        return Some(CloseReason::TooMany);
+    };
+    let has_request = Cell::new(false);
+    let service = service_fn(|request| {
+        has_request.set(true);
+        // Boxed, because hyper moves this future.
+        Box::pin(respond(answerer.clone(), peer.clone(), request))
+    });
     // Do not delay responses for pipelined requests (`pipeline_flush`), or malformed input would hold back its error
     // response forever.
-    builder
-        .http1()
-        .timer(TokioTimer::new())
-        .half_close(true)
-        .header_read_timeout(idle_timeout)
-        .max_buf_size(HEAD_BYTES_MAX);
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .keep_alive_interval(PING_INTERVAL)
-        .max_concurrent_streams(STREAMS_MAX)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW_BYTES)
-        .max_header_list_size(HEAD_BYTES_MAX as u32);
-    let service = service_fn(|request: Request<Incoming>| {
-        let active = ActiveRequest::begin(&activity, request.version(), idle_timeout);
-        let answerer = answerer.clone();
-        async move {
-            let ((parts, body), mut scratch) = (request.into_parts(), Scratch::default());
-            let headers: Vec<Header<'_>> = parts
-                .headers
-                .iter()
-                .map(|(name, value)| Header { name: name.as_str(), value: value.as_bytes() })
-                .collect();
-            let head =
-                Head { method: &parts.method, uri: &parts.uri, version: parts.version, headers: &headers };
-            // Boxed, because hyper moves this future.
-            let response = Box::pin(answerer.answer(
-                &head,
-                Content::Streaming(body),
-                &active.activity.peer,
-                &mut scratch,
-            ))
-            .await;
-            drop(active);
-            Ok::<_, Infallible>(response.into_hyper(scratch.send))
+    let mut serving = pin!(
+        http1::Builder::new()
+            .timer(TokioTimer::new())
+            .half_close(true)
+            .header_read_timeout(timeouts.idle)
+            .max_buf_size(HEAD_BYTES_MAX)
+            .serve_connection(TokioIo::new(stream), service)
+    );
+    let first_head_expired = async {
+        sleep(timeouts.head).await;
+        if has_request.get() {
+            std::future::pending().await
         }
-    });
-    let mut serving = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    };
     let ended = tokio::select! {
         biased;
         ended = serving.as_mut() => ended,
-        () = activity.expired(idle_timeout) => {
-            answerer.counts().ended(CloseReason::NoRequest);
-            if activity.version.get().is_some() {
-                serving.as_mut().graceful_shutdown();
-                let _ = serving.await;
-            }
-            return;
-        }
+        () = first_head_expired => return Some(CloseReason::NoRequest),
         () = closing(stop) => {
             // hyper would discard a partly received head. The response to it closes the connection instead.
-            if !(activity.is_http1() && activity.peer.has_sent.get()) {
+            if !(has_request.get() && peer.has_sent.get()) {
                 serving.as_mut().graceful_shutdown();
             }
             serving.await
         }
     };
-    if let Err(error) = ended {
-        count(answerer.counts(), &*error);
-    }
+    reason(&ended.err()?)
 }
 
-/// Counts the end of a connection, if it was the router that ended it. Other faults only concern the peer.
-fn count(counts: &Counts, error: &(dyn Error + 'static)) {
-    if let Some(reason) = reason(error) {
-        counts.ended(reason);
-    }
+/// Charges an HTTP/1 request and answers it. The stream charges a response that has to wait for the client.
+async fn respond<A: Handler>(
+    answerer: Rc<A>,
+    peer: Rc<Peer>,
+    request: Request<Incoming>,
+) -> Result<hyper::Response<Full<Bytes>>, Infallible> {
+    let _active = peer.account.begin_request();
+    let (parts, body) = request.into_parts();
+    let body_bytes = body.size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
+    let mut charge = peer.account.charge(Purpose::Stream);
+    // A client cannot pause a request without a body, and health checks must not be refused.
+    let response = if charge.resize(request_bytes::<A>(&parts, body_bytes)) || body.is_end_stream() {
+        answer(&*answerer, parts, RequestBody::Http1(body), &peer).await
+    } else {
+        answerer.counts().stream_ended(StreamEnd::NoMemory);
+        Response::unavailable().into_hyper(SendBuffer::default())
+    };
+    peer.has_sent.set(false);
+    Ok(response.map(Full::new))
 }
 
 /// Why the router has ended a connection, if it was the router.
@@ -387,240 +367,6 @@ fn reason(error: &(dyn Error + 'static)) -> Option<CloseReason> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::https::PROTOCOLS;
-    use crate::https::tests::{connector, pem};
-    use http_body_util::Full;
-    use std::cell::RefCell;
-    use std::net::SocketAddr;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
-    use tokio::task::LocalSet;
-
-    /// Answers with this many bytes.
-    struct Bulk(usize, Counts);
-
-    impl Handler for Bulk {
-        async fn answer(&self, head: &Head<'_>, _: Content, peer: &Peer, _: &mut Scratch) -> Response {
-            while head.has("x-await-close") && !peer.has_closed() {
-                sleep(Duration::from_millis(1)).await;
-            }
-            Response { body: vec![b'x'; self.0].into(), ..Response::default() }
-        }
-
-        fn counts(&self) -> &Counts {
-            &self.1
-        }
-    }
-
-    /// Longer than any step of a test takes.
-    const SHORT: Duration = Duration::from_millis(150);
-    /// Reached only if a test hangs.
-    const LONG: Duration = Duration::from_secs(60);
-
-    /// Runs `peer` against a server with one connection slot and short timeouts, and returns the close reasons.
-    /// The result of `peer` is kept until the server has ended all connections.
-    fn counted<Run: Future>(
-        https: Option<Https>,
-        answer_bytes: usize,
-        peer: impl FnOnce(SocketAddr) -> Run,
-    ) -> Vec<u64> {
-        let slots = ConnectionSlots { unread_timeout: SHORT, ..ConnectionSlots::new(1, SHORT) };
-        counted_with(slots, https, answer_bytes, peer)
-    }
-
-    fn counted_with<Run: Future>(
-        slots: ConnectionSlots,
-        https: Option<Https>,
-        answer_bytes: usize,
-        peer: impl FnOnce(SocketAddr) -> Run,
-    ) -> Vec<u64> {
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        let runtime = builder.enable_all().build().unwrap();
-        LocalSet::new().block_on(&runtime, async {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let address = listener.local_addr().unwrap();
-            let answerer = Rc::new(Bulk(answer_bytes, Counts::default()));
-            let (_stop, stopped) = watch::channel(false);
-            let (drained, _all_drained) = tokio::sync::mpsc::channel(1);
-            let ended = Rc::new(RefCell::new(Vec::new()));
-            let accepting = {
-                let (answerer, ended) = (answerer.clone(), ended.clone());
-                async move {
-                    loop {
-                        let (stream, _) = listener.accept().await.unwrap();
-                        let (answerer, slots) = (answerer.clone(), slots.clone());
-                        let serving =
-                            serve(stream, https.clone(), answerer, slots, stopped.clone(), drained.clone());
-                        ended.borrow_mut().push(tokio::task::spawn_local(serving));
-                    }
-                }
-            };
-            let _kept = tokio::select! {
-                () = accepting => unreachable!(),
-                kept = timeout(LONG, peer(address)) => kept.expect("the client finishes"),
-            };
-            for serving in ended.take() {
-                timeout(LONG, serving).await.expect("the server ends the connection").unwrap();
-            }
-            answerer.counts().close_counts()
-        })
-    }
-
-    /// Sends this and reads until the server ends the connection.
-    async fn exchange(address: SocketAddr, bytes: &[u8]) -> String {
-        let mut stream = TcpStream::connect(address).await.unwrap();
-        stream.write_all(bytes).await.unwrap();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).await.unwrap();
-        String::from_utf8(answer).unwrap()
-    }
-
-    #[test]
-    fn incomplete_head_times_out_and_is_counted() {
-        for sent in ["", "P", "POST / HTTP/1.1\r\nhost: me\r\n"] {
-            let ended = counted(None, 1, |address| async move {
-                assert_eq!(exchange(address, sent.as_bytes()).await, "", "{sent:?}");
-            });
-            assert_eq!(ended, [0, 1, 0, 0], "{sent:?}");
-        }
-    }
-
-    #[test]
-    fn a_peer_that_does_not_read_is_cut_off_and_counted() {
-        for header in ["host: me", "content-length: 0"] {
-            let slots = ConnectionSlots { unread_timeout: SHORT, ..ConnectionSlots::new(1, LONG) };
-            let ended = counted_with(slots, None, 64 << 20, |address| async move {
-                let mut stream = TcpStream::connect(address).await.unwrap();
-                let request = format!("POST / HTTP/1.1\r\n{header}\r\n\r\n");
-                stream.write_all(request.as_bytes()).await.unwrap();
-                stream.peek(&mut [0]).await.unwrap();
-                stream
-            });
-            assert_eq!(ended, [0, 0, 1, 0], "{header}");
-        }
-    }
-
-    #[test]
-    fn idle_connection_is_closed_and_counted() {
-        for header in ["host: me", "content-length: 0"] {
-            let ended = counted(None, 3, |address| async move {
-                let answer =
-                    exchange(address, format!("POST / HTTP/1.1\r\n{header}\r\n\r\n").as_bytes()).await;
-                assert!(answer.starts_with("HTTP/1.1 200 ") && answer.ends_with("\r\n\r\nxxx"), "{answer:?}");
-            });
-            assert_eq!(ended, [0, 1, 0, 0], "{header}");
-        }
-    }
-
-    #[test]
-    fn mixed_pipelined_requests_are_answered_in_order() {
-        counted(None, 3, |address| async move {
-            let post = |header: &str| format!("POST / HTTP/1.1\r\ncontent-length: 2\r\n{header}\r\n{{}}");
-            let requests =
-                [post(""), post(""), post("expect: it\r\n"), post("connection: close\r\n")].concat();
-            let answers = exchange(address, requests.as_bytes()).await;
-            assert_eq!(answers.matches("HTTP/1.1 200 OK\r\n").count(), 4, "{answers:?}");
-            assert_eq!(answers.matches("\r\n\r\nxxx").count(), 4, "{answers:?}");
-        });
-    }
-
-    #[test]
-    fn a_request_followed_by_a_half_close_is_answered() {
-        let pem = &pem();
-        for framing in ["content-length: 2\r\n\r\n{}", "transfer-encoding: chunked\r\n\r\n0\r\n\r\n"] {
-            let request = &format!("POST / HTTP/1.1\r\nhost: me\r\nx-await-close: 1\r\n{framing}");
-            for (is_tls, sends_close_notify) in [(false, false), (true, false), (true, true)] {
-                let https = is_tls.then(|| Https::new(pem, PROTOCOLS).unwrap());
-                counted_with(ConnectionSlots::new(1, LONG), https, 1 << 20, |address| async move {
-                    let mut stream = TcpStream::connect(address).await.unwrap();
-                    let mut answer = Vec::new();
-                    if is_tls {
-                        let name = "localhost".try_into().unwrap();
-                        let mut stream = connector(pem).connect(name, stream).await.unwrap();
-                        stream.write_all(request.as_bytes()).await.unwrap();
-                        if sends_close_notify {
-                            stream.shutdown().await.unwrap();
-                        } else {
-                            stream.get_mut().0.shutdown().await.unwrap();
-                        }
-                        let read = stream.read_to_end(&mut answer).await;
-                        assert!(read.is_ok() || !sends_close_notify, "{read:?}");
-                    } else {
-                        stream.write_all(request.as_bytes()).await.unwrap();
-                        stream.shutdown().await.unwrap();
-                        stream.read_to_end(&mut answer).await.unwrap();
-                    }
-                    assert!(answer.ends_with(&vec![b'x'; 1 << 20]), "{request:?}, TLS: {is_tls}");
-                });
-            }
-        }
-    }
-
-    #[test]
-    fn an_idle_http2_connection_is_closed_and_counted() {
-        let slots = ConnectionSlots { head_timeout: LONG, ..ConnectionSlots::new(1, SHORT) };
-        let ended = counted_with(slots, None, 0, |address| async move {
-            let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
-            let (mut sender, connection) =
-                hyper::client::conn::http2::handshake(Local, stream).await.unwrap();
-            let request = Request::get("http://me/").body(Full::<Bytes>::default()).unwrap();
-            let (response, _) = tokio::join!(sender.send_request(request), connection);
-            assert_eq!(response.unwrap().status(), 200);
-        });
-        assert_eq!(ended, [0, 1, 0, 0]);
-    }
-
-    #[test]
-    fn excess_connections_get_a_retryable_error() {
-        let ended = counted(None, 1, |address| async move {
-            let first = TcpStream::connect(address).await.unwrap();
-            assert!(exchange(address, b"").await.starts_with("HTTP/1.1 503 "));
-            drop(first);
-        });
-        assert_eq!(ended[0], 1);
-    }
-
-    #[test]
-    fn a_head_that_is_too_long_is_answered_with_431() {
-        counted(None, 1, |address| async move {
-            let long = "x".repeat(4 * HEAD_BYTES_MAX);
-            let head = format!("POST / HTTP/1.1\r\nhost: me\r\nx-long: {long}\r\n\r\n");
-            let answer = exchange(address, head.as_bytes()).await;
-            assert!(answer.starts_with("HTTP/1.1 431 "), "{answer:?}");
-        });
-    }
-
-    #[test]
-    fn requests_are_answered_over_tls() {
-        let pem = pem();
-        let (https, connector) = (Https::new(&pem, PROTOCOLS).unwrap(), connector(&pem));
-        let ended = counted(Some(https), 3, |address| async move {
-            let stream = TcpStream::connect(address).await.unwrap();
-            let mut stream = connector.connect("localhost".try_into().unwrap(), stream).await.unwrap();
-            let requests = ["content-length: 0", "connection: close"]
-                .map(|header| format!("POST / HTTP/1.1\r\nhost: me\r\n{header}\r\n\r\n"));
-            stream.write_all(requests.concat().as_bytes()).await.unwrap();
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await.unwrap();
-            assert_eq!(answer.matches("HTTP/1.1 200 ").count(), 2, "one on the fast path, one by hyper");
-            assert!(answer.starts_with("HTTP/1.1 200 ") && answer.ends_with("\r\n\r\nxxx"), "{answer:?}");
-        });
-        assert_eq!(ended, [0; 4]);
-    }
-
-    #[test]
-    fn plaintext_on_a_tls_port_is_rejected_and_counted() {
-        let https = Https::new(&pem(), PROTOCOLS).unwrap();
-        let ended = counted(Some(https.clone()), 1, |address| async move {
-            let answer = exchange(address, b"POST / HTTP/1.1\r\nhost: me\r\n\r\n").await;
-            assert!(answer.starts_with("HTTP/1.1 400 ") && answer.ends_with("in the URL\n"), "{answer:?}");
-        });
-        assert_eq!(ended, [0, 0, 0, 1]);
-        let ended = counted(Some(https), 1, |address| async move {
-            assert_eq!(exchange(address, b"").await, "", "a peer that says nothing is cut off");
-        });
-        assert_eq!(ended, [0, 1, 0, 0]);
-    }
-}
+mod memory_tests;
+#[cfg(test)]
+mod tests;

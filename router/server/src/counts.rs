@@ -29,6 +29,7 @@ pub struct Counts {
     bytes_out: Cell<u64>,
     open: Cell<u64>,
     ended: [Cell<u64>; CloseReason::ALL.len()],
+    streams_ended: [Cell<u64>; StreamEnd::ALL.len()],
 }
 
 /// An open connection, counted until this is dropped.
@@ -69,6 +70,10 @@ impl Counts {
     pub fn ended(&self, reason: CloseReason) {
         add(&self.ended[reason as usize], 1);
     }
+
+    pub fn stream_ended(&self, reason: StreamEnd) {
+        add(&self.streams_ended[reason as usize], 1);
+    }
 }
 
 fn class(status: u16) -> usize {
@@ -88,6 +93,7 @@ pub struct MetricsReporter {
     signatures: [Counter; Verdict::ALL.len()],
     connections: Gauge,
     ended: [Counter; CloseReason::ALL.len()],
+    streams_ended: [Counter; StreamEnd::ALL.len()],
     /// Counters of the client that talks to the cluster.
     client: [Counter; table::CLIENT.len()],
 }
@@ -120,6 +126,9 @@ impl MetricsReporter {
             ended: CloseReason::ALL.map(|reason| {
                 table::CONNECTIONS_ENDED.register_counter(with("reason", reason.name().to_owned()))
             }),
+            streams_ended: StreamEnd::ALL.map(|reason| {
+                table::STREAMS_ENDED.register_counter(with("reason", reason.name().to_owned()))
+            }),
             client: table::CLIENT.map(|metric| metric.register_counter(own.clone())),
         }
     }
@@ -136,6 +145,9 @@ impl MetricsReporter {
         self.bytes_out.absolute(counts.bytes_out.get());
         self.connections.set(counts.open.get() as f64);
         for (handle, cell) in self.ended.iter().zip(&counts.ended) {
+            handle.absolute(cell.get());
+        }
+        for (handle, cell) in self.streams_ended.iter().zip(&counts.streams_ended) {
             handle.absolute(cell.get());
         }
         for (handle, (_, count)) in self.signatures.iter().zip(access.verdicts()) {
@@ -168,6 +180,27 @@ impl CloseReason {
             CloseReason::NoRequest => "no_request",
             CloseReason::Unread => "unread",
             CloseReason::NoTls => "no_tls",
+        }
+    }
+}
+
+/// Why the router has refused a request, or given up on its response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamEnd {
+    NoMemory,
+    TooSlow,
+    Unread,
+}
+
+impl StreamEnd {
+    /// All reasons, in the order of their numbers.
+    pub const ALL: [StreamEnd; 3] = [StreamEnd::NoMemory, StreamEnd::TooSlow, StreamEnd::Unread];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            StreamEnd::NoMemory => "no_memory",
+            StreamEnd::TooSlow => "too_slow",
+            StreamEnd::Unread => "unread",
         }
     }
 }

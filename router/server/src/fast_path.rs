@@ -8,7 +8,8 @@
 //! bytes unchanged. The fast path uses the library's own parser and accepts nothing unusual, so ambiguous requests are
 //! interpreted in one place only.
 
-use crate::body::UNCHARGED_BYTES_MAX;
+use crate::account::{Account, Charge, Purpose};
+use crate::body::SMALL_BODY_BYTES_MAX;
 use crate::connection::{Content, Handler, closing};
 use crate::head::Head;
 use crate::memory::MemoryPermit;
@@ -72,6 +73,7 @@ pub async fn serve<A: Handler>(
         input: BytesMut::new(),
         needed_bytes: 1,
         memory: None,
+        buffers: peer.account.charge(Purpose::Connection),
         scratch: Scratch::default(),
         uri: Uri::default(),
         idle_since: Instant::now(),
@@ -105,6 +107,8 @@ struct Connection<'a, S> {
     needed_bytes: usize,
     /// The memory of a large request, from its head until its response is ready.
     memory: Option<MemoryPermit>,
+    /// The most that the reused buffers have held, beyond one read.
+    buffers: Charge,
     scratch: Scratch,
     uri: Uri,
     idle_since: Instant,
@@ -163,6 +167,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             };
             let body = Content::Complete(read.slice_ref(&rest[plain.body.clone()]));
             rest = &rest[plain.body.end..];
+            let active = peer.account.begin_request();
             let response =
                 self.output.wait_for(pin!(handler.answer(&head, body, peer, &mut self.scratch))).await?;
             self.memory = None;
@@ -170,6 +175,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             self.scratch.reset();
             peer.has_sent.set(false);
             self.idle_since = response.ready_at.map_or_else(Instant::now, Instant::from_std);
+            active.end_at(self.idle_since);
             self.partial_since = None;
             exit = response.closes.then_some(FastPathExit::Ended);
         }
@@ -180,22 +186,37 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         if read.len() > RETAINED_BYTES_MAX {
             self.input = BytesMut::new();
         }
-        if !self.try_reserve(handler) {
+        self.charge_buffers(read.len(), &peer.account);
+        if !self.try_reserve(&peer.account) {
             exit = Some(FastPathExit::Other(read.slice_ref(rest)));
         }
         self.input.extend_from_slice(rest);
         Ok(exit)
     }
 
+    /// Charges the buffers that stay for the next request, or frees them if memory for connections is short.
+    fn charge_buffers(&mut self, read_bytes: usize, account: &Account) {
+        let bytes =
+            read_bytes.min(RETAINED_BYTES_MAX) + self.scratch.capacity_bytes() + self.output.batch.capacity();
+        if bytes <= self.buffers.bytes() {
+            return;
+        }
+        if account.memory.connections.is_crowded() || !self.buffers.try_resize(bytes) {
+            self.input = BytesMut::new();
+            self.scratch = Scratch::default();
+            self.output.batch = Vec::new();
+            self.buffers.resize(0);
+        }
+    }
+
     /// Charges all of an incomplete request at once. If it is slow or must wait for memory, the library takes over, and
     /// it is charged as it arrives.
-    fn try_reserve(&mut self, handler: &impl Handler) -> bool {
-        match handler.body_memory() {
-            Some(pool) if self.needed_bytes > UNCHARGED_BYTES_MAX => {
-                self.memory.insert(pool.permit(self.needed_bytes)).try_grow_to(self.needed_bytes)
-            }
-            _ => true,
+    fn try_reserve(&mut self, account: &Account) -> bool {
+        if self.needed_bytes <= SMALL_BODY_BYTES_MAX {
+            return true;
         }
+        let permit = account.memory.bodies.permit_for(account.id, self.needed_bytes);
+        self.memory.insert(permit).try_grow_to(self.needed_bytes)
     }
 }
 
@@ -271,12 +292,16 @@ async fn wait_until(mut timer: Pin<&mut Sleep>, time: Instant) {
 mod tests {
     use super::*;
     use crate::counts::Counts;
-    use crate::memory::MemoryPool;
+    use crate::memory::{MemoryBudget, MemoryPool};
     use crate::stream::TimeoutStream;
     use evenkeel_authentication::RequestHead;
     use evenkeel_http_parser::{BODY_BYTES_MAX, HEAD_BYTES_MAX};
     use std::task::{Context, Poll};
     use tokio::net::{TcpListener, TcpStream};
+
+    fn timed(socket: TcpStream, max_wait: Duration) -> TimeoutStream {
+        TimeoutStream::new(socket, Account::new(1, MemoryBudget::new(0, 0)), max_wait)
+    }
 
     fn post(headers: &str, body: &str) -> String {
         format!("POST / HTTP/1.1\r\n{headers}\r\n{body}")
@@ -379,8 +404,7 @@ mod tests {
             expected += &format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         }
         let (listener, max_wait) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Duration::from_secs(60));
-        let socket =
-            TimeoutStream::new(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap(), max_wait);
+        let socket = timed(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap(), max_wait);
         let (echo, (_stop, stopped)) = (Echo::default(), watch::channel(false));
         let (first, second) = input.as_bytes().split_at(split);
         let mut stream = tokio::io::join(first.chain(second), &echo);
@@ -417,22 +441,19 @@ mod tests {
         fn counts(&self) -> &Counts {
             &self.1
         }
-
-        fn body_memory(&self) -> Option<&MemoryPool> {
-            Some(&self.0)
-        }
     }
 
     #[tokio::test]
     async fn a_large_request_is_charged_or_left_to_hyper() {
         let request = post("content-length: 100000\r\n", &"x".repeat(100_000));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let max_wait = Duration::from_secs(60);
-        let socket = TimeoutStream::new(socket, max_wait);
         let (_stop, stopped) = watch::channel(false);
         for capacity_bytes in [request.len(), request.len() - 1] {
             let handler = Budgeted(MemoryPool::new(capacity_bytes), Counts::default());
+            let memory = MemoryBudget { bodies: handler.0.clone(), ..MemoryBudget::new(0, 0) };
+            let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let socket = TimeoutStream::new(socket, Account::new(1, memory), max_wait);
             let _oldest = handler.0.permit(0);
             let mut output = Vec::new();
             let mut stream = tokio::io::join(request.as_bytes(), &mut output);
@@ -440,7 +461,7 @@ mod tests {
             if capacity_bytes == request.len() {
                 assert!(output.ends_with(format!("\r\n{capacity_bytes}").as_bytes()));
             } else {
-                assert!(matches!(exit, FastPathExit::Other(read) if read.len() <= UNCHARGED_BYTES_MAX));
+                assert!(matches!(exit, FastPathExit::Other(read) if read.len() <= SMALL_BODY_BYTES_MAX));
             }
             assert_eq!(handler.0.used_bytes(), 0);
         }
@@ -467,7 +488,7 @@ mod tests {
         peer.write_all(post("content-length: 0\r\n", "").as_bytes()).await.unwrap();
         let (stop, stopped) = watch::channel(false);
         let max_wait = Duration::from_secs(10);
-        let mut stream = TimeoutStream::new(listener.accept().await.unwrap().0, max_wait);
+        let mut stream = timed(listener.accept().await.unwrap().0, max_wait);
         let socket = stream.peer().clone();
         let left = serve(&mut stream, &socket, &Stopping(stop, Counts::default()), max_wait, &stopped).await;
         assert_eq!(left.unwrap(), FastPathExit::Ended);

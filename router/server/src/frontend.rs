@@ -5,7 +5,7 @@ use crate::admission::Admission;
 use crate::archive::Archive;
 use crate::audit::{Audit, AuditedRequest};
 use crate::availability::{InFlight, RequestOutcome, RequestTarget};
-use crate::body::{ReceivedBody, read_body};
+use crate::body::{ReceivedBody, RequestBody, read_body};
 use crate::connection::{Content, Handler};
 use crate::counts::Counts;
 use crate::date::Date;
@@ -14,7 +14,6 @@ use crate::head::Head;
 use crate::injection::Injector;
 use crate::invocation::{Attempts, Invocation};
 use crate::latency::Latency;
-use crate::memory::MemoryPool;
 use crate::operations::{self, Call};
 use crate::readiness::Health;
 use crate::request_id::{RequestId, RequestIds};
@@ -32,10 +31,9 @@ use bytes::Bytes;
 use evenkeel_authentication::key::SERVICE;
 use evenkeel_authentication::{RequestHead, claimed_region};
 use evenkeel_client_core::{Client, RequestTimes};
-use evenkeel_dynamodb::{ApiError, Operation};
+use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
 use evenkeel_policy::Origin;
 use evenkeel_process::origin::{BrowserRule, ForeignPage, WebOrigin};
-use hyper::body::Incoming;
 use hyper::{Method, StatusCode, Version};
 use std::cell::RefCell;
 use std::pin::pin;
@@ -122,10 +120,6 @@ impl Handler for Frontend {
     fn counts(&self) -> &Counts {
         &self.counts
     }
-
-    fn body_memory(&self) -> Option<&MemoryPool> {
-        Some(&self.resources.memory.bodies)
-    }
 }
 
 impl Frontend {
@@ -170,7 +164,8 @@ impl Frontend {
             InFlight::begin(self.throughput.consumption(), &subject, operation, attempts, received)
         });
         let mut times = RequestTimes::default();
-        let mut ticket = Ticket::new(&self.resources, received).with_body_wait(body_wait);
+        let mut ticket =
+            Ticket::new(&self.resources, received).with_body_wait(body_wait).with_account(&peer.account);
         let result = match operation {
             Ok(operation) => {
                 let (audit, address, progress) = (&self.audit, peer.address, Default::default());
@@ -199,7 +194,7 @@ impl Frontend {
                 error_response(error).await
             }
         };
-        let answer = ticket.charge_response(answer);
+        let answer = ticket.charge_response(answer).await;
         let (now, bytes) = (Instant::now(), (body.len(), scratch.send.body_or(&answer.body).len()));
         let took = Latency::of(now - began);
         self.counts.answered(counted, answer.status, took, bytes);
@@ -299,10 +294,10 @@ impl Frontend {
     async fn read_body(
         &self,
         head: &Head<'_>,
-        body: Incoming,
+        body: RequestBody,
         peer: &Peer,
     ) -> Result<ReceivedBody, ApiError> {
-        read_body(head, body, &self.resources.memory.bodies, &self.admission, &peer.received_bytes).await
+        read_body(head, body, &peer.account, &self.admission, &self.counts, &peer.received_bytes).await
     }
 
     fn origin(&self, peer: &Peer) -> Origin {
@@ -313,7 +308,10 @@ impl Frontend {
         let &Request { head, ref id, began, .. } = request;
         let body = match content {
             Content::Complete(body) => Some(body),
-            Content::Streaming(body) => self.read_body(head, body, peer).await.ok().map(|body| body.bytes),
+            Content::Streaming(body) => match self.read_body(head, body, peer).await {
+                Err(error) if error.kind == ErrorKind::ServiceUnavailable => return Response::unavailable(),
+                received => received.ok().map(|body| body.bytes),
+            },
         };
         let Some(body) = body.filter(|body| body.len() <= sts::BODY_BYTES_MAX) else {
             return Response { closes: true, ..self.unsupported(began, id) };

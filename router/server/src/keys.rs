@@ -79,7 +79,7 @@ const HTTP: &[Key] = &[
         "connections_max",
         ValueKind::Number,
         "8192",
-        "Maximum open client connections, or fewer if the limit on open files requires. Further connections are refused.",
+        "Maximum open client connections, or fewer if memory or the limit on open files requires. Further connections are refused.",
     )
     .live(),
     Key::optional(
@@ -102,8 +102,9 @@ const HTTP: &[Key] = &[
         "memory_bytes",
         ValueKind::Number,
         "1073741824",
-        "Memory of the router: a budget, not a hard limit. Requests and responses in flight get half of it, and at least \
-         64 MiB. If omitted, that of the machine or cgroup.",
+        "Memory of the router: a budget, not a hard limit. Large requests and responses get half of it, and at least \
+         64 MiB. Connections and small requests get 3/8, and at least 112 MiB. \
+         If omitted, that of the machine or cgroup.",
     ),
     Key::default(
         "response_bytes_max",

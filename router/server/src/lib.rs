@@ -9,6 +9,7 @@
 //! The router knows nothing of how items are stored, replicated or ordered.
 
 mod access;
+mod account;
 pub mod admin_access;
 mod admission;
 mod archive;
@@ -25,14 +26,17 @@ mod date;
 mod effect;
 pub mod embedded;
 mod encoding;
+mod exchange;
 mod fast_path;
 mod forwarded_calls;
 mod frontend;
 mod head;
+mod http2;
 mod https;
 pub mod injection;
 mod invocation;
 mod keys;
+mod lag;
 mod latency;
 mod memory;
 mod metric_table;

@@ -48,12 +48,17 @@ pub const ISSUER_KEYS_EXPIRY: Metric = Metric::gauge(
 pub const CONNECTIONS: Metric = Metric::gauge("evenkeel_router_connections", "Open client connections.");
 pub const CONNECTIONS_ENDED: Metric = Metric::counter(
     "evenkeel_router_connections_ended_total",
-    "Connections closed by the router, by reason: too_many (over http.connections_max), no_request, unread \
-     (the client did not read the response) or no_tls (handshake failed).",
+    "Connections closed by the router, by reason: too_many (over http.connections_max or their memory), \
+     no_request, unread (the client did not read the response) or no_tls (handshake failed).",
+);
+pub const STREAMS_ENDED: Metric = Metric::counter(
+    "evenkeel_router_streams_ended_total",
+    "Requests refused or cut off to bound memory, by reason: no_memory, too_slow (while others needed its memory) or \
+     unread (an HTTP/2 response made no progress for 30 s).",
 );
 pub const MEMORY: Metric = Metric::gauge(
     "evenkeel_router_reserved_memory_bytes",
-    "Memory reserved for large requests and responses, by pool: bodies, decompressed, responses or work.",
+    "Memory reserved for clients, by pool: connections, streams, bodies, decompressed, responses or work.",
 );
 
 pub const TABLE_DURATION: Metric = Metric::histogram(
@@ -185,6 +190,7 @@ pub fn metrics() -> Vec<Metric> {
         ISSUER_KEYS_EXPIRY,
         CONNECTIONS,
         CONNECTIONS_ENDED,
+        STREAMS_ENDED,
         MEMORY,
         THROTTLED_REQUESTS,
         TABLE_REQUESTS,

@@ -138,9 +138,9 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
     let admin = AdminEndpoint::open(config.admin.listen, admin)
         .map_err(listen_error("admin.listen", config.admin.listen))?;
     let (reporter, archive) = (reporter(&config, http_address), archive(&config, stopped.clone())?);
-    let slots = ConnectionSlots::new(config.connections_max(), config.http.idle_timeout());
     let overloads = Overloads::new();
     let memory = MemoryBudget::new(config.budget_bytes(), config.http.response_bytes_max);
+    let slots = ConnectionSlots::new(config.connections_max(), config.http.idle_timeout(), memory.clone());
     let (live, windows) = (Arc::new(LiveSettings::new(&config)), Arc::<Mutex<Windows>>::default());
     let (labelled, activity) = (LabelledTables::default(), Arc::default());
     let pulse = Arc::new(Liveness::new("worker", config.http.workers, Instant::now()));

@@ -11,7 +11,6 @@ use crate::scratch::SendBuffer;
 use bytes::Bytes;
 use evenkeel_client_core::{Cause, Error};
 use evenkeel_dynamodb::{ApiError, ErrorCause, ErrorKind};
-use http_body_util::Full;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use std::time::Instant;
@@ -56,7 +55,7 @@ pub struct Response {
     pub status: StatusCode,
     pub id_and_checksum: Option<(RequestId, u32)>,
     pub content_type: Option<&'static str>,
-    /// Headers of responses to HEAD and OPTIONS.
+    /// Headers of responses that never take the fast path.
     pub other_headers: Vec<(&'static str, Vec<u8>)>,
     /// Whether it is the connection's last.
     pub closes: bool,
@@ -73,6 +72,17 @@ impl Response {
     /// A response with its checksum and its id.
     pub fn checked(status: StatusCode, body: Bytes, id: &RequestId) -> Response {
         Response { status, id_and_checksum: Some((*id, crc32fast::hash(&body))), body, ..Response::default() }
+    }
+
+    /// The response to a request that there is no memory for. It has no body, which a client could leave unread.
+    pub fn unavailable() -> Response {
+        let other_headers = vec![("retry-after", b"1".to_vec()), ("x-amz-retry-after", b"1000".to_vec())];
+        Response {
+            status: StatusCode::SERVICE_UNAVAILABLE,
+            other_headers,
+            closes: true,
+            ..Response::default()
+        }
     }
 
     /// Visits the headers, except for the body's length.
@@ -107,14 +117,14 @@ impl Response {
         }
     }
 
-    pub fn into_hyper(self, send: SendBuffer) -> hyper::Response<Full<Bytes>> {
+    pub fn into_hyper(self, send: SendBuffer) -> hyper::Response<Bytes> {
         let mut response = hyper::Response::new(());
         *response.status_mut() = self.status;
         self.for_each_header(|name, value| {
             let value = HeaderValue::from_bytes(value).expect("ASCII, or the value of a request header");
             response.headers_mut().insert(name, value);
         });
-        response.map(|()| Full::new(send.into_body_or(self.body)))
+        response.map(|()| send.into_body_or(self.body))
     }
 }
 

@@ -23,6 +23,10 @@ pub struct Scratch {
 pub struct SendBuffer(Vec<u8>);
 
 impl Scratch {
+    pub fn capacity_bytes(&self) -> usize {
+        self.parser.capacity_bytes() + self.key.capacity() + self.send.0.capacity()
+    }
+
     pub fn reset(&mut self) {
         self.send.0.truncate(HEAD_BYTES);
         if self.parser.capacity_bytes().max(self.send.0.capacity()) > RETAINED_BYTES_MAX {

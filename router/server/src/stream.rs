@@ -1,5 +1,7 @@
 //! A TCP stream with a write timeout, and a lingering close so that the last response arrives.
 
+use crate::account::{Account, Charge, Purpose};
+use crate::lag::{ResponseWatch, Verdict};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -17,6 +19,8 @@ use tokio::time::{Instant, Sleep, sleep};
 /// and the peer may lose the error response.
 const LINGER: Duration = Duration::from_secs(1);
 const DISCARD_BYTES: usize = 8 * 1024;
+/// What a blocked write may hold outside the pool for responses: a small response or a batch, and TLS's copy.
+const BACKLOG_BYTES: usize = 128 * 1024;
 
 /// A client's socket. It is shared so that its state stays visible while TLS and hyper own the stream.
 pub struct Peer {
@@ -24,7 +28,14 @@ pub struct Peer {
     /// Set whenever bytes are read from the socket.
     pub has_sent: Cell<bool>,
     pub received_bytes: Cell<u64>,
+    /// Reads let other tasks run once `received_bytes` has reached this.
+    turn_end_bytes: Cell<u64>,
+    /// Whether written bytes wait for the client.
+    pub is_blocked: Cell<bool>,
+    /// Whether it carries streams, which are cut off one by one.
+    pub is_multiplexed: Cell<bool>,
     pub address: Option<SocketAddr>,
+    pub account: Rc<Account>,
 }
 
 impl Peer {
@@ -33,6 +44,11 @@ impl Peer {
         let socket = self.socket.borrow();
         let ready = pin!(socket.ready(Interest::READABLE)).poll(&mut Context::from_waker(Waker::noop()));
         matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
+    }
+
+    /// Lets the connection's task read about this much. It must call this whenever it is polled.
+    pub fn limit_turn(&self, bytes: usize) {
+        self.turn_end_bytes.set(self.received_bytes.get() + bytes as u64);
     }
 
     fn with_socket<T>(&self, poll: impl FnOnce(Pin<&mut TcpStream>) -> T) -> T {
@@ -45,15 +61,23 @@ pub struct TimeoutStream {
     peer: Rc<Peer>,
     /// How long the peer may go without reading anything.
     unread_timeout: Duration,
-    /// Runs while `waits`.
+    /// Fires at the backlog's next check, or at the end of the lingering.
     timer: Pin<Box<Sleep>>,
-    waits: bool,
+    backlog: Option<Backlog>,
     is_shut: bool,
+}
+
+/// Output that waits for the client, from the first write that blocks until the next flush.
+struct Backlog {
+    watch: ResponseWatch,
+    /// Since the last check.
+    sent_bytes: usize,
+    _charge: Charge,
 }
 
 impl TimeoutStream {
     /// A stream to which nothing has been written yet.
-    pub fn new(stream: TcpStream, unread_timeout: Duration) -> TimeoutStream {
+    pub fn new(stream: TcpStream, account: Rc<Account>, unread_timeout: Duration) -> TimeoutStream {
         let timer = Box::pin(sleep(unread_timeout));
         let address = stream.peer_addr().ok();
         TimeoutStream {
@@ -61,11 +85,15 @@ impl TimeoutStream {
                 socket: stream.into(),
                 has_sent: false.into(),
                 received_bytes: 0.into(),
+                turn_end_bytes: u64::MAX.into(),
+                is_blocked: false.into(),
+                is_multiplexed: false.into(),
                 address,
+                account,
             }),
             unread_timeout,
             timer,
-            waits: false,
+            backlog: None,
             is_shut: false,
         }
     }
@@ -74,27 +102,40 @@ impl TimeoutStream {
         &self.peer
     }
 
-    /// Ready when the peer has kept this side waiting for `max_wait` without a break.
-    fn poll_timed_out(&mut self, context: &mut Context<'_>, max_wait: Duration) -> Poll<()> {
-        if !self.waits {
-            self.waits = true;
-            self.timer.as_mut().reset(Instant::now() + max_wait);
-        }
-        self.timer.as_mut().poll(context)
-    }
-
-    fn after_write<T>(
+    fn after_write(
         &mut self,
         context: &mut Context<'_>,
-        written: Poll<io::Result<T>>,
-    ) -> Poll<io::Result<T>> {
-        if written.is_ready() {
-            self.waits = false;
-            return written;
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        if written.is_pending() {
+            let error = || io::Error::new(io::ErrorKind::TimedOut, "the client is not reading the response");
+            return self.poll_cut_off(context).map(|()| Err(error()));
         }
-        let max_wait = self.unread_timeout;
-        let over = self.poll_timed_out(context, max_wait);
-        over.map(|()| Err(io::Error::new(io::ErrorKind::TimedOut, "the client is not reading the response")))
+        if let (Some(backlog), Poll::Ready(Ok(bytes))) = (&mut self.backlog, &written) {
+            backlog.sent_bytes += bytes;
+        }
+        written
+    }
+
+    /// Ready when a client that blocks a write has read too little.
+    fn poll_cut_off(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let backlog = self.backlog.get_or_insert_with(|| {
+            let watch = ResponseWatch::new(&self.peer.account, self.unread_timeout);
+            let mut charge = self.peer.account.charge(Purpose::Stream);
+            charge.resize(BACKLOG_BYTES);
+            self.timer.as_mut().reset(watch.next_check());
+            self.peer.is_blocked.set(true);
+            Backlog { watch, sent_bytes: 0, _charge: charge }
+        });
+        loop {
+            std::task::ready!(self.timer.as_mut().poll(context));
+            match backlog.watch.check(std::mem::take(&mut backlog.sent_bytes)) {
+                Verdict::Continue => {}
+                Verdict::Yield if self.peer.is_multiplexed.get() => {}
+                Verdict::Yield | Verdict::Unread => return Poll::Ready(()),
+            }
+            self.timer.as_mut().reset(backlog.watch.next_check());
+        }
     }
 }
 
@@ -104,6 +145,10 @@ impl AsyncRead for TimeoutStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.peer.received_bytes.get() >= self.peer.turn_end_bytes.get() {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let filled = buffer.filled().len();
         let read = self.peer.with_socket(|socket| socket.poll_read(context, buffer));
         if buffer.filled().len() > filled {
@@ -137,7 +182,9 @@ impl AsyncWrite for TimeoutStream {
         self.peer.socket.borrow().is_write_vectored()
     }
 
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.backlog = None;
+        self.peer.is_blocked.set(false);
         self.peer.with_socket(|socket| socket.poll_flush(context))
     }
 
@@ -146,14 +193,14 @@ impl AsyncWrite for TimeoutStream {
         if !self.is_shut {
             std::task::ready!(self.peer.with_socket(|socket| socket.poll_shutdown(context)))?;
             self.is_shut = true;
-            self.waits = false;
+            self.timer.as_mut().reset(Instant::now() + LINGER);
             // A peer that sends nothing loses nothing by a reset.
             if !matches!(self.peer.socket.borrow().try_read(&mut discarded), Ok(1..)) {
                 return Poll::Ready(Ok(()));
             }
         }
         loop {
-            if self.poll_timed_out(context, LINGER).is_ready() {
+            if self.timer.as_mut().poll(context).is_ready() {
                 return Poll::Ready(Ok(()));
             }
             let mut buffer = ReadBuf::new(&mut discarded);
@@ -168,6 +215,8 @@ impl AsyncWrite for TimeoutStream {
 /// A stream that first yields bytes that were already read from it.
 pub struct Rewound<S> {
     pub unread: Bytes,
+    /// Pays for those bytes until they are read.
+    pub charge: Option<Charge>,
     pub stream: S,
 }
 
@@ -182,6 +231,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Rewound<S> {
         }
         let bytes = self.unread.len().min(buffer.remaining());
         buffer.put_slice(&self.unread.split_to(bytes));
+        if self.unread.is_empty() {
+            // Even an empty view can keep its buffer alive.
+            self.unread = Bytes::new();
+            self.charge = None;
+        }
         Poll::Ready(Ok(()))
     }
 }

@@ -5,9 +5,11 @@
 //!
 //! A request that waits here is dropped when its deadline passes or its client leaves, unless it may have had an effect.
 
+use crate::account::Account;
 use crate::admission::{TIMEOUT, overloaded, refused};
 use crate::cost::Cost;
-use crate::memory::{MemoryBudget, MemoryPermit};
+use crate::lag::CHECK_INTERVAL;
+use crate::memory::{MemoryBudget, MemoryPermit, NO_CONNECTION};
 use crate::offload::{INLINE_BYTES_MAX, THREADS};
 use crate::response::ApiResponse;
 use evenkeel_client_core::in_router_queue;
@@ -22,7 +24,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::yield_now;
-use tokio::time::timeout_at;
+use tokio::time::{timeout, timeout_at};
 
 /// A step holds its input, and an output buffer that may just have doubled.
 const MEMORY_PER_WORK_BYTE: usize = 3;
@@ -33,6 +35,8 @@ const LANES: u64 = 64;
 const ABANDONED_AFTER: Duration = Duration::from_millis(500);
 /// A read that was taken for cheap holds items that nothing has counted, so it waits only this long for memory.
 const UNRESERVED_WAIT_MAX: Duration = Duration::from_millis(250);
+/// Its response waits for this long, in which the lagging responses of other connections yield.
+const UNRESERVED_RESPONSE_WAIT_MAX: Duration = Duration::from_millis(1500);
 
 tokio::task_local! {
     static CURRENT: Ticket;
@@ -48,6 +52,7 @@ pub struct Resources {
 
 pub struct Ticket {
     resources: Rc<Resources>,
+    account: Option<Rc<Account>>,
     received: Instant,
     /// How long its body has waited for memory.
     body_wait: Duration,
@@ -93,6 +98,7 @@ impl Ticket {
     pub fn new(resources: &Rc<Resources>, received: Instant) -> Ticket {
         Ticket {
             resources: resources.clone(),
+            account: None,
             received,
             body_wait: Duration::ZERO,
             deadline: Cell::new(received + TIMEOUT),
@@ -110,6 +116,11 @@ impl Ticket {
 
     pub fn with_body_wait(self, body_wait: Duration) -> Ticket {
         Ticket { body_wait, ..self }
+    }
+
+    /// Counts its response towards the share of a connection.
+    pub fn with_account(self, account: &Rc<Account>) -> Ticket {
+        Ticket { account: Some(account.clone()), ..self }
     }
 
     /// Runs a request with this ticket. `has_closed` says whether its client has disconnected.
@@ -130,18 +141,32 @@ impl Ticket {
         (result, scoped.take_value().expect("the ticket is taken only here"))
     }
 
-    /// Charges a response until its client has read it. A read without a reservation is rejected if there is no room.
-    pub fn charge_response(&self, response: ApiResponse) -> ApiResponse {
+    /// Charges a large response until its client has read it. A read without a reservation is rejected if there is no room.
+    pub async fn charge_response(&self, response: ApiResponse) -> ApiResponse {
         let bytes = response.body.len();
         if bytes <= INLINE_BYTES_MAX {
             return response;
         }
-        let reserved = self.response_memory.take();
-        let permit = reserved.unwrap_or_else(|| self.resources.memory.responses.permit(bytes));
+        let pool = &self.resources.memory.responses;
+        let permit = self.response_memory.take().unwrap_or_else(|| pool.permit_for(self.owner(), bytes));
         if self.stage.get() == Stage::Reading && !self.is_admitted.get() && !permit.try_grow_to(bytes) {
-            return refused("Not enough memory for more large responses").into();
+            // Meanwhile the ticket's memory for work pays for the response.
+            let may_wait = !pool.exceeds_share(self.owner());
+            if !may_wait || timeout(UNRESERVED_RESPONSE_WAIT_MAX, permit.grow_to(bytes)).await.is_err() {
+                return no_response_memory().into();
+            }
         }
         ApiResponse { body: permit.attach(response.body), ..response }
+    }
+
+    fn owner(&self) -> u64 {
+        self.account.as_ref().map_or(NO_CONNECTION, |account| account.id)
+    }
+
+    /// Whether its connection holds more than its share of the responses, and does not read them.
+    fn is_behind_unread_responses(&self) -> bool {
+        self.account.as_ref().is_some_and(|account| account.lagging_responses.get() > 0)
+            && self.resources.memory.responses.exceeds_share(self.owner())
     }
 
     fn is_dead(&self, has_closed: impl Fn() -> bool) -> bool {
@@ -167,6 +192,10 @@ impl Ticket {
         }
         Some(permit)
     }
+}
+
+fn no_response_memory() -> ApiError {
+    refused("Not enough memory for more large responses")
 }
 
 fn with<T>(access: impl FnOnce(&Ticket) -> T) -> Option<T> {
@@ -218,19 +247,28 @@ pub fn is_in_step() -> bool {
 }
 
 /// Reserves memory for an admitted request of this parsed size, and for its expected response.
-pub async fn reserve(request_bytes: usize, response_bytes: usize) {
-    let Some(resources) = with(|ticket| ticket.resources.clone()) else { return };
+///
+/// # Errors
+/// It would wait for its own client to read. It holds its table's credit, so other clients would wait too.
+pub async fn reserve(request_bytes: usize, response_bytes: usize) -> Result<(), ApiError> {
+    let Some(resources) = with(|ticket| ticket.resources.clone()) else { return Ok(()) };
     wait(async {
         if response_bytes > INLINE_BYTES_MAX {
-            let permit = resources.memory.responses.permit(response_bytes);
-            permit.grow_to(response_bytes).await;
+            let permit = resources.memory.responses.permit_for(CURRENT.with(Ticket::owner), response_bytes);
+            while !permit.try_grow_to(response_bytes) {
+                if CURRENT.with(Ticket::is_behind_unread_responses) {
+                    return Err(no_response_memory());
+                }
+                let _ = timeout(CHECK_INTERVAL, permit.grow_to(response_bytes)).await;
+            }
             CURRENT.with(|ticket| ticket.response_memory.set(Some(permit)));
         }
         let bytes = request_bytes + MEMORY_PER_WORK_BYTE * response_bytes;
         CURRENT.with(|ticket| ticket.work_memory(bytes)).grow_to(bytes).await;
+        CURRENT.with(|ticket| ticket.is_admitted.set(true));
+        Ok(())
     })
-    .await;
-    CURRENT.with(|ticket| ticket.is_admitted.set(true));
+    .await
 }
 
 /// Waits for a thread, and for the memory of work on this many bytes. [`end_step`] must follow the work.
@@ -333,22 +371,22 @@ mod tests {
         assert!(started[..2 * STEPS_MAX].contains(&2), "{started:?}");
     }
 
-    #[test]
-    fn only_a_read_without_a_reservation_loses_its_response() {
+    #[tokio::test]
+    async fn only_a_read_without_a_reservation_loses_its_response() {
         let resources = resources();
-        let respond = |stage, is_admitted, bytes| {
+        let respond = async |stage, is_admitted, bytes| {
             let ticket = Ticket::new(&resources, Instant::now());
             ticket.stage.set(stage);
             ticket.is_admitted.set(is_admitted);
-            ticket.charge_response(ApiResponse::done(vec![b'x'; bytes]))
+            ticket.charge_response(ApiResponse::done(vec![b'x'; bytes])).await
         };
-        let unread = respond(Stage::Reading, false, 5 * LARGE);
+        let unread = respond(Stage::Reading, false, 5 * LARGE).await;
         assert_eq!(unread.status, 200, "the only one may exceed the limit");
-        assert_eq!(respond(Stage::Reading, false, LARGE).status, 503);
-        assert_eq!(respond(Stage::Reading, false, INLINE_BYTES_MAX).status, 200);
-        assert_eq!(respond(Stage::Reading, true, LARGE).status, 200);
-        assert_eq!(respond(Stage::Writing, false, LARGE).status, 200);
+        assert_eq!(respond(Stage::Reading, false, LARGE).await.status, 503);
+        assert_eq!(respond(Stage::Reading, false, INLINE_BYTES_MAX).await.status, 200);
+        assert_eq!(respond(Stage::Reading, true, LARGE).await.status, 200);
+        assert_eq!(respond(Stage::Writing, false, LARGE).await.status, 200);
         drop(unread);
-        assert_eq!(respond(Stage::Reading, false, LARGE).status, 200);
+        assert_eq!(respond(Stage::Reading, false, LARGE).await.status, 200);
     }
 }

@@ -315,8 +315,8 @@ async fn report(
         front.throughput.report(now_s().unsigned_abs(), &windows);
         front.throughput.consumption().observed.activity.flush(&activity);
         if worker == 0 {
-            for (name, pool) in front.resources.memory.by_name() {
-                MEMORY.register_gauge(vec![Label::new("pool", name)]).set(pool.used_bytes() as f64);
+            for (name, bytes) in front.resources.memory.used_bytes() {
+                MEMORY.register_gauge(vec![Label::new("pool", name)]).set(bytes as f64);
             }
         }
     }

@@ -12,13 +12,25 @@ use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
 use std::io::Write;
+use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 
 const TABLE: &str = "ships";
 
 fn address_of(dev: &ChildGuard) -> String {
     dev.until_ready().trim_start_matches("http://").to_owned()
+}
+
+/// A further router of the local cluster in this directory, with one key of `[http]` changed.
+fn start_router(directory: &Path, key: &str, bytes: i64) -> ChildGuard {
+    let file = directory.join("router.toml");
+    change_file(&file, |router| {
+        router["http"].as_table_mut().unwrap().insert(key.to_owned(), bytes.into());
+    });
+    ChildGuard::spawn(binary::command(&["router", "--config"]).arg(file))
 }
 
 async fn put_large_items(http: &mut Http, count: u64) {
@@ -112,6 +124,70 @@ async fn bodies_that_wait_for_memory_do_not_stop_their_http2_connection() {
     for (status, body) in all([&large, &large, &small].repeat(32).into_iter().map(send)).await {
         assert!(status == 200, "{body:?}");
     }
+}
+
+#[tokio::test]
+async fn paused_http2_puts_are_refused_beyond_the_budget_and_leave_room_for_others() {
+    let directory = data_directory();
+    let _dev = Dev::start(directory.path());
+    let router = start_router(directory.path(), "memory_bytes", 128 << 20);
+    let address = &address_of(&router);
+    let uri = format!("http://{address}/");
+    let mut senders = Vec::new();
+    for _ in 0..20 {
+        let stream = TcpStream::connect(address).await.unwrap();
+        let (sender, connection) = h2::client::handshake(stream).await.unwrap();
+        tokio::spawn(connection);
+        senders.push(sender);
+    }
+    let mut responses = JoinSet::new();
+    // Keeps more puts paused than fit, until one is cut off. Unlike a refusal, that response has a body.
+    for sender in senders.iter().cycle() {
+        let request = post(&uri, address, "PutItem").header("content-length", 200_000);
+        let mut sender = sender.clone().ready().await.unwrap();
+        let (response, body) = sender.send_request(request.body(()).unwrap(), false).unwrap();
+        responses.spawn(async move { (response.await.unwrap(), body) });
+        if responses.len() > 400 {
+            let (response, _) = responses.join_next().await.unwrap().unwrap();
+            assert_eq!(response.status(), 503);
+            if !response.body().is_end_stream() {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+    Http::connect_http2(address).await.unwrap().call("ListTables", json!({})).await;
+}
+
+#[tokio::test]
+async fn an_http2_client_that_reads_no_scan_fills_the_pool_only_until_another_client_scans() {
+    let directory = data_directory();
+    let _dev = Dev::start(directory.path());
+    let router = start_router(directory.path(), "response_bytes_max", 2 << 20);
+    let address = &address_of(&router);
+    let mut other = Http::connect(address).await.unwrap();
+    put_large_items(&mut other, 1).await;
+    let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
+    let mut builder = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
+    let (sender, connection) = builder.initial_stream_window_size(1024).handshake(stream).await.unwrap();
+    tokio::spawn(connection);
+    let uri = format!("http://{address}/");
+    let scan = json!({"TableName": TABLE});
+    let mut unread = Vec::new();
+    loop {
+        let request = post(&uri, address, "Scan").body(Full::<Bytes>::from(scan.to_string())).unwrap();
+        let response = sender.clone().send_request(request).await.unwrap();
+        if response.status() != 200 {
+            break;
+        }
+        unread.push(response);
+    }
+    assert_eq!(unread.len(), (2 << 20) / 300_000, "a lone connection may fill the pool");
+    for _ in 0..3 {
+        assert_eq!(other.call("Scan", scan.clone()).await["Count"], 1);
+    }
+    let bodies = all(unread.into_iter().map(|response| response.into_body().collect())).await;
+    assert!(bodies.iter().any(Result::is_err), "a stream was reset");
 }
 
 #[tokio::test]

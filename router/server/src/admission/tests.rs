@@ -107,7 +107,7 @@ async fn run_without_memory(client: &Client, operation: Operation, body: &str) -
     let running = Cell::new(0);
     let one = async || {
         let request = Box::pin(async {
-            ticket::reserve(parsed_bytes(body.as_bytes()), 0).await;
+            ticket::reserve(parsed_bytes(body.as_bytes()), 0).await?;
             assert_eq!(running.replace(1), 0, "{operation:?}");
             ticket::begin_operation(operation.is_read_only());
             let response = send(client, operation, body).await?;
