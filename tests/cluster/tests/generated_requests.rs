@@ -2,6 +2,8 @@
 //!
 //! The generator inflates the requests of `cases/`. `EVENKEEL_SEEDS=0..100` runs more seeds than the gate does.
 
+#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
+
 use bytes::Bytes;
 use evenkeel_cluster_tests::dev::{Dev, data_directory};
 use evenkeel_cluster_tests::http::{Answer, Http, post};
