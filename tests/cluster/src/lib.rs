@@ -18,6 +18,7 @@ pub mod http;
 pub mod import;
 pub mod native;
 pub mod pairing;
+pub mod peer;
 pub mod ports;
 pub mod processes;
 pub mod regions;

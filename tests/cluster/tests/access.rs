@@ -6,8 +6,6 @@
 mod http_walk;
 #[path = "access/native_walk.rs"]
 mod native_walk;
-#[path = "access/peer.rs"]
-pub mod peer;
 
 use evenkeel_client_core::expression::{Condition, Update as Program};
 use evenkeel_client_core::{
@@ -15,6 +13,7 @@ use evenkeel_client_core::{
 };
 use evenkeel_cluster_tests::cluster::console_file;
 use evenkeel_cluster_tests::http::access_key;
+use evenkeel_cluster_tests::peer::{Peer, is_denied, request};
 use evenkeel_cluster_tests::processes::{KeptDown, pid, signal};
 use evenkeel_cluster_tests::{Dev, HANG_TIMEOUT, binary, data_directory, native, until};
 use evenkeel_model::catalogue::features::LEDGER;
@@ -25,7 +24,6 @@ use evenkeel_wire::message::{
     Prepared, PreparedState, Put, RequestName, TransactAction, Update, WriteOptions,
 };
 use evenkeel_wire::{Kind, Refusal, decode};
-use peer::{Peer, is_denied, request};
 use serde_json::json;
 use std::fs;
 use std::path::PathBuf;

@@ -1,9 +1,9 @@
 //! Global tables through the DynamoDB API and `evenkeel region`.
 
 use crate::access::client_file;
-use crate::access::peer::{Peer, request};
 use evenkeel_client_core::{AttributeValue, KeyValue, encode_item, encode_key};
 use evenkeel_cluster_tests::http::{access_key, create_table, now_s};
+use evenkeel_cluster_tests::peer::{Peer, request};
 use evenkeel_cluster_tests::regions::{Region, replica_update, start};
 use evenkeel_cluster_tests::{Dev, data_directory, native, until};
 use evenkeel_model::Timestamp;

@@ -2,9 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
-use crate::access::peer::{Peer, request};
 use crate::access::{ONE_SHARD, client_file};
 use evenkeel_client_core::{Client, ClientConfig};
+use evenkeel_cluster_tests::peer::{Peer, request};
 use evenkeel_cluster_tests::processes::ChildGuard;
 use evenkeel_cluster_tests::processes::KeptDown;
 use evenkeel_cluster_tests::{Dev, Http, binary, data_directory, free_port, until};

@@ -6,9 +6,6 @@
 
 #[path = "region_outage/application.rs"]
 mod application;
-#[expect(dead_code, reason = "it is shared with the access tests")]
-#[path = "access/peer.rs"]
-mod peer;
 #[path = "region_outage/region.rs"]
 mod region;
 

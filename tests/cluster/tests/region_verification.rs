@@ -2,9 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
-use crate::access::peer::{Peer, request};
 use evenkeel_client_core::{Client, KeyValue, RegionComparison, VerifyOptions, encode_key};
 use evenkeel_cluster_tests::http::create_table;
+use evenkeel_cluster_tests::peer::{Peer, request};
 use evenkeel_cluster_tests::regions::{Region, replica_update, start};
 use evenkeel_cluster_tests::{data_directory, native, until};
 use evenkeel_model::{AttributeValue, Attributes, Timestamp, encode_item};

@@ -2,10 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
-use crate::access::peer::{Peer, request};
 use crate::access::{ONE_SHARD, client_file};
 use evenkeel_client_core::{KeyValue, encode_key};
 use evenkeel_cluster_tests::http::create_table;
+use evenkeel_cluster_tests::peer::{Peer, request};
 use evenkeel_cluster_tests::{Dev, until};
 use evenkeel_model::item::HEADER_BYTES;
 use evenkeel_model::{AttributeValue, Attributes, compact, encode_item};

@@ -1,10 +1,10 @@
 //! Sends every kind of native message with every kind of certificate.
 
-use super::peer::{Peer, is_denied, request};
 use super::{USERS, client_file, issue, prepare};
 use bytes::Bytes;
 use evenkeel_client_core::{KeyValue, ReturnContent, encode_key};
 use evenkeel_cluster_tests::cluster::console_file;
+use evenkeel_cluster_tests::peer::{Peer, is_denied, request};
 use evenkeel_cluster_tests::{Dev, until};
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::{self, security_prefix, table_key, tables_prefix, user_key, users_prefix};

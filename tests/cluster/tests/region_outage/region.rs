@@ -1,9 +1,9 @@
 //! A region in its own network namespace: three nodes and a router, with their own CA.
 
-use crate::peer::{Peer, request};
 use evenkeel_client_core::{Client, ClientConfig};
 use evenkeel_cluster_tests::chaos::SMALL_STORAGE;
 use evenkeel_cluster_tests::chaos::network::{self, End};
+use evenkeel_cluster_tests::peer::{Peer, request};
 use evenkeel_cluster_tests::processes::or_panic;
 use evenkeel_cluster_tests::{HANG_TIMEOUT, Http, binary, native};
 use evenkeel_local::launcher::{ClusterFiles, Launcher, NodeEntry};

@@ -5,9 +5,6 @@
 //! cycle repeats; it runs at least once.
 
 mod migration;
-#[expect(dead_code, clippy::unwrap_used, reason = "it is shared with the tests of access")]
-#[path = "../access/peer.rs"]
-mod peer;
 mod tokens;
 
 use evenkeel_client_core::{Distance, KeyType, TableDefinition, VectorIndex};

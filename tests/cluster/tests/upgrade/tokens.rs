@@ -2,9 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
-use crate::peer::{Peer, request};
 use crate::{command, former};
 use evenkeel_client_core::{KeyValue, encode_key};
+use evenkeel_cluster_tests::peer::{Peer, request};
 use evenkeel_cluster_tests::{Cluster, binary, data_directory, until};
 use evenkeel_model::{AttributeValue, Attributes, encode_item};
 use evenkeel_wire::decode;

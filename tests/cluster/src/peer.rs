@@ -1,5 +1,7 @@
 //! A bare connection to the first shard of a test cluster, for requests that the client library never sends.
 
+#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
+
 use bytes::Bytes;
 use evenkeel_client_core::{ClientFile, tls};
 use evenkeel_congestion::ConnectionClass;
