@@ -139,11 +139,11 @@ fn an_old_node_that_only_a_seed_knows_prevents_the_start() {
 fn the_newest_segment_of_each_shard_decides_whether_peers_matter() {
     let cases: [(&[&[u16]], bool); 5] = [
         (&[], true),
-        (&[&[8, 9, 7]], true),
-        (&[&[8, 10], &[9]], true),
+        (&[&[8, 10, 7]], true),
+        (&[&[8, 11], &[10]], true),
         (&[&[2, 4]], false),
         // The node was killed after it had migrated one shard.
-        (&[&[8, 10], &[8]], false),
+        (&[&[8, 11], &[9]], false),
     ];
     for (shards, may_start) in cases {
         let cluster = Cluster::new();

@@ -169,7 +169,7 @@ mod tests {
             accept_welcome(&frame::open(encode(&welcome, 1, 0)).unwrap(), place, &Nodes::new(vec![], vec![]))
         };
         assert_eq!(hello(cluster, 1).version_min, 2, "an old peer must respond with its version");
-        assert_eq!(accept(9), Ok(()));
+        assert_eq!(accept(10), Ok(()));
         let error = accept(7).unwrap_err();
         assert!(
             error.starts_with("it runs release 0.2.0") && error.contains("stop all its nodes"),
