@@ -33,6 +33,8 @@ pub fn drops_replicas_that_list_each_other(mutants: &'static [Mutant]) -> bool {
     scene.crash(second, FOREVER);
     scene.until("that both are replaced", |scene| scene.is_replaced(key, second));
     scene.split(key);
+    scene.keep_children_off(first);
+    scene.keep_children_off(second);
     subject.drops_orphans(2)
 }
 
@@ -52,10 +54,7 @@ pub fn drops_a_replica_with_an_unapplied_split(mutants: &'static [Mutant]) -> bo
     scene.until("that it is replaced", |scene| {
         scene.is_replaced(key, node) && scene.is_replaced(key - 1, node)
     });
-    // Otherwise load balancing might move a child back to the node, and so tell it of the split.
-    scene.operator.empty(node);
-    scene.world.order(Command::ChangeNode { node, incarnation: 0, change: NodeChange::Drain });
-    scene.pass(Duration::from_secs(5));
+    scene.keep_children_off(node);
     subject.drops_orphans(1)
 }
 
@@ -89,6 +88,13 @@ impl Subject {
 }
 
 impl ScriptedCluster {
+    /// Drains a node. Otherwise load balancing might move a child back to it, and so tell it of the split.
+    fn keep_children_off(&mut self, node: usize) {
+        self.operator.empty(node);
+        self.world.order(Command::ChangeNode { node, incarnation: 0, change: NodeChange::Drain });
+        self.pass(Duration::from_secs(5));
+    }
+
     /// Runs event by event, and stops at the first moment at which a condition holds.
     fn step_until(&mut self, holds: impl Fn(&ScriptedCluster) -> bool) {
         let deadline_ns = self.world.now_ns() + DROP_TIMEOUT.as_nanos() as u64;
