@@ -33,7 +33,7 @@ pub(crate) fn decode_items<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiErr
     decode_with(body, |text, _| text)
 }
 
-/// Like [`decode_items`], with BatchWriteItem's messages.
+/// Like `decode_items`, with BatchWriteItem's messages.
 pub(crate) fn decode_batch<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     member_counts::check_with_items(body)?;
     decode_with(body, |_, text| text)

@@ -102,7 +102,7 @@ impl ExecuteStatement {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode_items`] and [`Statement::parse`].
+    /// See `decode_items` and [`Statement::parse`].
     pub fn parse(body: &[u8]) -> Result<ExecuteStatement, ApiError> {
         let json: StatementJson = decode_items(body)?;
         let mut constraints = Constraints::default();
@@ -147,7 +147,7 @@ impl BatchExecuteStatement {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode_items`].
+    /// See `decode_items`.
     pub fn parse(body: &[u8]) -> Result<BatchExecuteStatement, ApiError> {
         let json: ListJson = decode_items(body)?;
         let mut constraints = Constraints::default();
@@ -170,7 +170,7 @@ impl ExecuteTransaction {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode_items`] and [`Statement::parse`].
+    /// See `decode_items` and [`Statement::parse`].
     pub fn parse(body: &[u8]) -> Result<ExecuteTransaction, ApiError> {
         let json: ListJson = decode_items(body)?;
         let mut constraints = Constraints::default();

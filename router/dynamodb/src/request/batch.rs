@@ -89,7 +89,7 @@ impl BatchWriteItem {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode_items`].
+    /// See `decode_items`.
     pub fn parse(body: &[u8]) -> Result<BatchWriteItem, ApiError> {
         BatchWriteItem::parse_fast(body).map_or_else(|| BatchWriteItem::parse_general(body), Ok)
     }
@@ -245,7 +245,7 @@ impl BatchGetItem {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode_items`].
+    /// See `decode_items`.
     pub fn parse(body: &[u8]) -> Result<BatchGetItem, ApiError> {
         let json: BatchGetJson = decode_items(body)?;
         let mut constraints = Constraints::default();

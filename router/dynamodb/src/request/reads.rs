@@ -178,7 +178,7 @@ impl GetItem {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode_items`] and [`parse_projection`].
+    /// See `decode_items` and [`parse_projection`].
     pub fn parse(body: &[u8]) -> Outcome<GetItem> {
         decode_items(body).and_then(GetItem::of)
     }
@@ -231,7 +231,7 @@ impl Query {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode_items`] and [`parse_key_condition`].
+    /// See `decode_items` and [`parse_key_condition`].
     pub fn parse(body: &[u8]) -> Outcome<Query> {
         let mut json: ReadJson = decode_items(body)?;
         let mut constraints = Constraints::default();
@@ -311,7 +311,7 @@ impl Scan {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode_items`] and [`parse_condition`].
+    /// See `decode_items` and [`parse_condition`].
     pub fn parse(body: &[u8]) -> Outcome<Scan> {
         let mut json: ReadJson = decode_items(body)?;
         let mut constraints = Constraints::default();

@@ -51,7 +51,7 @@ impl SearchVectors {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode_items`] and [`SearchCondition::parse`].
+    /// See `decode_items` and [`SearchCondition::parse`].
     pub fn parse(body: &[u8]) -> Outcome<SearchVectors> {
         let json: SearchJson = decode_items(body)?;
         let mut constraints = Constraints::default();

@@ -130,7 +130,7 @@ impl TransactWriteItems {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode_items`]; constraint violations; and the first invalid action, as for the single operation.
+    /// See `decode_items`; constraint violations; and the first invalid action, as for the single operation.
     pub fn parse(body: &[u8]) -> Outcome<TransactWriteItems> {
         TransactWriteItems::parse_fast(body).map_or_else(|| TransactWriteItems::parse_general(body), Ok)
     }
@@ -207,7 +207,7 @@ impl TransactGetItems {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode_items`]; constraint violations; and the first invalid read, as for [`GetItem`].
+    /// See `decode_items`; constraint violations; and the first invalid read, as for [`GetItem`].
     pub fn parse(body: &[u8]) -> Outcome<TransactGetItems> {
         let json: ReadsJson = decode_items(body)?;
         let mut constraints = Constraints::default();

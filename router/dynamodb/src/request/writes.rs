@@ -172,7 +172,7 @@ impl PutItem {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode_items`] and [`parse_condition`].
+    /// See `decode_items` and [`parse_condition`].
     pub fn parse(body: &[u8]) -> Outcome<PutItem> {
         decode_items(body).and_then(PutItem::of).map_err(ApiError::enveloped)
     }
@@ -194,7 +194,7 @@ impl DeleteItem {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode_items`] and [`parse_condition`].
+    /// See `decode_items` and [`parse_condition`].
     pub fn parse(body: &[u8]) -> Outcome<DeleteItem> {
         decode_items(body).and_then(DeleteItem::of).map_err(ApiError::enveloped)
     }
@@ -217,7 +217,7 @@ impl UpdateItem {
     /// Decodes and checks a body.
     ///
     /// # Errors
-    /// See [`decode_items`], [`parse_update`] and [`parse_condition`].
+    /// See `decode_items`, [`parse_update`] and [`parse_condition`].
     pub fn parse(body: &[u8]) -> Outcome<UpdateItem> {
         decode_items(body).and_then(UpdateItem::of).map_err(ApiError::enveloped)
     }
