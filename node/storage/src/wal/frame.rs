@@ -321,6 +321,7 @@ mod tests {
             (8, "21e21428abcdc6ac52212621c80376fb"),
             (9, "312c28793c88884c3983c7b99ef243ac"),
             (10, "34b2e82427f1ac8c4a2d8d609bc16430"),
+            (11, "a1924f5e5952e1171a5081a2787a65fa"),
         ] {
             let header = FrameHeader { version, ..header(4096) };
             let checksum = seal(&header, &mut frame);
