@@ -42,6 +42,12 @@ impl Replica {
             peer.on_progress();
         }
         if peer.is_rewound() {
+            // A member with the whole log polls again if the answer was lost. No resend timer runs for it, so only this
+            // tells it what is chosen.
+            if peer.matched == end && chosen < self.log.chosen().slot {
+                let commit = Message::Commit { chosen: self.log.chosen() };
+                self.send(step, from, commit);
+            }
             return;
         }
         peer.on_rejected(chosen);

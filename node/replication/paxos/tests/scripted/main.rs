@@ -261,6 +261,24 @@ fn leadership_skips_a_member_that_is_catching_up() {
 }
 
 #[test]
+fn a_member_with_the_whole_log_gets_an_answer_to_every_poll() {
+    let mut group = Group::with_leader();
+    let mut out = Output::default();
+    assert_eq!(group.replicas[0].propose(group.now, &[7], &group.env, &mut out), Ok(Slot(2)));
+    group.replicas[0].send_proposed(group.now, &group.env, &mut out);
+    group.settle(0, out);
+    let message = Message::Behind { ballot: group.replicas[0].promised(), chosen: Slot(1) };
+    // Each answer is lost.
+    for poll in 0..3 {
+        let mut out = Output::default();
+        let input = Input::Message { from: MemberId(3), message, entries: &[] };
+        group.replicas[0].step(group.now, input, &group.env, &mut out);
+        let is_answer = |action: &Action| matches!(action, Action::Send { to: MemberId(3), .. });
+        assert!(out.actions.iter().any(is_answer), "poll {poll}: {out:?}");
+    }
+}
+
+#[test]
 fn a_damaged_member_campaigns_only_if_no_other_does() {
     let mut group = Group::new();
     let ns = 1_000_000;
