@@ -16,6 +16,8 @@ pub const CANCELLATION_NOT_FINAL: Mutant = Mutant("client: the cancellation of a
 /// Recovery deletes the row without finishing the transaction.
 pub const PARTICIPANTS_NOT_RECORDED: Mutant =
     Mutant("client: a spare ledger row is committed without participants");
+/// If the row was lost instead, recovery aborts the participants that the coordinator has not reached.
+pub const MISSING_ROW_COMMITS: Mutant = Mutant("client: a missing ledger row counts as a commit");
 /// One transaction's decision then counts for another.
 pub const SPARE_ROW_REUSED: Mutant = Mutant("client: a spare ledger row serves several transactions");
 /// Clones of a snapshot then prepare different transactions under one id.

@@ -76,13 +76,12 @@ pub enum Verdict {
 }
 
 impl StepOutcome {
-    /// Recovers a decision whose response was lost from the row's state; `None` if it must be written again. A missing
-    /// row means that it committed and recovery finished it, since cancelling leaves the row in place.
-    pub fn of_row(state: Option<State>) -> Option<StepOutcome> {
+    /// Recovers a decision whose response was lost from the row's state; `None` if it must be written again.
+    pub fn of_row(state: State) -> Option<StepOutcome> {
         match state {
-            Some(State::Pending) => None,
-            Some(State::Cancelled) => Some(StepOutcome::Decided(false)),
-            Some(State::Committed) | None => Some(StepOutcome::Decided(true)),
+            State::Pending => None,
+            State::Cancelled => Some(StepOutcome::Decided(false)),
+            State::Committed => Some(StepOutcome::Decided(true)),
         }
     }
 }
@@ -396,10 +395,9 @@ mod tests {
     #[test]
     fn a_lost_decision_is_read_from_its_row() {
         let cases = [
-            (Some(State::Pending), None),
-            (Some(State::Committed), Some(StepOutcome::Decided(true))),
-            (Some(State::Cancelled), Some(StepOutcome::Decided(false))),
-            (None, Some(StepOutcome::Decided(true))),
+            (State::Pending, None),
+            (State::Committed, Some(StepOutcome::Decided(true))),
+            (State::Cancelled, Some(StepOutcome::Decided(false))),
         ];
         for (row, outcome) in cases {
             assert_eq!(StepOutcome::of_row(row), outcome);

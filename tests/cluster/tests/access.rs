@@ -330,7 +330,7 @@ async fn a_transaction_belongs_to_its_user() {
     let (ann, bob) = (connect("ann").await, connect("bob").await);
     let item_key = encode_key(&KeyValue::S("a".to_owned()), None);
 
-    let groups = vec![("orders".to_owned(), item_key.clone())];
+    let groups = Some(vec![("orders".to_owned(), item_key.clone())]);
     let row = LedgerRow { id: 7, state: State::Pending, groups, time: 1, gone_at: 1 << 33 };
     let (key, item, key_item) =
         (&ledger::key(7), &encode_item(&row.to_attributes()), &encode_item(&ledger::key_attributes(7)));

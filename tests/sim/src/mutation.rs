@@ -24,6 +24,8 @@ pub struct Row {
     pub violation: &'static str,
     /// Whether random runs need more than 20 seeds. A script in `tests/node`, or the storage model, then detects it.
     pub is_rare: bool,
+    /// All that a run enables, if the mutant does no harm alone.
+    combination: Option<&'static [Mutant]>,
     scenario: Scenario,
     focus: Option<Focus>,
     needs_archive: bool,
@@ -34,7 +36,7 @@ impl Row {
     /// A run with this mutant.
     pub fn plan(&'static self, seed: u64) -> Plan {
         Plan {
-            mutants: &self.mutant,
+            mutants: self.combination.unwrap_or(&self.mutant),
             has_features: self.focus.is_some(),
             focus: self.focus,
             scenario: Some(self.scenario),
@@ -61,6 +63,10 @@ impl Row {
         Row { focus: Some(focus), ..self }
     }
 
+    const fn combination(self, mutants: &'static [Mutant]) -> Row {
+        Row { combination: Some(mutants), ..self }
+    }
+
     const fn rare(self) -> Row {
         Row { is_rare: true, ..self }
     }
@@ -79,6 +85,7 @@ const fn row(mutant: Mutant, scenario: Scenario, violation: &'static str) -> Row
         trap: 0,
         mutant: [mutant],
         violation,
+        combination: None,
         scenario,
         is_rare: false,
         focus: None,
@@ -162,7 +169,9 @@ pub static TABLE: [Row; 84] = [
         .focus(Focus::Mixed),
     row(changes::LEDGER_ROW_DROPPED, Scenario::Crashes, "tables differ: * half of it is written")
         .focus(Focus::Mixed),
-    row(changes::CANCELLED_ROW_DELETED, Scenario::Quiet, "not linearizable").focus(Focus::LateDecisions),
+    row(caller::MISSING_ROW_COMMITS, Scenario::Quiet, "not linearizable")
+        .combination(&[caller::MISSING_ROW_COMMITS, changes::CANCELLED_ROW_DELETED])
+        .focus(Focus::LateDecisions),
     row(caller::FINISHED_BEFORE_DECIDED, Scenario::Quiet, "tables differ: transaction * times")
         .focus(Focus::Transactions),
     row(archive::ENTRY_LEFT_OUT, Scenario::Crashes, "archive lacks: * nothing was wrong").archive(),

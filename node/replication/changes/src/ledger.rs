@@ -103,13 +103,18 @@ pub async fn settle<W: Transport>(
         return Ok(false);
     };
     let commits = row.state == State::Committed;
-    let finishing =
-        row.groups.iter().map(|(table, key)| finish(routes, table, transaction, commits, decided, key));
+    // If the participants are unknown, the transaction is cancelled, and each of them finds that out by itself.
+    let finishing = row
+        .groups
+        .iter()
+        .flatten()
+        .map(|(table, key)| finish(routes, table, transaction, commits, decided, key));
     let results = at_most(CONCURRENCY, finishing).await;
     if commits && let Some(reason) = results.into_iter().find_map(Result::err) {
         return Err(unsettled(reason));
     }
-    // Keep the row of a cancelled transaction: its coordinator would read a missing row as a commit.
+    // Keep the row of a cancelled transaction: a missing row tells its coordinator nothing, and one of release 0.5.0
+    // would take it for a commit.
     if commits || runtime.mutant_enabled(mutants::CANCELLED_ROW_DELETED) {
         delete_row(routes, transaction).await;
     }
@@ -253,7 +258,7 @@ mod tests {
         fn with(state: State) -> Cluster {
             let groups =
                 vec![("orders".to_owned(), vec![1]), ("gone".to_owned(), vec![2]), ("stock".into(), vec![3])];
-            let row = LedgerRow { id: NUMBER, state, groups, time: 7, gone_at: 9 };
+            let row = LedgerRow { id: NUMBER, state, groups: Some(groups), time: 7, gone_at: 9 };
             let mut attributes = row.to_attributes().into_vec();
             if state == State::Committed {
                 let value = AttributeValue::N(DECIDED.into());

@@ -275,7 +275,8 @@ impl<'a> User<'a> {
     fn open_transaction(&self, item: &[u8]) -> Decision {
         let row =
             Item::check(item).ok().and_then(|row| LedgerRow::from_attributes(&row.to_attributes()).ok());
-        row.iter().flat_map(|row| &row.groups).try_for_each(|(table, _)| self.any_write(table).map(drop))?;
+        let groups = row.and_then(|row| row.groups);
+        groups.iter().flatten().try_for_each(|(table, _)| self.any_write(table).map(drop))?;
         Ok(Grant::OwnRows)
     }
 

@@ -43,7 +43,7 @@ fn is_valid(session: &Session, row: &[u8]) -> bool {
     let Ok(row) = Item::read(row) else { return false };
     let is_claim = || row.get(GONE_AT).is_some() && row.header().item_bytes <= CLAIM_BYTES_MAX;
     is_own(session, &row)
-        && (LedgerRow::from_attributes(&row.to_attributes()).is_ok_and(|row| !row.groups.is_empty())
+        && (LedgerRow::from_attributes(&row.to_attributes()).is_ok_and(|row| row.groups.is_some())
             || is_claim())
 }
 

@@ -3,9 +3,11 @@
 
 use super::attempt::Attempt;
 use super::{TRANSACTION_BACKOFF, spare_rows};
-use crate::mutants::PARTICIPANTS_NOT_RECORDED;
+use crate::mutants::{MISSING_ROW_COMMITS, PARTICIPANTS_NOT_RECORDED};
+use crate::operations::NamedWrite;
 use crate::{
-    Cause, Change, Consistency, Error, GetItem, Options, StepOutcome, TransactionHost, Transport, WriteItem,
+    Cause, Change, Consistency, Destination, Effect, Error, GetItem, Options, Request, RequestWriter, Route,
+    StepOutcome, TransactionHost, Transport, WriteItem, Written,
 };
 use evenkeel_expression::{Action, Comparator, Condition, Logic, Operand, Path, SetOperand, Test, Update};
 use evenkeel_model::catalogue::TableRow;
@@ -15,12 +17,14 @@ use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::ITEM_BYTES_MAX;
 use evenkeel_model::{Attribute, AttributeValue, Attributes, Number};
 use evenkeel_wire::message::WriteOptions;
+use evenkeel_wire::{DecodeError, Frame};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The decision makes a row larger, and must never be rejected for its size: the items would stay locked.
 const PENDING_ROW_BYTES_MAX: u64 = ITEM_BYTES_MAX as u64 - 256;
 
-pub(super) fn pending_row(id: u128, groups: Vec<(String, Vec<u8>)>, time: u64) -> LedgerRow {
+pub(super) fn pending_row(id: u128, groups: Option<Vec<(String, Vec<u8>)>>, time: u64) -> LedgerRow {
     let gone_at = Duration::from_nanos(time).as_secs() + ledger::KEPT_SECONDS;
     LedgerRow { id, state: State::Pending, groups, time, gone_at }
 }
@@ -30,7 +34,7 @@ fn row_of(attempt: &Attempt<'_, impl TransactionHost>) -> LedgerRow {
         let first = &attempt.actions[indexes[0]];
         (first.table.name.clone(), first.key.clone())
     };
-    pending_row(attempt.number, attempt.groups.iter().map(group).collect(), attempt.time)
+    pending_row(attempt.number, Some(attempt.groups.iter().map(group).collect()), attempt.time)
 }
 
 /// Writes the row as pending, unless the attempt has a spare one.
@@ -51,7 +55,7 @@ fn encode_pending(row: &LedgerRow) -> Result<Vec<u8>, Error> {
         return Err(Error::invalid(format!(
             "the keys of this transaction in {} partitions take {row_bytes} bytes when encoded, and the limit is \
              {PENDING_ROW_BYTES_MAX}; use fewer items or shorter keys",
-            row.groups.len()
+            row.groups.iter().flatten().count()
         )));
     }
     Ok(item)
@@ -103,7 +107,11 @@ pub(super) async fn decide(
                 .map_or(Change::Update { program: &program, key_item: &key_item }, Change::Put),
             condition: Some(Condition::equals(ledger::STATE, State::Pending.value()).encode()),
         };
-        let error = match write.run(attempt.host, attempt.options).await {
+        let mut was_resent = false;
+        let written = write.run_watched(attempt.host, attempt.options, &mut was_resent).await;
+        // The record of an earlier copy may have been lost together with the row.
+        may_be_done |= was_resent && matches!(written, Err(Error::ConditionFailed { old: None, .. }));
+        let error = match written {
             Ok(()) => return Ok(StepOutcome::Decided(true)),
             // Only this coordinator can commit it.
             Err(Error::ConditionFailed { old, .. }) if !may_be_done => {
@@ -126,7 +134,10 @@ pub(super) async fn decide(
         };
         may_be_done = true;
         let row = state(attempt).await;
-        if let Some(outcome) = row.ok().and_then(StepOutcome::of_row) {
+        if matches!(row, Ok(None)) {
+            return on_missing_row(attempt.host.caller().0);
+        }
+        if let Some(outcome) = row.ok().flatten().and_then(StepOutcome::of_row) {
             return Ok(outcome);
         }
         if !attempt.host.caller().back_off(&mut backoff, attempt.options.deadline).await {
@@ -151,7 +162,19 @@ pub(super) async fn cancel(attempt: &Attempt<'_, impl TransactionHost>) -> bool 
     write.run(attempt.host, attempt.options).await.is_ok()
 }
 
-/// The row's state; `None` if it was deleted.
+/// A missing row proves nothing about a decision that may have arrived. Recovery deletes the row after a commit, but it may
+/// also have been lost before. The participants find out by themselves.
+fn on_missing_row(transport: &impl Transport) -> Result<StepOutcome, Error> {
+    if transport.mutant_enabled(MISSING_ROW_COMMITS) {
+        return Ok(StepOutcome::Decided(true));
+    }
+    spare_rows::discard_all(transport);
+    let message =
+        "the response to the transaction's decision was lost, and its ledger row is gone".to_owned();
+    Err(Error::OutcomeUnknown { cause: Cause::OutcomeUnknown, message })
+}
+
+/// The row's state; `None` if it is missing.
 async fn state(attempt: &Attempt<'_, impl TransactionHost>) -> Result<Option<State>, Error> {
     let Attempt { host, options, number, .. } = *attempt;
     let table = host.ledger(options).await?;
@@ -189,9 +212,60 @@ impl Write<'_> {
         host.caller().write(self.to_item(&table), options).await.map(drop)
     }
 
+    /// Also sets `was_resent` if the write is sent again after a copy that may have arrived.
+    async fn run_watched<H: TransactionHost>(
+        self,
+        host: &H,
+        options: Options<'_, H::Transport>,
+        was_resent: &mut bool,
+    ) -> Result<(), Error> {
+        let table = host.ledger(options).await?;
+        let item = self.to_item(&table);
+        let write = NamedWrite::new(&item, &host.caller().0.state().tokens);
+        let watched = WatchedWrite { write, was_resent: AtomicBool::new(false) };
+        let result = host.caller().call(&watched, options).await;
+        *was_resent = watched.was_resent.into_inner();
+        result?.map(drop)
+    }
+
     fn to_item<'a>(&'a self, table: &'a TableRow) -> WriteItem<'a> {
         let condition = self.condition.as_deref();
         let conditional = WriteOptions { condition, return_old_on_failure: true, ..WriteOptions::default() };
         WriteItem { table, key: &self.key, change: self.change, options: conditional, hint: None }
+    }
+}
+
+/// A write that notes whether it is sent again after a copy that may have arrived.
+struct WatchedWrite<'a> {
+    write: NamedWrite<'a>,
+    was_resent: AtomicBool,
+}
+
+impl Request for WatchedWrite<'_> {
+    type Answer = Result<Written, Error>;
+
+    fn effect(&self) -> Effect {
+        self.write.effect()
+    }
+
+    fn payload_bytes(&self) -> usize {
+        self.write.payload_bytes()
+    }
+
+    fn destination(&self) -> Destination<'_> {
+        self.write.destination()
+    }
+
+    fn encode(&self, route: &Route, out: RequestWriter<'_>) {
+        self.write.encode(route, out);
+    }
+
+    fn encode_retry(&self, route: &Route, out: RequestWriter<'_>) {
+        self.was_resent.store(true, Ordering::Relaxed);
+        self.write.encode_retry(route, out);
+    }
+
+    fn read(&self, route: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
+        self.write.read(route, frame)
     }
 }

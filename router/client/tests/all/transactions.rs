@@ -53,7 +53,7 @@ pub async fn all_are(client: &Client, value: u64) -> bool {
 
 fn is_spare(row: &[u8]) -> bool {
     LedgerRow::from_attributes(&ItemView::parse(row).unwrap().to_attributes())
-        .is_ok_and(|row| row.groups.is_empty())
+        .is_ok_and(|row| row.groups.is_none())
 }
 
 /// Applies `change` to each ledger row that is in use, and returns their number.
@@ -68,6 +68,14 @@ pub fn with_ledger(cluster: &Cluster, change: impl Fn(&mut Vec<u8>)) -> usize {
             count + 1
         },
     )
+}
+
+/// Loses all ledger rows, and returns their number.
+fn clear_ledger(cluster: &Cluster) -> usize {
+    let mut data = cluster.data();
+    let ledger = data.table(LEDGER).unwrap().id;
+    let own = data.partitions.values_mut().filter(|partition| partition.row.table == ledger);
+    own.map(|partition| std::mem::take(&mut partition.items).len()).sum()
 }
 
 #[tokio::test]
@@ -181,12 +189,7 @@ async fn a_transaction_commits_although_all_spare_rows_are_gone() {
         transaction.await.unwrap().unwrap();
     }
     until(|| with_ledger(&cluster, |_| ()) == 0 && spare_rows(&client) > 10).await;
-    {
-        let mut data = cluster.data();
-        let ledger = data.table(LEDGER).unwrap().id;
-        let own = data.partitions.values_mut().filter(|partition| partition.row.table == ledger);
-        assert!(own.map(|partition| std::mem::take(&mut partition.items).len()).sum::<usize>() > 10);
-    }
+    assert!(clear_ledger(&cluster) > 10);
     put_all(&client, 1).await.unwrap();
     assert!(all_are(&client, 1).await);
 }
@@ -203,6 +206,26 @@ async fn a_spare_row_is_cancelled_and_not_prepared_on_a_new_connection() {
     let rows = own.flat_map(|partition| partition.items.values());
     let parse = |row: &Vec<u8>| LedgerRow::from_attributes(&ItemView::parse(row).unwrap().to_attributes());
     assert_eq!(rows.filter(|row| parse(row).unwrap().state == State::Cancelled).count(), 1);
+}
+
+#[tokio::test]
+async fn a_missing_row_after_a_lost_decision_neither_commits_nor_aborts() {
+    // After one loss, the decision is sent again. After many, the coordinator gives that up and reads the row.
+    for loses_all in [false, true] {
+        let (cluster, client) = without_spare_row().await;
+        let finishes = cluster.seen(Kind::Finish);
+        let mut held = cluster.hold(Kind::Update, 1);
+        let transaction = tokio::spawn(put_all(&client, 1).into_future());
+        let decision = held.recv().await.unwrap();
+        assert!(clear_ledger(&cluster) > 0);
+        for _ in 0..if loses_all { 100 } else { 0 } {
+            cluster.next(Kind::Update, Action::CloseConnection);
+        }
+        decision.close_connection();
+        let ended = transaction.await.unwrap();
+        assert!(matches!(ended, Err(TransactionFailure::Failed(Error::OutcomeUnknown { .. }))), "{ended:?}");
+        assert_eq!(cluster.seen(Kind::Finish), finishes);
+    }
 }
 
 #[tokio::test]

@@ -116,7 +116,7 @@ async fn export_offline(arguments: &ExportArguments) -> Result<(), CommandError>
     let table = plan.table(&arguments.table)?;
     table.losses().into_iter().try_for_each(|loss| plan.scanner.report_loss(loss))?;
     for transaction in &plan.transactions {
-        if transaction.items.iter().any(|(name, _)| *name == arguments.table) {
+        if transaction.may_involve(&arguments.table) {
             eprint(format_args!("open transaction {transaction}"));
         }
     }

@@ -139,7 +139,7 @@ pub fn item_name((table, key): &ItemKey) -> String {
 fn describe(outcome: Outcome) -> (&'static str, &'static str) {
     match outcome {
         Outcome::Incomplete => ("incomplete", "APPLIED IN PART"),
-        Outcome::Unverified => ("unverified", "applied, possibly in part"),
+        Outcome::Unverified => ("unverified", "applied, possibly in part, participants unknown"),
         Outcome::Undecided => ("undecided", "rolled back"),
         Outcome::Committed => ("committed", "applied"),
         Outcome::Cancelled => ("cancelled", "rolled back"),

@@ -5,12 +5,16 @@
 //!
 //! A commit's timestamp is later than all its prepares and earlier than all its writes. A participant that ends before that
 //! time with nothing prepared has therefore missed the transaction, which is then listed as incomplete.
+//!
+//! Only the committed ledger row is sure to name the participants. Without it they are unknown, and a commit is listed as
+//! unverified if any source is behind it.
 
 use super::plan::TablePlan;
+use super::ranges::Source;
 use evenkeel_model::catalogue::features::ledger::{self, LedgerRow, State};
 use evenkeel_model::compact::Item;
 use evenkeel_model::system_rows::{SystemRow, is_item, kind_of};
-use evenkeel_model::{PartitionId, Slot, Timestamp};
+use evenkeel_model::{NodeId, PartitionId, Slot, Timestamp};
 use evenkeel_storage::PayloadView;
 use evenkeel_storage::entry_metadata::decided_in;
 use evenkeel_storage::wal::record::RecordHeader;
@@ -33,8 +37,8 @@ struct Evidence {
     time: Timestamp,
     /// The commit timestamp with which a participant finished; zero for a rollback.
     finished: Option<Timestamp>,
-    /// An item that a participant wrote then.
-    written: Option<(PartitionId, Vec<u8>)>,
+    /// One item that each of them wrote then.
+    written: Vec<(PartitionId, Vec<u8>)>,
     ledger: Option<LedgerVersion>,
 }
 
@@ -50,7 +54,7 @@ struct LedgerVersion {
 pub enum Outcome {
     /// Committed, but some participants have missed it.
     Incomplete,
-    /// Committed, but its list of participants is lost.
+    /// Committed, but its participants are unknown.
     Unverified,
     /// Rolled back, because no decision has survived.
     Undecided,
@@ -69,6 +73,13 @@ pub struct Transaction {
     pub missing: Vec<ItemKey>,
 }
 
+impl Transaction {
+    /// Whether it may have an item in this table.
+    pub fn may_involve(&self, table: &str) -> bool {
+        self.outcome == Outcome::Unverified || self.items.iter().any(|(name, _)| name == table)
+    }
+}
+
 /// The transaction of a prepared row. The key ends with its id and a two-byte ordinal.
 pub fn transaction_of(key: &[u8]) -> Option<u128> {
     let suffix = key.last_chunk::<18>().filter(|_| kind_of(key) == Some(SystemRow::Prepared))?;
@@ -85,9 +96,9 @@ impl History {
                 let evidence = self.0.entry(id).or_default();
                 evidence.finished = evidence.finished.max(decided_in(header.has_kind, payload.metadata()));
                 evidence.time = evidence.time.max(header.timestamp);
-                if evidence.written.is_none() {
+                if evidence.written.iter().all(|(partition, _)| *partition != header.partition) {
                     let item = payload.changes().find(|(key, _)| is_item(key));
-                    evidence.written = item.map(|(key, _)| (header.partition, key.to_vec()));
+                    evidence.written.extend(item.map(|(key, _)| (header.partition, key.to_vec())));
                 }
             }
         }
@@ -115,7 +126,7 @@ impl History {
             return;
         };
         let attributes = item.to_attributes();
-        let Ok(row) = LedgerRow::from_attributes(&attributes) else { return };
+        let Ok(mut row) = LedgerRow::from_attributes(&attributes) else { return };
         // The ledger keeps cancelled transactions for a day, and a rollback is the default.
         if row.state != State::Committed && self.0.len() >= HISTORY_MAX && !self.0.contains_key(&row.id) {
             return;
@@ -123,6 +134,8 @@ impl History {
         let evidence = self.0.entry(row.id).or_default();
         evidence.time = evidence.time.max(Timestamp(row.time));
         if evidence.ledger.as_ref().is_none_or(|known| known.slot <= slot) {
+            // The recovered ledger may be behind another survivor's WAL.
+            row.groups = row.groups.or_else(|| evidence.ledger.take()?.row.groups);
             let decided = Timestamp(ledger::decided_in(&attributes));
             evidence.ledger = Some(LedgerVersion { partition, slot, row, decided });
         }
@@ -157,36 +170,42 @@ impl History {
         tables: &[TablePlan],
         ledger: Option<&TablePlan>,
     ) -> Vec<Transaction> {
-        let names =
-            tables.iter().flat_map(|table| table.sources().map(|source| (source.row.id, &table.row.name)));
-        let names: BTreeMap<_, _> = names.collect();
+        let names = table_names(tables);
+        let first_stop = first_stop(tables, ledger);
         let tables: BTreeMap<_, _> = tables.iter().map(|table| (&table.row.name, table)).collect();
         let ids: BTreeSet<u128> = self.0.keys().chain(prepared.keys()).copied().collect();
         let mut listed = Vec::new();
         for id in ids {
             let mut items = prepared.remove(&id).unwrap_or_default();
             let version = self.0.get(&id).and_then(|evidence| evidence.ledger.as_ref());
-            let participants = version.map_or(&[][..], |version| &version.row.groups);
+            let participants = version.and_then(|version| version.row.groups.as_deref());
             let committed = self.commit_time(id);
-            let has_missed = |(table, key): &&ItemKey| {
+            let has_missed = |item: &&ItemKey| {
+                let (table, key) = item;
                 let Some(range) = tables.get(table).map(|table| table.range_of(key)) else { return false };
-                let is_prepared = items.iter().any(|(other, key)| other == table && range.contains(key));
                 // A range without a source is reported as a whole.
-                !is_prepared && range.time().is_some() && range.time() < committed
+                !items.contains(*item) && range.time().is_some() && range.time() < committed
             };
-            let missing: Vec<ItemKey> = participants.iter().filter(has_missed).cloned().collect();
+            let missing: Vec<ItemKey> =
+                participants.into_iter().flatten().filter(has_missed).cloned().collect();
             let ledger_time = ledger.and_then(|table| table.range_of(&ledger::key(id)).time());
+            // A recovered row without participants is older than the commit, whatever the ledger's clock says.
+            let is_ledger_behind =
+                ledger_time < committed || version.is_some_and(|version| version.slot == FINAL);
+            let may_be_missed =
+                committed.is_some_and(|time| is_ledger_behind || first_stop.is_some_and(|stop| stop < time));
             let outcome = match self.decision(id) {
                 _ if !missing.is_empty() => Outcome::Incomplete,
-                _ if version.is_none() && ledger_time < committed => Outcome::Unverified,
+                _ if participants.is_none() && may_be_missed => Outcome::Unverified,
                 _ if items.is_empty() => continue,
                 None => Outcome::Undecided,
                 Some(Timestamp(0)) => Outcome::Cancelled,
                 Some(_) => Outcome::Committed,
             };
-            items.extend(participants.iter().cloned());
-            let written = self.0.get(&id).and_then(|evidence| evidence.written.clone());
-            items.extend(written.and_then(|(partition, key)| Some(((*names.get(&partition)?).clone(), key))));
+            items.extend(participants.into_iter().flatten().cloned());
+            for (partition, key) in self.0.get(&id).into_iter().flat_map(|evidence| &evidence.written) {
+                items.extend(names.get(partition).map(|table| ((*table).to_owned(), key.clone())));
+            }
             listed.push(Transaction { id, outcome, items, missing });
         }
         listed.sort_by_key(|transaction| transaction.outcome);
@@ -194,9 +213,37 @@ impl History {
     }
 }
 
+/// The table of each partition whose WAL entries may have been seen.
+fn table_names(tables: &[TablePlan]) -> BTreeMap<PartitionId, &str> {
+    let mut names = BTreeMap::new();
+    for table in tables {
+        for Source { row, .. } in table.ranges.iter().flat_map(|range| &range.sources) {
+            names.extend([row.id].into_iter().chain(row.parent).map(|id| (id, table.row.name.as_str())));
+        }
+    }
+    names
+}
+
+/// The earliest time at which a source of these tables stopped receiving writes.
+///
+/// A replica's last entry would not do: one idle table would make all transactions suspect whose ledger rows have left the
+/// WAL. So a replica counts as current while its node received entries.
+fn first_stop(tables: &[TablePlan], ledger: Option<&TablePlan>) -> Option<Timestamp> {
+    let mut nodes = BTreeMap::<NodeId, Timestamp>::new();
+    let ranges = tables.iter().chain(ledger).flat_map(|table| &table.ranges);
+    for replica in ranges.flat_map(|range| &range.sources).filter_map(|source| source.replica.as_ref()) {
+        let last = nodes.entry(replica.place.node).or_default();
+        *last = replica.log.last_timestamp.max(*last);
+    }
+    let stop = |source: &Source| {
+        source.replica.as_ref().map_or(source.time, |replica| nodes[&replica.place.node].max(source.time))
+    };
+    tables.iter().flat_map(TablePlan::sources).map(stop).min()
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::ranges::{Source, choose};
+    use super::super::ranges::choose;
     use super::*;
     use evenkeel_model::TableId;
     use evenkeel_model::catalogue::{PartitionRow, TableRow};
@@ -211,6 +258,36 @@ mod tests {
         TablePlan {
             row: TableRow::new(TableId(1), name, ledger::schema()),
             ranges: choose(&[], &[source], &[]),
+        }
+    }
+
+    #[test]
+    fn a_commit_with_unknown_participants_is_listed_if_any_source_is_behind() {
+        // Where a spare row was seen, where the ledger ends, and where table b does.
+        for (slot, ledger_end, end, is_listed) in [
+            (Some(FINAL), 4, 9, true),
+            (Some(FINAL), 11, 11, true),
+            (Some(Slot(1)), 11, 9, true),
+            (None, 11, 9, true),
+            (Some(Slot(1)), 11, 11, false),
+            (None, 11, 11, false),
+        ] {
+            let row = LedgerRow { id: 7, state: State::Pending, groups: None, time: 5, gone_at: 0 };
+            let ledger = slot.map(|slot| LedgerVersion {
+                partition: PartitionId(1),
+                slot,
+                row,
+                decided: Timestamp(0),
+            });
+            let evidence = Evidence { finished: Some(Timestamp(COMMIT)), ledger, ..Evidence::default() };
+            let tables = [table("a", 11), table("b", end)];
+            let listed = History([(7, evidence)].into()).list(
+                BTreeMap::new(),
+                &tables,
+                Some(&table("ledger", ledger_end)),
+            );
+            let outcome = listed.first().map(|one| one.outcome);
+            assert_eq!(outcome, is_listed.then_some(Outcome::Unverified), "{slot:?} {ledger_end} {end}");
         }
     }
 
@@ -235,7 +312,13 @@ mod tests {
             let ledger = state.map(|state| LedgerVersion {
                 partition: PartitionId(1),
                 slot: FINAL,
-                row: LedgerRow { id: 7, state, groups: vec![item("a"), item("b")], time: 5, gone_at: 0 },
+                row: LedgerRow {
+                    id: 7,
+                    state,
+                    groups: Some(vec![item("a"), item("b")]),
+                    time: 5,
+                    gone_at: 0,
+                },
                 decided: Timestamp(if state == Committed { COMMIT } else { 0 }),
             });
             let evidence = Evidence { finished: finished.map(Timestamp), ledger, ..Evidence::default() };

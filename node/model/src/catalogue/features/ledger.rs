@@ -37,8 +37,9 @@ pub struct LedgerRow {
     pub id: u128,
     /// Its state.
     pub state: State,
-    /// The participants: a table and one key for each partition.
-    pub groups: Vec<(String, Vec<u8>)>,
+    /// The participants: a table and one key for each partition. They are unknown in a row that was opened in advance, until
+    /// it is committed. That is stored as an empty list.
+    pub groups: Option<Vec<(String, Vec<u8>)>>,
     /// Its time by the coordinator's clock, in nanoseconds since the Unix epoch.
     pub time: u64,
     /// When the row expires, in seconds since the Unix epoch.
@@ -84,7 +85,7 @@ impl LedgerRow {
         };
         let own = [
             (STATE, self.state.value()),
-            ("groups", AttributeValue::L(self.groups.iter().map(group).collect())),
+            ("groups", AttributeValue::L(self.groups.iter().flatten().map(group).collect())),
             ("time", integer(self.time)),
             (GONE_AT, integer(self.gone_at)),
         ];
@@ -101,10 +102,11 @@ impl LedgerRow {
         let id = row.binary(ID)?.try_into().map_err(|_| RowError { attribute: ID })?;
         let states = [State::Pending, State::Committed, State::Cancelled];
         let state = states.into_iter().find(|state| attributes.get(STATE) == Some(&state.value()));
+        let groups = row.maps("groups", |group| Ok((group.text("table")?, group.binary("key")?)))?;
         Ok(LedgerRow {
             id: u128::from_be_bytes(id),
             state: state.ok_or(RowError { attribute: STATE })?,
-            groups: row.maps("groups", |group| Ok((group.text("table")?, group.binary("key")?)))?,
+            groups: (!groups.is_empty()).then_some(groups),
             time: row.integer("time")?,
             gone_at: row.integer(GONE_AT)?,
         })
@@ -120,6 +122,7 @@ mod tests {
     fn a_ledger_row_round_trips() {
         for state in [State::Pending, State::Committed, State::Cancelled] {
             let groups = vec![("orders".to_owned(), vec![1, 2]), ("stock".to_owned(), Vec::new())];
+            let groups = (state == State::Committed).then_some(groups);
             let row = LedgerRow { id: 5 << 100, state, groups, time: 1 << 60, gone_at: 7 };
             let attributes = row.to_attributes();
             assert_eq!(encode_item_key(&schema(), &attributes), Some(key(row.id)));
