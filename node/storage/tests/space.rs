@@ -285,7 +285,7 @@ fn manifest(trees: &Trees) -> Manifest {
             height: 1,
             item_count: tree.leaves.len() as u64,
             item_bytes: tree.blocks(),
-            content_hash: 9,
+            hash_sum: 9,
         }),
         is_damaged: false,
     };

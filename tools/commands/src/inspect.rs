@@ -251,12 +251,11 @@ fn partitions(found: &Inspection, arguments: &InspectArguments) -> Vec<Value> {
             fields.insert("checkpoint".to_owned(), json!(listed.applied.0));
             let root = listed.root.as_ref();
             fields.insert("root_offset".to_owned(), json!(root.map(|root| root.page.extent.offset())));
-            fields.insert("tree_items".to_owned(), json!(root.map_or(0, |root| root.item_count)));
-            fields.insert("tree_bytes".to_owned(), json!(root.map_or(0, |root| root.item_bytes)));
-            fields.insert(
-                "content".to_owned(),
-                json!(format!("{:032x}", root.map_or(0, |root| root.content_hash))),
-            );
+            let counts = root.map(|root| root.counts()).unwrap_or_default();
+            fields.insert("tree_items".to_owned(), json!(counts.items));
+            fields.insert("tree_bytes".to_owned(), json!(counts.bytes));
+            let hash = root.map_or(Some(0), |root| root.content_hash());
+            fields.insert("content".to_owned(), json!(hash.map(|hash| format!("{hash:032x}"))));
             if arguments.verify {
                 fields.insert("leaves".to_owned(), json!(walked.leaves));
                 fields.insert("inner_pages".to_owned(), json!(walked.inner_pages));

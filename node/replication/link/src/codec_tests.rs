@@ -105,7 +105,7 @@ fn bodies() -> Vec<Body> {
         key_id: 0,
         item_count: 1000,
         item_bytes: 1 << 33,
-        content_hash: 5 << 100,
+        hash_sum: 5 << 100,
     };
     let mut all: Vec<Body> = small.into_iter().map(plain).collect();
     all.extend([

@@ -161,8 +161,8 @@ fn tree_page(page: &PageReference) -> TreePage {
 }
 
 fn tree_root(root: &RootReference) -> TreeRoot {
-    let RootReference { page, height, item_count, item_bytes, content_hash, .. } = *root;
-    TreeRoot { page: tree_page(&page), height, item_count, item_bytes, content_hash }
+    let RootReference { page, height, item_count, item_bytes, hash_sum, .. } = *root;
+    TreeRoot { page: tree_page(&page), height, item_count, item_bytes, content_hash: hash_sum }
 }
 
 /// A page that fits into a message.
@@ -181,6 +181,6 @@ fn read_root(root: &ArchivedTreeRoot) -> Option<RootReference> {
         key_id: 0,
         item_count: root.item_count.into(),
         item_bytes: root.item_bytes.into(),
-        content_hash: root.content_hash.into(),
+        hash_sum: root.content_hash.into(),
     })
 }

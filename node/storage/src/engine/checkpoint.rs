@@ -254,7 +254,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let ContentVersion { id, incarnation, .. } = of;
         let segment = checkpoint.log.segment;
         let root = checkpoint.root;
-        let content_hash = root.map_or(Some(0), |root| root.is_exact().then_some(root.content_hash));
+        let content_hash = root.map_or(Some(0), |root| root.content_hash());
         let mut point =
             is_consistency_point.then_some(ConsistencyPoint { slot: checkpoint.applied, content_hash });
         // The partition may have been split, dropped or replaced by a snapshot during the flush.

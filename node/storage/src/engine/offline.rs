@@ -18,7 +18,7 @@ use evenkeel_cipher::DataKeys;
 use evenkeel_host::{Disk, FileId, Runtime};
 use evenkeel_model::{ClusterId, PartitionId, ShardAddr};
 
-pub use crate::tree::{DamagedRange, PageCorrector, UncertainEntry, UnreadablePage};
+pub use crate::tree::{DamagedRange, PageCorrector, PageProof, Surroundings, UncertainEntry, UnreadablePage};
 
 /// Sees every entry in the WAL, chosen or not, at least once.
 pub type EntryObserver<'a> = dyn FnMut(&RecordHeader, &PayloadView<'_>) + 'a;
@@ -37,6 +37,8 @@ pub struct OfflineShard<D: Disk, R: Runtime> {
 pub struct Chunk {
     /// The rows in the tree, in key order, or what is left of them.
     pub flushed: Result<Vec<KeyAndImage>, DamagedRange>,
+    /// The images in the tree that newer entries replace, by key and then oldest first.
+    pub hidden: Vec<KeyAndImage>,
     /// The newer rows and tombstones in the memtable.
     pub unflushed: Vec<Operation>,
     /// Where the next chunk starts; `None` at the end of the range.
@@ -122,10 +124,10 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
         Some(Position { slot: row.applied, checksum: row.checksum })
     }
 
-    /// The sum of the hashes of all rows in a replica's tree, and of the versions that its blind runs hide.
-    pub fn flushed_hash(&self, id: PartitionId) -> u128 {
+    /// The sum of the hashes of all rows in a replica's tree; `None` if it has blind runs.
+    pub fn flushed_hash(&self, id: PartitionId) -> Option<u128> {
         let root = self.partitions.get(id).and_then(|partition| partition.content.tree());
-        root.map_or(0, |root| root.content_hash)
+        root.map_or(Some(0), |root| root.content_hash())
     }
 
     /// Reads the start of a key range, which must lie inside the partition.
@@ -134,7 +136,7 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
     /// If the partition is not here.
     pub async fn read(&self, id: PartitionId, lower: &[u8], upper: Option<&[u8]>) -> Chunk {
         let content = &self.partitions.get(id).expect("recovery has listed the partition").content;
-        let (range, end) = match content.tree() {
+        let (mut range, end) = match content.tree() {
             Some(root) => {
                 let mut cursor = Cursor::new(&self.pages, self.pages.pin(), root, false);
                 let range = cursor.salvage(RangeHint { upper, ..lower.into() }).await;
@@ -142,6 +144,7 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
             }
             None => (DamagedRange::default(), None),
         };
+        let hidden = std::mem::take(&mut range.hidden);
         let flushed = if range.pages.is_empty() { Ok(range.rows) } else { Err(range) };
         let next = end.filter(|end| upper.is_none_or(|upper| end.as_slice() < upper));
         let memtable = content.memtable().range(lower, next.as_deref().or(upper), false);
@@ -151,7 +154,7 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
                 None => Operation::Delete { key: key.clone() },
             })
             .collect();
-        Chunk { flushed, unflushed, next }
+        Chunk { flushed, hidden, unflushed, next }
     }
 }
 

@@ -125,8 +125,8 @@ pub struct RootReference {
     pub key_id: u32,
     pub item_count: u64,
     pub item_bytes: u64,
-    /// Sum of the items' hashes.
-    pub content_hash: u128,
+    /// The stored sum of hashes. It includes the images that blind runs hide, so compare only [`Self::content_hash`].
+    pub hash_sum: u128,
 }
 
 /// The caller's partition state at a slot, stored in separate blocks so that commits need not rewrite it.
@@ -405,7 +405,7 @@ impl ManifestRow {
             bytes.extend(root.key_id.to_le_bytes());
             bytes.extend(root.item_count.to_le_bytes());
             bytes.extend(root.item_bytes.to_le_bytes());
-            bytes.extend(root.content_hash.to_le_bytes());
+            bytes.extend(root.hash_sum.to_le_bytes());
         }
         bytes.resize(start + STATE_AT, 0);
         if let Some(state) = &self.state {
@@ -514,8 +514,8 @@ fn decode_root(reader: &mut Reader<'_>, blocks_total: u64) -> Result<Option<Root
     let key_id = root.u32("key id")?;
     let item_count = root.u64("item count")?;
     let item_bytes = root.u64("item bytes")?;
-    let content_hash = root.u128("content hash")?;
-    Ok(Some(RootReference { page, height, key_id, item_count, item_bytes, content_hash }))
+    let hash_sum = root.u128("content hash")?;
+    Ok(Some(RootReference { page, height, key_id, item_count, item_bytes, hash_sum }))
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ fn partition(id: u64, meta: &[u8], root: bool) -> ManifestRow {
         height: 2,
         item_count: 0x8182_8384,
         item_bytes: 0x9192_9394_9596,
-        content_hash: 0xA0A1_A2A3_A4A5_A6A7_A8A9_AAAB_ACAD_AEAF,
+        hash_sum: 0xA0A1_A2A3_A4A5_A6A7_A8A9_AAAB_ACAD_AEAF,
     });
     let state = root.map(|_| StateReference {
         key_id: 0,

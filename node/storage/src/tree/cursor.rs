@@ -1,7 +1,9 @@
 //! Reads a range of a base and its runs together, in *windows*: key ranges that lie within one leaf of each layer.
 
+mod proof;
 mod salvage;
 
+pub use proof::{PageProof, Surroundings};
 pub use salvage::{DamagedRange, UncertainEntry, UnreadablePage};
 
 use super::change::Change;

@@ -44,7 +44,7 @@ mod versions;
 
 pub use correction::PageCorrector;
 pub(crate) use cursor::{Cursor, Leaf};
-pub use cursor::{DamagedRange, UncertainEntry, UnreadablePage};
+pub use cursor::{DamagedRange, PageProof, Surroundings, UncertainEntry, UnreadablePage};
 pub(crate) use get::{get, try_get};
 pub(crate) use load::{LoadFault, load};
 pub use range_hash::DividedRange;

@@ -207,6 +207,11 @@ impl RootReference {
         self.height != u32::from(BLIND_STACK_LEVEL)
     }
 
+    /// The sum of the hashes of the visible rows; `None` with blind runs.
+    pub fn content_hash(&self) -> Option<u128> {
+        self.is_exact().then_some(self.hash_sum)
+    }
+
     /// The number and size of the visible items. An estimate never claims that there are none.
     pub fn counts(&self) -> Counts {
         let least = i64::from(!self.is_exact());

@@ -21,7 +21,7 @@ pub(super) struct Subtree {
 impl Subtree {
     /// A whole tree.
     pub(super) fn of_root(root: &RootReference) -> Self {
-        let sums = Sums { items: root.item_count, bytes: root.item_bytes, hash: root.content_hash };
+        let sums = Sums { items: root.item_count, bytes: root.item_bytes, hash: root.hash_sum };
         let child = Child { page: root.page, sums, key_id: root.key_id };
         Subtree::unbounded(child, root.height as usize)
     }
@@ -67,7 +67,7 @@ impl Subtree {
             height: u32::try_from(self.level).expect("trees are shallow"),
             item_count: sums.items,
             item_bytes: sums.bytes,
-            content_hash: sums.hash,
+            hash_sum: sums.hash,
         }
     }
 }

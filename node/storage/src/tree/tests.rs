@@ -135,7 +135,7 @@ impl World {
         let pages = walk.walked().leaves;
         let least = (bytes + self.model.len() * 20) as u64 / 4096;
         let hashes = self.model.iter().map(|(key, image)| item_hash(key, image));
-        assert_eq!(root.content_hash, hashes.fold(0, u128::wrapping_add));
+        assert_eq!(root.content_hash(), Some(hashes.fold(0, u128::wrapping_add)));
         assert!(root.has_runs() || pages <= 5 * least + 5, "{pages} leaves for {least} full ones");
     }
 

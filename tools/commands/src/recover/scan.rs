@@ -1,6 +1,7 @@
 //! Streams the rows of a key range from its sources, each once and in no particular order.
 
 mod gaps;
+mod proofs;
 #[cfg(test)]
 mod tests;
 
@@ -129,6 +130,20 @@ impl Scanner {
             newer.extend(layer.range::<[u8], _>(keys).map(|(key, image)| (key.clone(), image.clone())));
         }
         Window { start: start.to_vec(), chunk, newer }
+    }
+
+    /// The window with the first key of `bounds`. Keys mostly ascend, so it is usually the `cached` one.
+    async fn window_of<'a>(
+        &self,
+        source: &Source,
+        cached: &'a mut Option<Window>,
+        bounds: Bounds<'_>,
+        overlay: &Overlay,
+    ) -> &'a Window {
+        match cached.take().filter(|window| window.contains(bounds.0)) {
+            Some(window) => cached.insert(window),
+            None => cached.insert(self.window(source, bounds, overlay).await),
+        }
     }
 
     /// Passes rows to `take` as they are stored. This reads a whole log, however small the range.

@@ -1,8 +1,8 @@
 //! Replaces the rows that the best source's unreadable pages may hold, and reports those that no source can replace.
 //!
 //! A source that has every entry of the damaged tree has the current rows. An older source may have outdated ones, so its
-//! rows are taken only if they complete the tree's content hash. Each source is read for all gaps at once, because every
-//! read of the archive replays a whole log.
+//! rows are taken only if they complete the tree's content hash, which blind runs lack, or the [sum of their page](proofs).
+//! Each source is read for all gaps at once, because every read of the archive replays a whole log.
 //!
 //! With `--salvage`, a key that remains unknown gets its newest readable state. That is the older source's if it reaches the
 //! time of the value below the damaged run, and otherwise that value.
@@ -10,8 +10,8 @@
 //! A damaged inner page can cover millions of keys, so they are not kept in memory. The damaged replicas are asked again
 //! about each row instead.
 
-use super::{Bounds, Scanner, Subject, Window};
-use crate::error::CommandError;
+use super::{Bounds, Scanner, Subject, Window, proofs};
+use crate::error::{CommandError, failure};
 use crate::output::eprint;
 use crate::recover::ranges::{Overlay, Source};
 use crate::recover::report::item_name;
@@ -37,8 +37,9 @@ pub struct Gaps<'a> {
     pages: BTreeMap<u64, UnreadablePage>,
     /// Where every source that was read has unreadable pages.
     ranges: Ranges,
-    /// The sum of the hashes of the tree's rows that are not found yet, including any outside the key range.
-    hash: u128,
+    /// The sum of the hashes of the tree's rows that are not found yet, including any outside the key range. It is
+    /// unknown if the tree has blind runs.
+    hash: Option<u128>,
     /// The window of `best` that was last asked about.
     window: Option<Window>,
     /// The other replicas that were read, each with such a window.
@@ -80,7 +81,7 @@ impl<'a> Gaps<'a> {
     /// Accounts for the next window of the best source.
     pub fn observe(&mut self, window: &Window) {
         for (key, image) in window.chunk.rows() {
-            self.hash = self.hash.wrapping_sub(item_hash(key, image));
+            self.hash = self.hash.map(|hash| hash.wrapping_sub(item_hash(key, image)));
         }
         for page in window.damage().into_iter().flat_map(|damage| &damage.pages) {
             self.pages.entry(page.extent.first_block).or_insert_with(|| page.clone());
@@ -102,16 +103,25 @@ impl<'a> Gaps<'a> {
         for source in current {
             if !self.is_filled() {
                 let (hash, damaged) = self.read(source, &mut taking_missing(take)).await?;
-                (self.hash, self.ranges) = (self.hash.wrapping_sub(hash), damaged);
+                self.subtract(hash);
+                self.ranges = damaged;
                 self.others.extend(source.replica.is_some().then_some((source, None)));
             }
         }
         for source in &older {
             let mut skip = async |_: &[u8], _: &[u8], _: KeyState| Ok::<_, CommandError>(());
-            if !self.is_filled() && self.read(source, &mut skip).await?.0 == self.hash {
+            if let Some(missing) = self.hash
+                && !self.is_filled()
+                && self.read(source, &mut skip).await?.0 == missing
+            {
                 // If a page fails only now, the hash shows it.
                 let (hash, _) = self.read(source, &mut taking_missing(take)).await?;
-                self.hash = self.hash.wrapping_sub(hash);
+                self.subtract(hash);
+            }
+        }
+        for source in &older {
+            if !self.is_filled() {
+                self.fill_proven_pages(source, take).await?;
             }
         }
         let place = format!("a page of partition {id} in {}", shard.path.display());
@@ -124,8 +134,38 @@ impl<'a> Gaps<'a> {
         Ok(())
     }
 
+    /// Passes the rows of the pages that an older source provably has to `take`, and closes those gaps.
+    async fn fill_proven_pages(
+        &mut self,
+        older: &Source,
+        take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
+        let is_open = |page: &&UnreadablePage| self.ranges.overlap(&page.lower, page.upper.as_deref());
+        let open = Vec::from_iter(self.pages.values().filter(is_open));
+        let mut proven = Ranges::default();
+        for page in Box::pin(proofs::proven(self.scanner, self.best, &open, older)).await? {
+            proven.0.extend(self.ranges.remove(&page.lower, page.upper.as_deref()));
+        }
+        let unproven = std::mem::replace(&mut self.ranges, proven);
+        let (hash, damaged) = self.read(older, &mut taking_missing(take)).await?;
+        if !damaged.0.is_empty() {
+            return Err(failure!(
+                "a page of partition {} has just become unreadable; repeat the command",
+                older.row.id
+            ));
+        }
+        self.subtract(hash);
+        self.ranges = unproven;
+        Ok(())
+    }
+
+    /// Accounts for rows that were found.
+    fn subtract(&mut self, hash: u128) {
+        self.hash = self.hash.map(|missing| missing.wrapping_sub(hash));
+    }
+
     fn is_filled(&self) -> bool {
-        self.ranges.0.is_empty() || self.hash == 0
+        self.ranges.0.is_empty() || self.hash == Some(0)
     }
 
     /// Reports the pages, and names each missing item that a damaged source or an older one knows of.
@@ -271,7 +311,7 @@ impl<'a> Gaps<'a> {
     }
 }
 
-/// What one replica has of the first key of `bounds`. Keys mostly ascend, so `cached` usually has the answer.
+/// What one replica has of the first key of `bounds`.
 async fn state_in(
     scanner: &Scanner,
     source: &Source,
@@ -279,10 +319,7 @@ async fn state_in(
     bounds @ (key, _): Bounds<'_>,
     overlay: &Overlay,
 ) -> KeyState {
-    let window = match cached.take().filter(|window| window.contains(key)) {
-        Some(window) => cached.insert(window),
-        None => cached.insert(scanner.window(source, bounds, overlay).await),
-    };
+    let window = scanner.window_of(source, cached, bounds, overlay).await;
     match window.damage().filter(|damage| damage.lacks(key)) {
         None => KeyState::Known,
         Some(_) if window.newer.contains_key(key) => KeyState::Overwritten,
@@ -346,10 +383,35 @@ impl Ranges {
         }
     }
 
+    /// Removes and returns the parts between two bounds.
+    fn remove(&mut self, lower: &[u8], upper: Option<&[u8]>) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+        let first = self.split_at(lower);
+        let end = match upper {
+            Some(upper) => self.split_at(upper),
+            None => self.0.len(),
+        };
+        self.0.drain(first..end).collect()
+    }
+
+    /// Splits the range that spans a key, and returns the number of ranges before the key.
+    fn split_at(&mut self, key: &[u8]) -> usize {
+        let before = self.count_before(key);
+        let Some((_, end)) = self.0.get_mut(before).filter(|(start, _)| start.as_slice() < key) else {
+            return before;
+        };
+        let end = end.replace(key.to_vec());
+        self.0.insert(before + 1, (key.to_vec(), end));
+        before + 1
+    }
+
+    /// The number of ranges that end at or before a key.
+    fn count_before(&self, key: &[u8]) -> usize {
+        self.0.partition_point(|(_, end)| end.as_deref().is_some_and(|end| end <= key))
+    }
+
     /// The start of the first range that ends after a key.
     fn first_start(&self, key: &[u8]) -> Option<&[u8]> {
-        let before = self.0.partition_point(|(_, end)| end.as_deref().is_some_and(|end| end <= key));
-        self.0.get(before).map(|(start, _)| &start[..])
+        self.0.get(self.count_before(key)).map(|(start, _)| &start[..])
     }
 
     fn contain(&self, key: &[u8]) -> bool {

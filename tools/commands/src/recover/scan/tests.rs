@@ -27,6 +27,7 @@ const ID: PartitionId = PartitionId::CATALOGUE;
 const ITEMS: u64 = 300;
 /// The only other key that passes the filter of the run in [`with_one_run`].
 const FALSE_POSITIVE: u64 = 85;
+const RUNS: RunLimits = RunLimits { base_bytes_min: 0, size_ratio_min: 0, ..RunLimits::DEFAULT };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
@@ -81,8 +82,19 @@ impl Table {
         table
     }
 
+    /// A loaded table whose runs are blind.
+    fn blind(runs: RunLimits) -> Table {
+        let mut table = Table::with_runs(RunLimits { blind_items_min: 0, sample_interval: 4, ..runs });
+        table.engine.trees().allow_blind_runs(ID, true);
+        table.load();
+        table
+    }
+
     fn empty() -> Table {
-        let runs = RunLimits { base_bytes_min: 0, size_ratio_min: 0, ..RunLimits::DEFAULT };
+        Table::with_runs(RUNS)
+    }
+
+    fn with_runs(runs: RunLimits) -> Table {
         let limits = Limits { runs, ..Limits::SMALL };
         let config = EngineConfig {
             cluster: ClusterId(1),
@@ -142,14 +154,21 @@ impl Table {
 
     /// A copy of its files, in which all pages of these kinds are damaged.
     fn survivor(&self, kinds: &[Kind], damage: Damage) -> TempDir {
+        self.copy(|page| {
+            if kind_of(page).is_some_and(|kind| kinds.contains(&kind)) {
+                damage(page);
+            }
+        })
+    }
+
+    /// A copy of its files, after `change` has seen each block of the page file.
+    fn copy(&self, mut change: impl FnMut(&mut [u8])) -> TempDir {
         let directory = tempfile::tempdir().unwrap();
         fs::create_dir(directory.path().join("wal")).unwrap();
         for file in self.disk.file_ids() {
             let mut content = self.disk.content(file);
-            for page in content.chunks_mut(BLOCK_BYTES).filter(|_| file == FileId::Pages) {
-                if kind_of(page).is_some_and(|kind| kinds.contains(&kind)) {
-                    damage(page);
-                }
+            if file == FileId::Pages {
+                content.chunks_mut(BLOCK_BYTES).for_each(&mut change);
             }
             fs::write(ReadOnlyDisk::new(directory.path()).path(file), content).unwrap();
         }
@@ -391,5 +410,106 @@ fn only_salvage_takes_rows_below_a_damaged_run_and_never_prepared_items() {
             assert!(if salvages && is_salvaged { items == older } else { items.is_empty() }, "{subject}");
             assert_eq!(losses.suffix(), "; some data is LOST");
         }
+    }
+}
+
+/// Every `step`th item, from `first` on.
+fn every(step: usize, first: u64) -> Vec<u64> {
+    (first..ITEMS).step_by(step).collect()
+}
+
+#[test]
+fn a_lagging_survivor_replaces_a_base_under_blind_runs() {
+    let mut table = Table::blind(RUNS);
+    let before = table.survivor(&[], ERASE);
+    // Each run has one leaf, so that its root is not taken for that of the base.
+    table.write(&every(25, 0), &[]);
+    let unflushed = table.survivor(&[], ERASE);
+    table.write(&every(50, 0), &[5]);
+    table.write(&[500], &[]);
+    table.flush();
+    let flushed = table.survivor(&[], ERASE);
+    table.write(&every(30, 0), &[7, 500]);
+    table.flush();
+    table.write(&[1], &[2]);
+    for kind in [BaseLeaf, BaseRoot] {
+        let damaged = table.survivor(&[kind], ERASE);
+        assert!(!table.is_complete(&[&damaged]));
+        for (name, lagging) in [("before", &before), ("unflushed", &unflushed), ("flushed", &flushed)] {
+            assert!(table.is_complete(&[&damaged, lagging]), "{kind:?} {name}");
+        }
+    }
+}
+
+#[test]
+fn only_the_page_that_a_lagging_survivor_has_in_another_state_is_lost() {
+    let mut table = Table::with_runs(RunLimits { blind_items_min: 0, ..RUNS });
+    table.engine.trees().allow_blind_runs(ID, true);
+    Vec::from_iter(0..ITEMS).chunks(50).for_each(|some| table.write(some, &[]));
+    let lagging = table.survivor(&[], ERASE);
+    table.write(&[1], &[]);
+    table.flush();
+    table.write(&every(30, 0), &[]);
+    table.flush();
+    let damaged = table.survivor(&[BaseLeaf], ERASE);
+    assert!(!table.is_complete(&[&damaged, &lagging]));
+    let (missing, named) = table.lost(&[&damaged, &lagging]);
+    assert!(missing.contains(&1) && missing.len() < 45 && missing == named, "{missing:?} {named:?}");
+}
+
+#[test]
+fn a_lagging_survivor_replaces_a_blind_run_only_if_it_has_its_writes() {
+    let mut table = Table::blind(RUNS);
+    let before = table.survivor(&[], ERASE);
+    table.write(&every(30, 0), &[]);
+    let without_delete = table.survivor(&[], ERASE);
+    table.write(&[], &[5]);
+    let with_all = table.survivor(&[], ERASE);
+    // An entry that changes nothing, so that no other survivor has the flush.
+    table.write(&[], &[]);
+    table.flush();
+    let damaged = table.survivor(&[RunLeaf], ERASE);
+    assert!(table.is_complete(&[&damaged, &with_all]));
+    for lagging in [&before, &without_delete] {
+        assert!(!table.is_complete(&[&damaged, lagging]));
+        assert!(table.lost(&[&damaged, lagging]).1.contains(&5));
+    }
+}
+
+/// Runs are compacted and folded meanwhile.
+#[test]
+fn no_lost_page_under_blind_runs_gets_outdated_items_from_a_lagging_survivor() {
+    let mut table = Table::blind(RunLimits { fan_in: 2, ..RUNS });
+    let mut lagging = table.survivor(&[], ERASE);
+    for round in 0..12 {
+        let mut draw = |count| BTreeSet::from_iter((0..count).map(|_| table.random.below(ITEMS / 4)));
+        let puts = draw(8);
+        let deletes = &draw(3) - &puts;
+        table.write(&Vec::from_iter(puts), &[]);
+        if round % 3 == 0 {
+            lagging = table.survivor(&[], ERASE);
+        }
+        table.write(&[], &Vec::from_iter(deletes));
+        table.flush();
+        let mut random = Random(round);
+        let damaged = table.copy(|page| {
+            if kind_of(page).is_some() && random.once_in(4) {
+                ERASE(page);
+            }
+        });
+        table.lost(&[&damaged, &lagging]);
+    }
+}
+
+#[test]
+fn a_compacted_blind_run_may_hide_a_delete_that_its_sums_do_not_show() {
+    let mut table = Table::blind(RunLimits { fan_in: 2, ..RUNS });
+    let lagging = table.survivor(&[], ERASE);
+    for _ in 0..2 {
+        table.write(&[1], &[]);
+        table.flush();
+        table.write(&[], &[1]);
+        table.flush();
+        table.lost(&[&table.survivor(&[RunLeaf], ERASE), &lagging]);
     }
 }
