@@ -10,7 +10,7 @@ use evenkeel_host::Runtime;
 use evenkeel_model::{PartitionId, TableId};
 use evenkeel_node_service::{HeldWork, NodePanics, PlantedPanic, WorkKind, quarantine_message};
 use evenkeel_partition::{needed_held_work, table_of};
-use evenkeel_storage::{Engine, Recovery};
+use evenkeel_storage::{Engine, Limits, Recovery, RunLimits};
 use evenkeel_wire::Kind;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -45,6 +45,15 @@ fn planted_panics(directory: &Path) -> Vec<PlantedPanic> {
 /// For tests: the partitions that a file lists.
 pub fn injected_partitions(directory: &Path, name: &str) -> Vec<PartitionId> {
     injection(directory, name).lines().flat_map(str::parse).map(PartitionId).collect()
+}
+
+/// For tests: the limits of trees. A file lets even small partitions write blind runs.
+pub fn injected_limits(directory: &Path) -> Limits {
+    let mut limits = Limits::default();
+    if !injection(directory, "inject-blind-runs").is_empty() {
+        limits.runs = RunLimits { base_bytes_min: 0, size_ratio_min: 0, blind_items_min: 0, ..limits.runs };
+    }
+    limits
 }
 
 /// The text of a file that injects faults; empty unless this is a test.

@@ -14,7 +14,7 @@ use crate::identity::Identity;
 use crate::links::Links;
 use crate::panics::{self, RegisteredShard};
 use crate::peers::Peers;
-use crate::quarantine::{Quarantine, QuarantinedTables, injected_partitions};
+use crate::quarantine::{Quarantine, QuarantinedTables, injected_limits, injected_partitions};
 use crate::report::Reporter;
 use crate::revocations;
 use crate::sampler::{Measurements, Sampler};
@@ -34,8 +34,8 @@ use evenkeel_partition::{CoreConfig, CreateError, Job, OUTCOME_TTL_NS, Shard, St
 use evenkeel_quic::limits::CLIENT_CONNECTIONS_MIN;
 use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits};
 use evenkeel_storage::{
-    DriveBudget, Engine, EngineConfig, Limits, OpenError, PageSettings, Recovery, ScrubFault, WalConfig,
-    WalFailed, reject_newer,
+    DriveBudget, Engine, EngineConfig, OpenError, PageSettings, Recovery, ScrubFault, WalConfig, WalFailed,
+    reject_newer,
 };
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -332,7 +332,7 @@ async fn open_engine(
             step_bytes: PAGE_FILE_STEP_BYTES,
             bytes_max: storage.page_bytes_max,
             cache_bytes: storage.page_cache_bytes,
-            limits: Limits::default(),
+            limits: injected_limits(&directory),
         },
         metadata_ns: OUTCOME_TTL_NS,
         shrink_recent: evenkeel_partition::shrink_recent,

@@ -16,12 +16,15 @@ const SIGKILL: i32 = 9;
 const NAMES: [&str; 4] = ["node-1", "node-2", "node-3", "router"];
 const ROUTER: usize = 3;
 
+type Environment = &'static [(&'static str, &'static str)];
+
 /// Three nodes and a router, killed when this is dropped.
 pub struct Cluster {
     pub data: PathBuf,
     pub address: String,
     pub client: Client,
     launcher: Launcher,
+    environment: Environment,
 }
 
 /// Sends a process a signal that ends it, and waits.
@@ -61,10 +64,18 @@ fn server(data: &Path, at: usize) -> (&'static str, PathBuf) {
 }
 
 /// Starts the processes at these indexes together, and waits until they are ready.
-async fn start(launcher: &mut Launcher, program: &Path, data: &Path, indexes: &[usize]) {
+async fn start(
+    launcher: &mut Launcher,
+    program: &Path,
+    data: &Path,
+    indexes: &[usize],
+    environment: Environment,
+) {
     for &at in indexes {
         let (role, config) = server(data, at);
-        or_panic(launcher.spawn(NAMES[at], Command::new(program), role, &config));
+        let mut command = Command::new(program);
+        command.envs(environment.iter().copied());
+        or_panic(launcher.spawn(NAMES[at], command, role, &config));
     }
     for process in indexes.iter().filter_map(|&at| launcher.get(NAMES[at])) {
         or_panic(process.ready_async(HANG_TIMEOUT).await);
@@ -72,10 +83,10 @@ async fn start(launcher: &mut Launcher, program: &Path, data: &Path, indexes: &[
 }
 
 /// Starts the nodes together, because they wait for each other, and then the router.
-async fn start_all(launcher: &mut Launcher, program: &Path, data: &Path) {
+async fn start_all(launcher: &mut Launcher, program: &Path, data: &Path, environment: Environment) {
     crate::ports::reserve_node_ports(data);
-    start(launcher, program, data, &[0, 1, 2]).await;
-    start(launcher, program, data, &[ROUTER]).await;
+    start(launcher, program, data, &[0, 1, 2], environment).await;
+    start(launcher, program, data, &[ROUTER], environment).await;
 }
 
 /// Issues a console's certificate in the directory of `evenkeel dev`, and returns its client configuration.
@@ -134,12 +145,22 @@ impl Cluster {
 
     /// Not generic, so that it is not compiled for each test.
     async fn create(program: &Path, data: &Path, change: &dyn Fn(&mut Table)) -> Cluster {
+        Cluster::form(program, data, &[]).await;
+        (1..=3).for_each(|id| change_file(&node_file(data, id), change));
+        Cluster::launch(program, data, &[]).await
+    }
+
+    /// Creates a cluster with these arguments of `evenkeel dev`, and stops it.
+    pub async fn form(program: &Path, data: &Path, arguments: &[&str]) {
         let dev = or_panic(Process::spawn(
-            launcher::dev(program, data).arg("--processes").stderr(Stdio::inherit()),
+            launcher::dev(program, data).arg("--processes").args(arguments).stderr(Stdio::inherit()),
         ));
         or_panic(dev.ready_async(HANG_TIMEOUT).await);
         stop(dev).await;
-        (1..=3).for_each(|id| change_file(&node_file(data, id), change));
+    }
+
+    /// Starts the processes of a formed cluster, with these environment variables.
+    pub async fn launch(program: &Path, data: &Path, environment: Environment) -> Cluster {
         let (address, router) = (free_address().to_string(), data.join("router.toml"));
         // It stays the same however often the router is started.
         change_file(&router, |router| {
@@ -147,9 +168,9 @@ impl Cluster {
             http.insert("listen".to_owned(), address.clone().into());
         });
         let mut launcher = Launcher::default();
-        start_all(&mut launcher, program, data).await;
+        start_all(&mut launcher, program, data, environment).await;
         let client = native::connect(&data.join("client.toml")).await;
-        Cluster { data: data.to_owned(), address, client, launcher }
+        Cluster { data: data.to_owned(), address, client, launcher, environment }
     }
 
     pub async fn http(&self) -> Http {
@@ -186,7 +207,7 @@ impl Cluster {
 
     /// Starts a process that has ended, with this program.
     pub async fn respawn(&mut self, at: usize, program: &Path) {
-        start(&mut self.launcher, program, &self.data, &[at]).await;
+        start(&mut self.launcher, program, &self.data, &[at], self.environment).await;
     }
 
     /// Kills every process that the test has not ended yet, and starts all of them with this program.
@@ -196,7 +217,7 @@ impl Cluster {
                 self.kill(at).await;
             }
         }
-        start_all(&mut self.launcher, program, &self.data).await;
+        start_all(&mut self.launcher, program, &self.data, self.environment).await;
     }
 
     /// Waits until every partition has a leader and three in-sync replicas.

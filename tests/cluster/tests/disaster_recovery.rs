@@ -1,5 +1,8 @@
 //! Recovery from the disks of surviving nodes. `stored/recovery.rs` does the same with the directories of a release.
 
+mod forms;
+mod generated_losses;
+mod model;
 mod runbooks;
 
 use evenkeel_cluster_tests::binary::{printed, run};
