@@ -2,6 +2,7 @@
 //!
 //! The protocol is in `evenkeel_node_service::enrollment`. It runs here on a temporary core.
 
+mod formation;
 mod record;
 mod saved_seeds;
 mod seeds;
@@ -10,6 +11,7 @@ pub(crate) use record::Record;
 pub(crate) use saved_seeds::SavedSeeds;
 pub(crate) use seeds::QuicSeeds;
 
+use self::formation::ArchiveCheck;
 use crate::config::NodeConfig;
 use crate::identity::{Identity, Owner};
 use crate::peers::Peers;
@@ -24,13 +26,13 @@ use evenkeel_host::Runtime;
 use evenkeel_host::join::{all, unless};
 use evenkeel_model::catalogue::zones::check_zones;
 use evenkeel_model::{ClusterId, NodeId, ShardId};
-use evenkeel_node_service::enrollment::{Applicant, Bootstrap, RETRY_INTERVAL, Seeds, membership};
-use evenkeel_process::TlsSection;
+use evenkeel_node_service::enrollment::{Applicant, Bootstrap, Obstacle, RETRY_INTERVAL, Seeds, membership};
 use evenkeel_process::config::{fault, in_url};
 use evenkeel_process::system::random;
+use evenkeel_process::{Reminder, TlsSection};
 use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits};
 use evenkeel_trust::Trust;
-use evenkeel_wire::message::NamedNode;
+use evenkeel_wire::message::{Membership, NamedNode};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
@@ -40,6 +42,8 @@ use tokio::sync::oneshot;
 
 /// How long a node with `form = true` waits for the others, which may not have started.
 const FORM_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long it looks for them if the cluster has an archive: they may have formed the cluster without it just now.
+const MEMBER_SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Gives an empty node without `node.id` its id, and stores that. Calls `report` repeatedly with why it waits.
 ///
@@ -54,8 +58,10 @@ pub fn enroll(
     let nonce = Record::nonce(&config.node.data)?;
     let own = NamedNode { name, nonce, address: config.own().into() };
     let port = Port::of(config, config.own().port, config.seeds())?;
+    let archive = ArchiveCheck::of(config)?;
     let assignment = port.run(Some(own), cancel, async move |core, seeds, applicant| {
-        applicant.expect("it was given a name").run(&core.runtime(), &seeds, report).await
+        let check_archive = async || archive.run().await;
+        applicant.expect("it was given a name").run(&core.runtime(), &seeds, check_archive, report).await
     })?;
     Record::assign(&config.node.data, &assignment, &config.own().zone)?;
     config.set_id(assignment.id.0);
@@ -63,24 +69,27 @@ pub fn enroll(
 }
 
 /// Keeps a wiped node whose configuration still has `form = true` from creating a second catalogue, and a new
-/// cluster from having a single replica by accident.
+/// cluster from having a single replica by accident. Waits while the archive is unreadable.
 ///
 /// # Errors
-/// Another node knows this one's id, or the nodes are in too few zones.
-pub fn check_forming(config: &NodeConfig, cancel: &AtomicBool) -> Result<(), NodeError> {
+/// Another node knows this one's id, the id has an archive but no running node, or the nodes are in too few zones.
+pub fn check_forming(config: &NodeConfig, is_supervised: bool, cancel: &AtomicBool) -> Result<(), NodeError> {
     if !config.cluster.form || store::stored_shards(&config.node).is_some() {
+        return Ok(());
+    }
+    let archive = ArchiveCheck::of(config)?;
+    // A supervisor draws a new id, and sets `form` for the first start only. So it need not wait for anything.
+    if is_supervised && !matches!(archive.run_blocking(), Err(Obstacle::Archived(_))) {
         return Ok(());
     }
     let node = config.node.id;
     let others = config.cluster.nodes.iter().filter(|other| other.id != node);
     let port =
         Port::of(config, 0, others.map(|other| format!("{}:{}", in_url(&other.host), other.port)).collect())?;
-    let is_registered = port.run(None, cancel, async move |core, seeds, _| {
-        let runtime = core.runtime();
-        let call = |seed| runtime.within(FORM_CHECK_TIMEOUT, membership(&seeds, seed));
-        let responses = all(seeds.resolve().await.into_iter().map(call)).await;
-        responses.iter().flatten().flatten().any(|(_, found)| found.registered.contains(&NodeId(node)))
-    })?;
+    let members =
+        port.run(None, cancel, async move |core, seeds, _| find_members(&core, &seeds, &archive).await)?;
+    let members = members.map_err(|obstacle| fault("cluster.form", obstacle.to_string()))?;
+    let is_registered = members.iter().any(|found| found.registered.contains(&NodeId(node)));
     if !is_registered {
         let zones = check_zones(config.cluster.nodes.iter().map(|node| node.zone.as_str()));
         let Some(risk) = zones.err().filter(|_| !config.cluster.single_replica) else { return Ok(()) };
@@ -90,6 +99,39 @@ pub fn check_forming(config: &NodeConfig, cancel: &AtomicBool) -> Result<(), Nod
     let rejection =
         RegistrationError { reason: ControlError::OtherDisk(NodeId(node)).to_string(), is_removed: false };
     Err(NodeError::Shard { node, shard: ShardId(0), source: Box::new(ShardError::Refused(rejection)) })
+}
+
+/// What the other nodes know of the cluster. Without any of them, this node would form it, which the archive must allow.
+async fn find_members(
+    core: &Core,
+    seeds: &QuicSeeds,
+    archive: &ArchiveCheck,
+) -> Result<Vec<Membership>, Obstacle> {
+    let runtime = core.runtime();
+    let reminder = Reminder::default();
+    let started = core.now();
+    loop {
+        let call = |seed| runtime.within(FORM_CHECK_TIMEOUT, membership(seeds, seed));
+        let responses = all(seeds.resolve().await.into_iter().map(call)).await;
+        let members: Vec<Membership> =
+            responses.into_iter().flatten().flatten().map(|(_, found)| found).collect();
+        if members.iter().any(|found| found.own.is_member()) {
+            return Ok(members);
+        }
+        match archive.run().await {
+            Ok(()) => return Ok(members),
+            Err(obstacle @ Obstacle::Archived(_)) if started.elapsed() >= MEMBER_SEARCH_TIMEOUT => {
+                return Err(obstacle);
+            }
+            Err(Obstacle::Archived(_)) => {}
+            Err(obstacle @ Obstacle::Unreadable(_)) => {
+                if reminder.is_due(&obstacle.to_string()) {
+                    tracing::warn!("waiting: {obstacle}");
+                }
+            }
+        }
+        core.sleep(RETRY_INTERVAL).await;
+    }
 }
 
 /// Forms a cluster of at least `node_count` empty nodes, unless it exists. Returns whether it is new.
@@ -112,7 +154,7 @@ pub fn bootstrap(
         let mut bootstrap = Bootstrap::new(node_count).with_single_replica(accepts_single_replica);
         let started = core.now();
         while let Err(reason) = bootstrap.attempt(&seeds).await {
-            if started.elapsed() >= timeout {
+            if bootstrap.is_hopeless() || started.elapsed() >= timeout {
                 return Err(reason);
             }
             report(&reason);

@@ -8,7 +8,7 @@ mod applicant;
 mod bootstrap;
 pub(crate) mod member;
 
-pub use applicant::{Applicant, Assignment};
+pub use applicant::{Applicant, Assignment, Obstacle};
 pub use bootstrap::Bootstrap;
 
 use crate::heartbeat::Heartbeats;

@@ -217,3 +217,48 @@ async fn a_wiped_node_does_not_form_a_cluster_that_a_survivor_knows() {
     let log = wiped.logged();
     assert!(log.contains("node 2 is registered with a different disk"), "{log}");
 }
+
+/// Leaves an object of a cluster in a directory that cannot be listed until `unblock` is called. Returns its URL.
+fn blocked_archive(directory: &std::path::Path, cluster: &str) -> (String, impl FnOnce() + use<>) {
+    let (store, link) = (directory.join("store"), directory.join("link"));
+    fs::create_dir_all(store.join(cluster).join("watermark")).expect("the directory is ours");
+    fs::write(store.join(cluster).join("watermark/1"), "").expect("it was just created");
+    fs::write(&link, "").expect("the directory is ours");
+    let url = format!("file://{}", link.display());
+    let unblock = move || {
+        let next = link.with_extension("new");
+        std::os::unix::fs::symlink(store, &next).expect("the directory is ours");
+        fs::rename(next, link).expect("it was just created");
+    };
+    (url, unblock)
+}
+
+#[tokio::test]
+async fn bootstrap_forms_no_cluster_under_an_id_that_may_have_an_archive() {
+    let site = Site::new();
+    let (url, unblock) = blocked_archive(site.directory.path(), &TOKEN.repeat(2));
+    let _nodes = [1, 2, 3].map(|index| site.start_with(index, &[("EVENKEEL__ARCHIVE__URL", &url)]));
+    let mut bootstrap = ChildGuard::spawn(site.command("bootstrap --cluster .").stderr(Stdio::piped()));
+    bootstrap.until_logged("while the archive is unreadable");
+    unblock();
+    assert_eq!(bootstrap.until_exit().code(), Some(1));
+    assert!(
+        bootstrap.logged().contains("has an archive, so it is not formed again"),
+        "{}",
+        bootstrap.logged()
+    );
+}
+
+#[test]
+fn neither_does_a_wiped_node_with_form_set() {
+    let directory = stopped_cluster();
+    let data = directory.path();
+    let (url, unblock) = blocked_archive(data, &evenkeel_cluster_tests::cluster::cluster_id(data));
+    fs::remove_dir_all(data.join("node-1/data")).expect("it was written");
+    let variables = [("EVENKEEL__CLUSTER__FORM", "true"), ("EVENKEEL__ARCHIVE__URL", url.as_str())];
+    let mut wiped = ChildGuard::server("node", &node_file(data, 1), &variables);
+    wiped.until_logged("while the archive is unreadable");
+    unblock();
+    assert_eq!(wiped.until_exit().code(), Some(1));
+    assert!(wiped.logged().contains("has an archive, so it is not formed again"), "{}", wiped.logged());
+}

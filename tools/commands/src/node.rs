@@ -59,10 +59,7 @@ impl Server for NodeHandle {
     }
 
     fn prepare(config: &mut NodeConfig, startup: &server::Startup) -> Result<(), NodeError> {
-        // A supervisor sets `form` for the first start only.
-        if !startup.is_attached {
-            evenkeel_node::check_forming(config, &startup.cancel)?;
-        }
+        evenkeel_node::check_forming(config, startup.is_attached, &startup.cancel)?;
         let (readiness, reminder) = (startup.readiness.clone(), evenkeel_process::Reminder::default());
         let report = move |reason: &str| {
             let text = format!("this node is empty and waits for an id: {reason}");

@@ -29,20 +29,42 @@ pub struct Applicant {
     has_seen_member: Cell<bool>,
     /// What the operator's bootstrap has requested.
     formation: RefCell<Option<Assignment>>,
+    /// Why it did not follow the last such request, until the operator has been told.
+    obstacle: RefCell<Option<Obstacle>>,
     reason: RefCell<String>,
+}
+
+/// Why no cluster may be formed. An empty cluster would continue the archive of a lost one with the same id.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    #[error(
+        "cluster {0} has an archive, so it is not formed again. Start its nodes with their disks; if those are lost, \
+         form a cluster with a new id and run `evenkeel restore cluster` (docs/disaster-recovery.md)"
+    )]
+    Archived(ClusterId),
+    #[error("no cluster is formed while the archive is unreadable: {0}")]
+    Unreadable(String),
 }
 
 impl Applicant {
     /// A node whose nonce is durable.
     pub fn new(cluster: ClusterId, own: NamedNode) -> Applicant {
         let reason = RefCell::new("it is starting".to_owned());
-        Applicant { cluster, own, has_seen_member: Cell::new(false), formation: RefCell::default(), reason }
+        let (formation, obstacle) = Default::default();
+        Applicant { cluster, own, has_seen_member: Cell::new(false), formation, obstacle, reason }
     }
 
-    /// Waits for an id. Calls `report` with the reason after each failed attempt.
-    pub async fn run(&self, runtime: &impl Runtime, seeds: &dyn Seeds, report: impl Fn(&str)) -> Assignment {
+    /// Waits for an id. Calls `report` with the reason after each failed attempt, and `check_archive` before it forms a
+    /// cluster.
+    pub async fn run(
+        &self,
+        runtime: &impl Runtime,
+        seeds: &dyn Seeds,
+        check_archive: impl AsyncFn() -> Result<(), Obstacle>,
+        report: impl Fn(&str),
+    ) -> Assignment {
         loop {
-            match self.attempt(runtime, seeds).await {
+            match self.attempt(runtime, seeds, &check_archive).await {
                 Ok(assignment) => return assignment,
                 Err(reason) => {
                     report(&reason);
@@ -53,7 +75,12 @@ impl Applicant {
         }
     }
 
-    async fn attempt(&self, runtime: &impl Runtime, seeds: &dyn Seeds) -> Result<Assignment, String> {
+    async fn attempt(
+        &self,
+        runtime: &impl Runtime,
+        seeds: &dyn Seeds,
+        check_archive: &impl AsyncFn() -> Result<(), Obstacle>,
+    ) -> Result<Assignment, String> {
         let responses =
             all(sample(runtime, seeds).await.into_iter().map(|seed| membership(seeds, seed))).await;
         let members: Vec<_> = responses.iter().flatten().filter(|(_, found)| found.own.is_member()).collect();
@@ -63,9 +90,16 @@ impl Applicant {
             if self.has_seen_member.get() {
                 return Err(format!("no member of the cluster responds{failure}"));
             }
-            return self.formation.take().ok_or(format!(
+            let assignment = self.formation.take().ok_or(format!(
                 "no member of the cluster responds{failure}; if the cluster is new, run `evenkeel bootstrap`"
-            ));
+            ))?;
+            if let Err(obstacle) = check_archive().await {
+                // A request that arrived meanwhile gets the same result.
+                self.formation.take();
+                self.obstacle.replace(Some(obstacle.clone()));
+                return Err(obstacle.to_string());
+            }
+            return Ok(assignment);
         };
         self.has_seen_member.set(true);
         let is_registered = |id| members.iter().any(|(_, found)| found.registered.contains(&id));
@@ -117,6 +151,13 @@ impl Applicant {
                     request.initial_members.iter().map(Into::into).collect();
                 let own = initial_members.first().filter(|first| first.nonce == self.own.nonce);
                 let id = own.ok_or_else(|| self.waiting())?.address.id;
+                if let Some(obstacle) = self.obstacle.take() {
+                    let cause = match obstacle {
+                        Obstacle::Archived(_) => Cause::Invalid,
+                        Obstacle::Unreadable(_) => Cause::Overloaded,
+                    };
+                    return Err(Rejection::new(cause, obstacle.to_string()));
+                }
                 self.formation.replace(Some(Assignment { id, initial_members }));
                 Ok(reply(&frame.header, &Done {}))
             }

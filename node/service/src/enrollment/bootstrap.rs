@@ -5,8 +5,8 @@ use crate::transport::{encoder, refusal_text};
 use evenkeel_host::join::at_most;
 use evenkeel_model::NodeId;
 use evenkeel_model::catalogue::zones::{CATALOGUE_REPLICAS, check_zones};
-use evenkeel_wire::Kind;
 use evenkeel_wire::message::{FormCluster, NamedNode};
+use evenkeel_wire::{Cause, Kind, Refusal};
 use std::net::SocketAddr;
 
 const REQUESTS_IN_FLIGHT_MAX: usize = 32;
@@ -17,12 +17,21 @@ pub struct Bootstrap {
     accepts_single_replica: bool,
     /// The node that was asked to form the cluster. It may have done so without responding.
     first: Option<String>,
+    /// That node's last rejection.
+    rejection: Option<String>,
+    is_hopeless: bool,
 }
 
 impl Bootstrap {
     /// For a cluster of at least this many nodes.
     pub fn new(node_count: usize) -> Bootstrap {
-        Bootstrap { node_count, accepts_single_replica: false, first: None }
+        Bootstrap {
+            node_count,
+            accepts_single_replica: false,
+            first: None,
+            rejection: None,
+            is_hopeless: false,
+        }
     }
 
     /// Sets whether several nodes may form a cluster in fewer than three zones.
@@ -34,6 +43,11 @@ impl Bootstrap {
     /// Whether this run has requested a new cluster.
     pub fn has_formed(&self) -> bool {
         self.first.is_some()
+    }
+
+    /// Whether the last attempt was rejected for a reason that waiting does not remove.
+    pub fn is_hopeless(&self) -> bool {
+        self.is_hopeless
     }
 
     /// Succeeds once the cluster exists. Forms it only if every seed is an empty node: a silent one may have data.
@@ -53,11 +67,16 @@ impl Bootstrap {
         let (address, initial_members) = self.plan(nodes)?;
         let request = FormCluster { cluster: seeds.cluster(), initial_members };
         let response = seeds.request(address, &encoder(&request)).await?;
-        Err(if response.header.kind == Kind::Done as u16 {
-            "the first node is starting".to_owned()
-        } else {
-            refusal_text(&response)
-        })
+        if response.header.kind != Kind::Done as u16 {
+            self.is_hopeless =
+                Refusal::read(&response).is_ok_and(|refusal| refusal.cause() == Some(Cause::Invalid));
+            self.rejection = Some(refusal_text(&response));
+        }
+        // The node checks the archive after it has responded, so it rejects only every other request.
+        Err(self
+            .rejection
+            .clone()
+            .unwrap_or_else(|| "the first node is checking the archive, or starting".to_owned()))
     }
 
     /// The address of the first member, and all initial members. Concurrent runs choose alike.

@@ -237,7 +237,12 @@ impl Process {
         }
         let assignment = self
             .applicant
-            .run(&self.runtime, &*self.site, |reason| drop(self.status.replace(reason.to_owned())))
+            .run(
+                &self.runtime,
+                &*self.site,
+                async || Ok(()),
+                |reason| drop(self.status.replace(reason.to_owned())),
+            )
             .await;
         // The write of the assignment, which a crash may precede.
         self.runtime.sleep(Duration::from_millis(self.site.below(100))).await;

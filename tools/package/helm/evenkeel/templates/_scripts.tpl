@@ -15,20 +15,6 @@ evenkeel bootstrap --nodes {{ mul .Values.node.perZone (len .Values.zones) }}
 
 {{- define "evenkeel.bootstrap.sh" -}}
 {{ include "evenkeel.setup.sh" . }}
-{{- if include "evenkeel.hasArchive" . }}
-if timeout 5 evenkeel node list >/dev/null 2>&1; then
-    echo "the cluster exists"
-    exit
-fi
-# An empty cluster with a lost cluster's id would write into that cluster's archive.
-if ! tables=$(evenkeel archive list --from "$CLUSTER_ID" --output json 2>error); then
-    echo "no cluster is formed while the archive is unreadable: $(cat error)"
-    exec {{ include "evenkeel.bootstrapCommand" . }} --no-form --wait 1m
-elif [ "$tables" != "[]" ]; then
-    echo "cluster $CLUSTER_ID has an archive, so it is not formed again; if its volumes are lost, see docs/kubernetes.md#disaster-recovery"
-    exec {{ include "evenkeel.bootstrapCommand" . }} --no-form --wait 30m
-fi
-{{- end }}
 {{ include "evenkeel.bootstrapCommand" . }} --wait 30m
 {{- end }}
 
