@@ -90,14 +90,17 @@ async fn each_panel_has_its_data_and_only_browsers_of_this_machine_get_them() {
     let leaders = copies[0]["copies"].as_array().map(|copies| copies.iter().filter(leads).count());
     assert_eq!(leaders, Some(1), "{copies}");
 
-    let slowest = console.get("/data/slowest").await;
-    let id = slowest[0]["id"].as_str().unwrap_or_else(|| panic!("{slowest}"));
+    // On a busy machine, other requests are listed for being slow.
+    let is_put = |request: &&Value| request["what"].as_str().is_some_and(|what| what.starts_with("PutItem"));
+    let find_put = |slowest: &Value| slowest.as_array()?.iter().find(is_put).cloned();
+    let put = until!(put = find_put(&console.get("/data/slowest").await), put.is_some()).unwrap();
+    let id = put["id"].as_str().unwrap_or_else(|| panic!("{put}"));
     let trace = console.get(&format!("/data/trace?id={id}")).await;
     let spent = |place: &str| trace["spent_ns"][place].as_u64().unwrap_or(0);
     // The texts that routers and nodes have noted are understood.
     assert!(["router", "network", "disks"].into_iter().all(|place| spent(place) > 0), "{trace}");
     let places = ["router", "network", "node", "disks"];
-    assert_eq!(slowest[0]["took_ns"], places.map(spent).iter().sum::<u64>(), "{trace}");
+    assert_eq!(put["took_ns"], places.map(spent).iter().sum::<u64>(), "{trace}");
 
     let elsewhere = console.fetch(Method::GET, "/data/cluster", "evil.example").await;
     let changing = console.fetch(Method::POST, "/data/cluster", "localhost").await;

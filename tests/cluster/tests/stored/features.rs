@@ -99,9 +99,31 @@ async fn open_shards(http: &mut Http, stream: &str, noted: &Map<String, Value>) 
         for id in parent.into_iter().chain([id]) {
             all.extend(records(http, stream, id).await);
         }
-        assert!(found.insert(parent.unwrap_or(id).to_owned(), all).is_none(), "{described}");
+        let continued = match parent {
+            Some(parent) => parent,
+            None if noted.contains_key(id) => id,
+            None => expired_parent(http, stream, noted, id).await,
+        };
+        assert!(found.insert(continued.to_owned(), all).is_none(), "{described}");
     }
     found
+}
+
+/// The noted parent of a shard. It is no longer listed, because all its records had expired when it was closed.
+async fn expired_parent<'a>(
+    http: &mut Http,
+    stream: &str,
+    noted: &'a Map<String, Value>,
+    child: &str,
+) -> &'a str {
+    for parent in noted.keys() {
+        let request =
+            json!({ "StreamArn": stream, "ShardFilter": { "Type": "CHILD_SHARDS", "ShardId": parent } });
+        if http.call("DescribeStream", request).await["StreamDescription"]["Shards"][0]["ShardId"] == child {
+            return parent;
+        }
+    }
+    panic!("{child} continues no noted shard of {stream}");
 }
 
 /// The records of a shard. There are few enough for one response.
