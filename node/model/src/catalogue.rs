@@ -45,6 +45,8 @@ pub mod streams;
 #[doc(hidden)]
 pub mod stretched;
 mod table;
+#[doc(hidden)]
+pub mod timelines;
 mod users;
 #[doc(hidden)]
 pub mod zones;

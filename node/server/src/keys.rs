@@ -142,7 +142,7 @@ const CLUSTER: &[Key] = &[
         ValueKind::Bool,
         "false",
         "Bootstrap a new cluster. Set to true for the first start only, or a node that loses its disk will \
-         create a second catalogue.",
+         create a second catalogue. It fails if the cluster's id has an archive, and waits while that is unreadable.",
     ),
     Key::optional(
         "single_replica",

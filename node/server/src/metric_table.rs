@@ -136,7 +136,16 @@ pub const ARCHIVE_MISSING: Metric = Metric::gauge(
 );
 pub const RESTORABLE_AGE: Metric = Metric::gauge(
     "evenkeel_table_restorable_age_seconds",
-    "Age of a table's newest restorable time. Reported by the catalogue leader; 0 elsewhere.",
+    "Age of a table's newest restorable time; -1 while it is unknown. Reported by the catalogue leader; 0 elsewhere.",
+);
+pub const BACKUP_AGE: Metric = Metric::gauge(
+    "evenkeel_table_backup_age_seconds",
+    "Age of a table's newest backup; -1 if none is known. Reported by the catalogue leader; -1 elsewhere.",
+);
+pub const ARCHIVE_COMPARISON_AGE: Metric = Metric::gauge(
+    "evenkeel_table_archive_comparison_age_seconds",
+    "Time within which each partition of a table was found equal to the archive; -1 if unknown. Reported by the \
+     catalogue leader; -1 elsewhere.",
 );
 pub const RESTORABLE_OVERDUE: Metric = Metric::gauge(
     "evenkeel_cluster_restorable_overdue_seconds",
@@ -664,7 +673,7 @@ pub const GAUGES: &[(Metric, Read)] = &[
 pub fn metrics() -> Vec<Metric> {
     let mut all = vec![REQUESTS, REFUSALS, THROTTLED, NATIVE_READS, NATIVE_WRITES];
     all.extend([CLUSTER_PARTITIONS, MISSING_REPLICAS, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC, ARCHIVE_MISSING]);
-    all.extend([RESTORABLE_AGE, RESTORABLE_OVERDUE]);
+    all.extend([RESTORABLE_AGE, RESTORABLE_OVERDUE, BACKUP_AGE, ARCHIVE_COMPARISON_AGE]);
     all.push(CATALOGUE_ROWS_DECODED);
     all.extend(crate::global_metrics::definitions());
     all.extend([QUARANTINED, JOBS_FAILING, CLOCK_OFFSET, LEADER_CHANGES, PACED_WRITES]);

@@ -9,10 +9,10 @@ use crate::latency::LatencyReporter;
 use crate::links::Links;
 use crate::map_metrics::MapReporter;
 use crate::metric_table::{
-    ARCHIVE_MISSING, CATALOGUE_ROWS_DECODED, CLOCK_OFFSET, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC,
-    CLUSTER_PARTITIONS, COUNTERS, GAUGES, JOBS_FAILING, LEADER_CHANGES, MISSING_REPLICAS, NATIVE_READS,
-    NATIVE_WRITES, PACED_WRITES, QUARANTINED, REFUSALS, REQUESTS, RESTORABLE_AGE, RESTORABLE_OVERDUE,
-    Sources, THROTTLED,
+    ARCHIVE_COMPARISON_AGE, ARCHIVE_MISSING, BACKUP_AGE, CATALOGUE_ROWS_DECODED, CLOCK_OFFSET, CLUSTER_NODES,
+    CLUSTER_OUT_OF_SYNC, CLUSTER_PARTITIONS, COUNTERS, GAUGES, JOBS_FAILING, LEADER_CHANGES,
+    MISSING_REPLICAS, NATIVE_READS, NATIVE_WRITES, PACED_WRITES, QUARANTINED, REFUSALS, REQUESTS,
+    RESTORABLE_AGE, RESTORABLE_OVERDUE, Sources, THROTTLED,
 };
 use crate::stalls::report_stalls;
 use crate::table_metrics::TableReporter;
@@ -68,13 +68,23 @@ struct NativeUsage {
 /// A table counts as deleted once it is missing from the catalogue for this many reports.
 const DELETED_AFTER_REPORTS: u32 = 60;
 
+/// The value of an age that is not known.
+const UNKNOWN_AGE: f64 = -1.0;
+
+/// How current the archive of one table is.
+struct TableAges {
+    restorable: Gauge,
+    backup: Gauge,
+    comparison: Gauge,
+}
+
 struct ClusterGauges {
     partitions: [Gauge; COPIES.len()],
     copies_missing: Gauge,
     out_of_sync: Gauge,
     archive_missing: Gauge,
     restorable_overdue: Gauge,
-    restorable_ages: HashMap<TableId, Gauge>,
+    table_ages: HashMap<TableId, TableAges>,
     rows_decoded: Counter,
     nodes: [Gauge; NodeStatus::ALL.len()],
 }
@@ -262,7 +272,7 @@ impl ClusterGauges {
             rows_decoded: CATALOGUE_ROWS_DECODED.register_counter(own.to_vec()),
             archive_missing: ARCHIVE_MISSING.register_gauge(own.to_vec()),
             restorable_overdue: RESTORABLE_OVERDUE.register_gauge(own.to_vec()),
-            restorable_ages: HashMap::new(),
+            table_ages: HashMap::new(),
             out_of_sync: CLUSTER_OUT_OF_SYNC.register_gauge(own.to_vec()),
             nodes: NodeStatus::ALL
                 .map(|status| CLUSTER_NODES.register_gauge(with(own, "life", status.name()))),
@@ -281,15 +291,31 @@ impl ClusterGauges {
 
     async fn set_restorable(&mut self, restorable: &Restorable, service: &CoreService, own: &[Label]) {
         self.restorable_overdue.set(restorable.overdue_ms() as f64 / 1e3);
-        let mut old = std::mem::take(&mut self.restorable_ages);
+        let archiver = service.context.archive.archiver().ok();
+        let now_ms = service.context.shard.wall_ns() / 1_000_000;
+        let seconds = |age_ms: Option<u64>| age_ms.map_or(UNKNOWN_AGE, |age_ms| age_ms as f64 / 1e3);
+        let since = |time_ms: Option<u64>| seconds(time_ms.map(|time_ms| now_ms.saturating_sub(time_ms)));
+        let mut old = std::mem::take(&mut self.table_ages);
         for table in &restorable.tables {
             pause(&service.context.runtime).await;
-            let register = || RESTORABLE_AGE.register_gauge(with(own, "table", &*table.name));
-            let gauge = old.remove(&table.id).unwrap_or_else(register);
-            gauge.set(table.age_ms as f64 / 1e3);
-            self.restorable_ages.insert(table.id, gauge);
+            let labels = || with(own, "table", &*table.name);
+            let ages = old.remove(&table.id).unwrap_or_else(|| TableAges {
+                restorable: RESTORABLE_AGE.register_gauge(labels()),
+                backup: BACKUP_AGE.register_gauge(labels()),
+                comparison: ARCHIVE_COMPARISON_AGE.register_gauge(labels()),
+            });
+            ages.restorable.set(seconds(table.known_age_ms()));
+            ages.backup.set(since(
+                archiver.as_ref().and_then(|archiver| archiver.backups.newest(table.id).time_ms()),
+            ));
+            ages.comparison.set(since(table.compared_ms));
+            self.table_ages.insert(table.id, ages);
         }
-        old.values().for_each(|gauge| gauge.set(0));
+        for ages in old.values() {
+            ages.restorable.set(0);
+            ages.backup.set(UNKNOWN_AGE);
+            ages.comparison.set(UNKNOWN_AGE);
+        }
     }
 }
 

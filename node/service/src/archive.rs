@@ -1,4 +1,5 @@
-//! A shard's part in archiving: it starts the archiver and the watermarks once the node archives.
+//! A shard's part in archiving: it creates the archiver once the node archives, and runs it once the control plane
+//! has named the timeline.
 
 mod attachment;
 mod flush;
@@ -13,11 +14,13 @@ use crate::settings::LiveSettings;
 use evenkeel_archive::{ArchiveVerifier, Archiver, StoreProxy};
 use evenkeel_control::CallError;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{ClusterId, ShardAddr};
+use evenkeel_model::{ClusterId, PartitionId, ShardAddr};
 use evenkeel_partition::{Shard, Verifier};
 use evenkeel_storage::Engine;
-use evenkeel_wire::message::{ArchiveProgress, ArchiveState, SurveyArchive};
-use std::cell::RefCell;
+use evenkeel_wire::message::{
+    ArchiveProgress, ArchiveState, FollowTimeline, SurveyArchive, TimelineStanding, TimelineStep,
+};
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +66,8 @@ impl NoArchive {
 pub struct ShardArchive<D: Disk, R: Runtime> {
     parts: Option<Parts<D, R>>,
     archiver: RefCell<Option<Rc<Archiver<D, R>>>>,
+    place: Cell<ShardAddr>,
+    is_closed: Cell<bool>,
     /// The archiver holds this as long as it runs.
     running: Rc<()>,
 }
@@ -74,6 +79,25 @@ struct Parts<D: Disk, R: Runtime> {
     engine: Engine<D, R>,
     background: R,
     verifier: Rc<ArchiveVerifier<D, R>>,
+}
+
+impl<D: Disk, R: Runtime> Parts<D, R> {
+    fn archiver(&self, shard: &Rc<Shard<D, R>>) -> Rc<Archiver<D, R>> {
+        let live = self.live.clone();
+        let settings = evenkeel_archive::Settings {
+            every: self.archive.every,
+            kept_bytes: self.archive.kept_bytes,
+            verify_bytes_per_second: Box::new(move || live.verify_bytes_per_second()),
+        };
+        Archiver::new(
+            self.archive.cluster,
+            Rc::clone(shard),
+            self.engine.clone(),
+            self.background.clone(),
+            self.archive.store_proxy.clone(),
+            settings,
+        )
+    }
 }
 
 impl<D: Disk, R: Runtime> ShardArchive<D, R> {
@@ -92,7 +116,13 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
             let verifier = ArchiveVerifier::new(archive.store_proxy.clone());
             Parts { archive, live, engine: engine.clone(), background, verifier }
         });
-        Self { parts, archiver: RefCell::default(), running: Rc::default() }
+        Self {
+            parts,
+            archiver: RefCell::default(),
+            place: Cell::default(),
+            is_closed: Cell::new(false),
+            running: Rc::default(),
+        }
     }
 
     /// The archive-based tie-breaker for replica comparisons.
@@ -100,7 +130,7 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
         self.parts.as_ref().map(|parts| Rc::clone(&parts.verifier) as Rc<dyn Verifier>)
     }
 
-    /// Starts the archiver if archiving is now enabled.
+    /// Creates the archiver if archiving is now enabled.
     pub fn start(&self, shard: &Rc<Shard<D, R>>, place: ShardAddr) {
         let Some(parts) = &self.parts else { return };
         if !parts.archive.attachment.is_on() {
@@ -110,33 +140,55 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
             }
             return;
         }
-        if self.archiver.borrow().is_some() {
-            return;
+        if self.archiver.borrow().is_none() {
+            parts.engine.wal().cache_tail(parts.archive.fresh_bytes);
+            self.place.set(place);
+            self.archiver.replace(Some(parts.archiver(shard)));
         }
-        let (archive, live) = (parts.archive.clone(), parts.live.clone());
-        let settings = evenkeel_archive::Settings {
-            every: archive.every,
-            kept_bytes: archive.kept_bytes,
-            verify_bytes_per_second: Box::new(move || live.verify_bytes_per_second()),
-        };
-        let (shard, engine) = (Rc::clone(shard), parts.engine.clone());
-        engine.wal().cache_tail(archive.fresh_bytes);
-        let archiver = Archiver::new(
-            archive.cluster,
-            shard,
-            engine,
-            parts.background.clone(),
-            archive.store_proxy,
-            settings,
-        );
-        parts.verifier.attach(&archiver);
-        archiver.start_watermarks(place);
-        let (work, running) = (Rc::clone(&archiver), Rc::clone(&self.running));
-        parts.background.spawn(async move {
-            work.run().await;
-            drop(running);
-        });
-        self.archiver.replace(Some(archiver));
+    }
+
+    /// Takes a step of the control plane's choice of a timeline.
+    pub(crate) async fn follow(&self, order: &FollowTimeline) -> Result<TimelineStanding, NoArchive> {
+        let mut archiver = self.archiver()?;
+        let parts = self.parts.as_ref().ok_or(NoArchive::Never)?;
+        if self.is_closed.get() {
+            return Err(NoArchive::NotYet);
+        }
+        let is_over = order.claim.number > archiver.timeline.claim().number
+            || order.claim == archiver.timeline.claim() && matches!(order.step, TimelineStep::Stop(_));
+        if is_over && archiver.timeline.is_granted() {
+            // What it knows of the store holds only under its claim. The WAL has everything that a new one needs.
+            archiver.close();
+            let successor = parts.archiver(archiver.shard());
+            archiver.accepted_losses().into_iter().for_each(|id| successor.accept_loss(id));
+            self.archiver.replace(Some(Rc::clone(&successor)));
+            archiver = successor;
+        }
+        // Only this step grants, and it does not wait.
+        let may_start = order.step == TimelineStep::Write && !archiver.timeline.is_granted();
+        let standing = archiver.timeline.follow(order).await;
+        if may_start && standing.is_writing {
+            parts.verifier.attach(&archiver);
+            archiver.start_watermarks(self.place.get());
+            let running = Rc::clone(&self.running);
+            parts.background.spawn(async move {
+                archiver.run().await;
+                drop(running);
+            });
+        }
+        Ok(standing)
+    }
+
+    /// The timeline that the shard writes, if any.
+    pub(crate) fn written_timeline(&self) -> Option<ClusterId> {
+        self.archiver.borrow().as_ref()?.timeline.written()
+    }
+
+    /// Records that a partition has resumed here without some of its entries.
+    pub(crate) fn accept_loss(&self, id: PartitionId) {
+        if let Ok(archiver) = self.archiver() {
+            archiver.accept_loss(id);
+        }
     }
 
     /// Starts an on-demand archive. The other nodes follow once they find its marker.
@@ -192,6 +244,7 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
 
     /// Stops uploading.
     pub fn close(&self) {
+        self.is_closed.set(true);
         self.archiver.borrow().iter().for_each(|archiver| archiver.close());
     }
 

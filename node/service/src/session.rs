@@ -83,6 +83,8 @@ impl dyn Channel + '_ {
 pub struct Session {
     pub(crate) principal: Principal,
     is_established: Cell<bool>,
+    /// The request version of its handshake.
+    pub(crate) version: Cell<u16>,
     in_flight: Cell<u32>,
     user: Option<String>,
     address: Option<SocketAddr>,
@@ -98,6 +100,7 @@ impl Session {
         Session {
             principal,
             is_established: Cell::new(false),
+            version: Cell::new(evenkeel_wire::frame::REQUESTS.highest),
             in_flight: Cell::new(0),
             user: None,
             address: None,
@@ -193,6 +196,7 @@ impl Session {
         let version = choose_version(own, lowest, highest)
             .map_err(|text| Rejection::new(Cause::VersionMismatch, text))?;
         self.is_established.set(true);
+        self.version.set(version);
         Ok(version)
     }
 }

@@ -5,8 +5,8 @@ mod samples;
 
 pub use evenkeel_wire::drain::{archive_gap_setting, awaited, is_unreplicated};
 pub use evenkeel_wire::message::{
-    ClusterHealth, FailingJob, PanicReport, PreparedTransaction, Problems, ReadSamples, ReplicaCondition,
-    ReplicaProblem, Restorable, RestorableTable, StoredSample, WaitCause,
+    ClusterHealth, FailingJob, NewestBackup, PanicReport, PreparedTransaction, Problems, ReadSamples,
+    ReplicaCondition, ReplicaProblem, Restorable, RestorableTable, StoredSample, WaitCause,
 };
 pub use probe::{ProbedNode, probe};
 pub use samples::{SampleReader, SampleWriter, recent_details};
@@ -105,7 +105,7 @@ pub async fn has_recovery(client: &Client) -> Result<bool, Error> {
 control_requests!(as Read:
     DescribeHealth => ClusterHealth, |frame| decode::<ClusterHealth>(frame).map(ClusterHealth::from);
     MeasureTables => TableSizes, |frame| decode::<TableSizes>(frame).map(TableSizes::from);
-    DescribeRestorable => Restorable, |frame| decode::<Restorable>(frame).map(Restorable::from);
+    DescribeRestorable => Restorable, Restorable::read;
     DescribeWaits => Vec<(Option<WaitCause>, String)>, |frame| decode::<Waits>(frame).map(|waits| {
         waits.lines.iter().map(|line| (WaitCause::from_number(line.0.into()), line.1.to_string())).collect()
     });

@@ -1,7 +1,7 @@
 //! The state of the archive as text and as JSON, and its faults.
 
 use crate::names::partitions;
-use crate::restorable::{gap_lines, oldest_line, overdue};
+use crate::restorable::{backup_lines, gap_lines, oldest_line, overdue};
 use evenkeel_client_core::health::Restorable;
 use evenkeel_client_core::{ArchiveState, ClusterState, CoreArchive, phrase};
 use evenkeel_model::text::{duration::span, size::size};
@@ -13,7 +13,7 @@ const NOT_CONFIGURED: &str = "no archive is configured, so there are no backups:
 const NOT_STARTED: &str =
     "no archive yet: it starts with the first backup, or when point-in-time recovery is enabled\n";
 
-/// Two lines if all is well, and one for each fault.
+/// Two lines and the tables' backups if all is well, and one line for each fault.
 pub fn text(cores: &[CoreArchive], restorable: &Restorable, cluster: &ClusterState, now_ms: u64) -> String {
     let kept = archiving(cores);
     if kept.is_empty() {
@@ -28,7 +28,7 @@ pub fn text(cores: &[CoreArchive], restorable: &Restorable, cluster: &ClusterSta
     let mut lines = vec![format!("archiving is on, with {} of WAL left to upload", size(unsent_bytes))];
     let times = oldest_line(restorable).into_iter().chain(handovers(restorable)).chain(gap_lines(restorable));
     let waits = restorable.tables.iter().filter_map(|table| table.wait_reason.clone());
-    lines.extend(times.chain(waits).map(|line| format!("  {line}")));
+    lines.extend(times.chain(waits).chain(backup_lines(restorable)).map(|line| format!("  {line}")));
     lines.extend(failing(&kept, now_ms));
     lines.extend(unreachable(cores, cluster));
     let gaps: u64 = kept.iter().map(|(_, state)| state.gaps).sum();

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use evenkeel_archive_encryption::{EncryptedStore, Keyring};
 use evenkeel_archive_format::names::{self, job_in};
 use evenkeel_archive_format::{RebuildError, RebuildRequest, check_chain};
-use evenkeel_client_core::Client;
+use evenkeel_client_core::{Client, KeyRange};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_host::join::{at_most, unless};
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_keys::RootKey;
 use evenkeel_model::backoff::Backoff;
-use evenkeel_model::{ClusterId, JobId, Part};
+use evenkeel_model::{ClusterId, JobId, Part, Source};
 use evenkeel_objects::{Marker, Protection, Store, StoreError, StoreSection, apart};
 use evenkeel_process::system::{now_ms, random};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -171,10 +171,11 @@ impl Archive {
     }
 
     /// Checks that the store, as this router sees it, has every object that a restore of these parts starts from.
+    /// Otherwise tells the cluster, which repairs the archive if its nodes miss the object too.
     ///
     /// # Errors
     /// A ContinuousBackupsUnavailableException that names what is missing, or an error of the store.
-    pub async fn check_restorable(&self, parts: &[Part]) -> Result<(), ApiError> {
+    pub async fn check_restorable(&self, client: &Client, parts: &[Part]) -> Result<(), ApiError> {
         for chunk in parts.chunks(PARALLEL_CHECKS) {
             let checks = chunk.iter().map(|part| async {
                 check_chain(
@@ -187,9 +188,10 @@ impl Archive {
                 None => {}
                 Some(RebuildError::Store(error)) => return Err(store_error(error)),
                 Some(error) => {
+                    report_hole(client, chunk[0].source, Vec::new()).await;
                     return Err(unavailable(&format!(
-                        "the archive is incomplete ({error}); check that it is mounted on all nodes and routers, \
-                         and run `evenkeel archive verify`"
+                        "the archive is incomplete ({error}); the cluster now checks it, so retry in a minute. If this \
+                         persists, check that it is mounted on all nodes and routers, and run `evenkeel archive verify`"
                     )));
                 }
             }
@@ -289,6 +291,13 @@ impl JobFilter<'_> {
             }
         }
         Ok((found, ids.last().copied().filter(|_| goes_on)))
+    }
+}
+
+/// Has the cluster check content that could not be read from the archive. The caller fails either way.
+pub async fn report_hole(client: &Client, source: Source, corrupt: Vec<KeyRange>) {
+    if let Err(error) = client.report_hole(source, corrupt).await {
+        tracing::warn!("cannot report a hole in the archive to the cluster: {error}");
     }
 }
 

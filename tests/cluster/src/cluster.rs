@@ -109,6 +109,15 @@ pub fn cluster_id(data: &Path) -> String {
     read_toml(&node_file(data, 1))["cluster"]["id"].as_str().expect("every cluster has one").to_owned()
 }
 
+/// Replaces the data of all nodes by a copy of another directory of each.
+pub fn copy_disks(data: &Path, from: &str, to: &str) {
+    for node in (1..=3).map(|id| data.join(format!("node-{id}"))) {
+        drop(std::fs::remove_dir_all(node.join(to)));
+        let copied = Command::new("cp").arg("-a").args([node.join(from), node.join(to)]).status();
+        assert!(copied.is_ok_and(|status| status.success()));
+    }
+}
+
 pub fn change_file(file: &Path, change: impl FnOnce(&mut Table)) {
     let mut config = read_toml(file);
     change(&mut config);

@@ -160,6 +160,12 @@ impl<C: Core> Slot<C> {
         self.disk = empty_disk();
     }
 
+    /// Gives a stopped core a disk that has been used.
+    pub fn insert_disk(&mut self, disk: MemoryDisk) {
+        self.disk = disk;
+        self.boots = 1;
+    }
+
     /// Records that the next append is damaged.
     pub fn damages_next_append(&mut self) {
         self.damaged = Some(self.disk.append_count());

@@ -40,7 +40,7 @@ use evenkeel_storage::engine::inspect::inspect;
 use evenkeel_storage::{
     DataKey, DataKeys, Engine, EngineConfig, Limits, OpenError, PageSettings, Recovery, WalConfig,
 };
-use evenkeel_wire::Frame;
+use evenkeel_wire::{Frame, Kind, Rule};
 use message_tap::{Envelope, ObservedOutbox, Payload};
 use node::Node;
 use replica_reader::ReplicaReads;
@@ -281,7 +281,10 @@ impl Core for Replicas {
     fn serve(&self, client: u64, request: Frame) {
         // A shard listens only once it has read its WAL.
         let (Some(node), outbox) = (self.node.get(), self.outbox.clone()) else { return };
-        let from = Principal { is_client: true, is_admin: true, ..Principal::default() };
+        // The clients also stand in for a router where only that may send the request.
+        let is_router =
+            Kind::from_number(request.header.kind).is_some_and(|kind| kind.rule() == Rule::RouterOnly);
+        let from = Principal { is_client: true, is_admin: true, is_router, ..Principal::default() };
         node.serve(from, request, Box::new(move |response| outbox.answer(client, response)));
     }
 

@@ -90,7 +90,10 @@ impl ScriptedCluster {
         mutants: &'static [Mutant],
     ) -> ScriptedCluster {
         let archive = kept.clone().unwrap_or_else(|| Archive::new(1, mutants));
-        let mut world = World::new(shape, kept, Swarm::calm(), Random(seed), mutants, false);
+        ScriptedCluster::of(World::new(shape, kept, Swarm::calm(), Random(seed), mutants, false), archive)
+    }
+
+    fn of(mut world: World<Replicas>, archive: Archive) -> ScriptedCluster {
         world.after(OPERATOR_EVERY_NS, Occurrence::Operator);
         let (sequence, answer) = Default::default();
         let mut scene = ScriptedCluster { world, operator: Operator::new(0), archive, sequence, answer };

@@ -4,6 +4,7 @@
 //! were queued. Events that concern clients and faults are handed to the caller.
 
 mod damage;
+mod images;
 mod machines;
 
 use crate::archives::Archive;
@@ -20,6 +21,7 @@ use crate::watch::PromiseChecker;
 use evenkeel_host::Mutant;
 use evenkeel_host::memory::{MemoryDisk, Random};
 use evenkeel_wire::{Frame, Kind};
+pub use images::ClusterImage;
 use machines::Machine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

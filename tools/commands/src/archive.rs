@@ -8,6 +8,7 @@ mod init;
 mod list;
 mod location;
 mod reencrypt;
+mod timelines;
 mod verify;
 
 use crate::error::{CommandError, Context, SETUP};

@@ -3,18 +3,18 @@
 //! The directories are only read. Their tables and users are copied into a new cluster, which has its own identity, CA,
 //! catalogue and archive lineage. So nodes of the old cluster cannot join it, and a failed recovery can be repeated.
 //!
-//! [`survivors`] opens the directories, [`archived`] limits the archive to a consistent cut,
+//! [`survivors`] opens the directories, [`same_history`] checks that the archive is theirs, [`archived`] limits the archive to a consistent cut,
 //! [`ranges`] chooses the source of each key range, [`transactions`] resolves open
 //! transactions, and [`plan`] combines them. [`scan`] reads the items, and [`load`] writes them.
 
 mod archived;
-
 mod load;
 mod losses;
 mod plan;
 mod progress;
 mod ranges;
 mod report;
+mod same_history;
 mod scan;
 mod survivors;
 mod transactions;
@@ -54,6 +54,9 @@ pub struct RecoverArguments {
     /// where it is newer than the survivors.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Id of the archive's timeline that the survivors have written. Default: the newest.
+    #[arg(long, value_name = "ID", requires = "config")]
+    timeline: Option<ClusterId>,
     /// Client configuration of the new cluster, or its directory. Without it, only the plan is printed.
     #[arg(long, value_name = "FILE", value_parser = client_file())]
     into: Option<PathBuf>,
@@ -124,6 +127,10 @@ impl RecoverArguments {
         let survivors = Survivors::open(&self.data, root.as_ref()).await?;
         let is_encrypted = root.is_some();
         let archive = section.map(|section| Archive::open(section, survivors.cluster, root)).transpose()?;
+        let archive = match archive {
+            Some(archive) => Some(archive.follow(self.timeline, None).await?),
+            None => None,
+        };
         let plan =
             Plan::build(survivors, archive, self.accept_loss || self.into.is_none(), self.salvage).await?;
         match self.output {

@@ -3,6 +3,7 @@
 mod backup;
 mod cluster;
 mod cut;
+mod deleted;
 mod point;
 mod policies;
 mod target;
@@ -15,12 +16,13 @@ use crate::output::{Output, eprint, print, print_json};
 use backup::BackupRestore;
 use clap::{Args, Subcommand};
 use cluster::ClusterRestore;
+use deleted::DeletedTable;
 use evenkeel_client_core::{Client, CreateTable, Error, RestoreTable, Restoring, index_tables};
 use evenkeel_model::catalogue::features::IndexStatus;
 use evenkeel_model::catalogue::{
     LEADER_ZONE_TAG, Restored, SettingsChange, TableFeatures, TableRow, TableStatus,
 };
-use evenkeel_model::{NodeStatus, Part, Timestamp};
+use evenkeel_model::{JobId, NodeStatus, Part, Timestamp};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use std::convert::Infallible;
@@ -55,15 +57,19 @@ pub struct RestoreArguments {
 enum RestoreCommand {
     /// Restore a table to a point in time, as a new table.
     ///
-    /// Keys, indexes and throughput are restored; tags, stream and TTL settings are not.
+    /// Keys, indexes and throughput are restored; tags, stream and TTL settings are not. A deleted table is restored
+    /// from its system backup.
     Table {
         /// Source table.
         source: String,
         /// The name of the new table.
         target: String,
-        /// Restore time, as in 2026-08-01T12:00:00Z [default: now].
+        /// Restore time, as in 2026-08-01T12:00:00Z [default: now, or a deleted table's system backup].
         #[arg(long, value_name = "TIME", value_parser = parse_moment)]
         at: Option<Timestamp>,
+        /// The id of a system backup, which selects one of several tables that had this name.
+        #[arg(long, value_name = "ID")]
+        backup: Option<JobId>,
         #[command(flatten)]
         cluster: ClusterArguments,
     },
@@ -91,8 +97,11 @@ pub fn run(arguments: &RestoreArguments) -> Result<(), CommandError> {
         RestoreCommand::Backup(restore) => &restore.cluster,
     };
     cluster.ask(async |client| match &arguments.command {
-        RestoreCommand::Table { source, target, at, cluster } => {
-            restore_table(client, (source, target), *at, cluster.output).await
+        RestoreCommand::Table { source, target, at, backup, cluster } => {
+            match DeletedTable::find(client, source, *at, *backup).await? {
+                Some(deleted) => deleted.restore(client, target, *at, cluster.output).await,
+                None => restore_table(client, (source, target), *at, cluster.output).await,
+            }
         }
         RestoreCommand::Cluster(restore) => restore.run(client).await,
         RestoreCommand::Backup(restore) => restore.run(client).await,

@@ -11,15 +11,20 @@
 //! The WAL is the queue. Writes never wait for archiving, and restarts, leader changes, splits and store outages are
 //! all handled alike. Everything a core knows about the archive can be read from it again.
 
+use crate::accepted_loss::AcceptedLosses;
+use crate::backup_index::BackupIndex;
+use crate::claim::ClaimState;
 use crate::collector::Collector;
 use crate::context::{ArchiveContext, Settings};
 use crate::counts::Counts;
+use crate::repair::Repairs;
 use crate::request::RebuildLimit;
 use crate::restore::Loads;
 use crate::shutdown::Shutdown;
 use crate::snapshots::Snapshots;
 use crate::store_proxy::StoreProxy;
 use crate::survey::Surveys;
+use crate::timeline_steps::TimelineSteps;
 use crate::upload::Uploader;
 use crate::verification::Verifications;
 use crate::waiters::Waiters;
@@ -43,10 +48,16 @@ pub struct Archiver<D: Disk, R: Runtime> {
     pub waiters: Rc<Waiters<D, R>>,
     /// Responses to the control plane's surveys.
     pub surveys: Surveys<D, R>,
+    /// Responses to its choice of a timeline.
+    pub timeline: Rc<TimelineSteps<D, R>>,
     /// Comparisons of replicas with the archive.
     pub verifications: Rc<Verifications<D, R>>,
     /// Restores of partitions.
     pub loads: Rc<Loads<D, R>>,
+    /// Repairs of partitions whose objects the store has lost.
+    pub repairs: Rc<Repairs<D, R>>,
+    /// The store's backups.
+    pub backups: BackupIndex<D, R>,
 }
 
 impl<D: Disk, R: Runtime> Archiver<D, R> {
@@ -61,6 +72,8 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     ) -> Rc<Archiver<D, R>> {
         let context = Rc::new(ArchiveContext {
             cluster,
+            claim: ClaimState::new(cluster),
+            accepted_losses: AcceptedLosses::default(),
             shard,
             engine,
             store_proxy,
@@ -75,20 +88,37 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         });
         let (waiters, snapshots) = (Waiters::new(context.clone()), Snapshots::new(context.clone()));
         let uploader = Uploader::new(context.clone(), waiters.clone(), snapshots.clone());
-        let verifications = Verifications::new(context.clone(), waiters.clone(), snapshots.clone());
+        let repairs = Repairs::new(context.clone(), waiters.clone(), snapshots.clone());
+        let verifications =
+            Verifications::new(context.clone(), waiters.clone(), snapshots.clone(), repairs.clone());
+        let backups = BackupIndex::new(context.clone());
         let loads = Loads::new(context.clone());
-        let surveys = Surveys::new(uploader.clone(), waiters.clone());
-        Rc::new(Archiver { context, snapshots, uploader, waiters, surveys, verifications, loads })
+        let surveys = Surveys::new(uploader.clone(), waiters.clone(), repairs.clone(), verifications.clone());
+        let timeline = TimelineSteps::new(context.clone());
+        Rc::new(Archiver {
+            context,
+            snapshots,
+            uploader,
+            waiters,
+            surveys,
+            timeline,
+            verifications,
+            loads,
+            repairs,
+            backups,
+        })
     }
 
-    /// Runs until [closed](Self::close). All its tasks end within a second of that, even if the store hangs.
+    /// Archives until [closed](Self::close). All its tasks end within a second of that, even if the store hangs.
     pub async fn run(self: Rc<Self>) {
         let this = Rc::clone(&self);
         self.context.spawn(async move { this.verifications.check_points().await });
+        self.context.spawn(Rc::clone(&self.snapshots).reseed_after_losses());
         unless(self.context.closing.closed(), self.keep()).await;
     }
 
     async fn keep(self: &Rc<Self>) {
+        self.context.record_timeline().await;
         let mut has_conversion = false;
         loop {
             if !has_conversion && self.context.store_proxy.is_converting() {
@@ -97,6 +127,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             }
             self.tail_wal().await;
             self.verifications.take_agreements();
+            self.repairs.take_suspects();
             if self.uploader.has_pending_work() {
                 self.uploader.poll().await;
             }
@@ -128,7 +159,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             unsent_bytes: self.uploader.unsent_bytes(),
             gaps: self.context.counts.gaps.get(),
             differences: self.context.counts.differences.get(),
-            failure: self.context.store_proxy.failing().map(|(_, words)| words),
+            failure: self.context.failure(),
         }
     }
 
@@ -145,6 +176,10 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 .is_some_and(|(entry, _)| entry.operations.is_empty())
         };
         (plan.end.slot.0 + 1..=self.context.engine.end(row.id).slot.0).all(is_empty)
+    }
+
+    pub fn shard(&self) -> &Rc<Shard<D, R>> {
+        &self.context.shard
     }
 
     pub fn counts(&self) -> &Counts {

@@ -1,7 +1,10 @@
 //! What the components of a core's archiver share.
 
+use crate::accepted_loss::AcceptedLosses;
+use crate::claim::ClaimState;
 use crate::collector::{Buffering, Collector, PartitionInfo};
 use crate::counts::{Counts, add};
+use crate::gaps::{Span, gap_spans};
 use crate::limits::{POLL_EVERY, WATERMARK_CLOCK_MARGIN};
 use crate::names::Folder;
 use crate::request::{RebuildError, RebuildLimit, RebuildRequest};
@@ -47,6 +50,8 @@ pub enum ArchiverError {
 
 pub(crate) struct ArchiveContext<D: Disk, R: Runtime> {
     pub cluster: ClusterId,
+    pub claim: ClaimState,
+    pub accepted_losses: AcceptedLosses,
     pub shard: Rc<Shard<D, R>>,
     pub engine: Engine<D, R>,
     pub runtime: R,
@@ -76,6 +81,11 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
     /// Maximum upload delay.
     pub(crate) fn every_ns(&self) -> u64 {
         self.settings.every.as_nanos() as u64
+    }
+
+    /// How long a hole waits for other replicas if no survey settles it: longer than followers wait for their leader.
+    pub(crate) fn hole_timeout_ns(&self) -> u64 {
+        3 * self.every_ns() + 8 * self.pause_ns()
     }
 
     pub(crate) fn pause_ns(&self) -> u64 {
@@ -111,7 +121,13 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
     }
 
     pub(crate) fn folder(&self, table: TableId, partition: PartitionId) -> Folder {
-        Folder { cluster: self.cluster, table, partition }
+        Folder { cluster: self.timeline(), table, partition }
+    }
+
+    /// A table's gaps.
+    pub(crate) async fn gaps(&self, cluster: ClusterId, table: TableId) -> Result<Vec<Span>, ObjectError> {
+        let list = async |folder: String, after: String| self.store_proxy.list(folder, after).await;
+        gap_spans((cluster, table), list).await
     }
 
     /// The restore target for a partition's key range. Child partitions may share objects with others.
@@ -123,6 +139,7 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
     /// Stores an object, and counts it.
     pub(crate) async fn put(&self, name: String, object: Bytes) -> Result<(), ObjectError> {
         let bytes = object.len() as u64;
+        self.check_claim().await?;
         self.store_proxy.put(name, object).await?;
         self.succeeded();
         add(&self.counts.objects, 1);

@@ -2,10 +2,12 @@
 
 use crate::archiver::Archiver;
 use crate::context::ArchiverError;
-use crate::gaps::{Gap, gap_spans, losses_since};
+use crate::gaps::{Gap, losses_since};
 use crate::limits::{COMMAND_TIMEOUT, GETS_MAX};
+use crate::timelines::lineage_gaps;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::timelines::Lineage;
 use evenkeel_model::time::time_text;
 use evenkeel_model::{Backup, TableId, Timestamp};
 use evenkeel_wire::message::RestorableTable;
@@ -26,11 +28,11 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     }
 
     /// Adds the gaps of the tables that have a recovery window, as far as the store lists them in time.
-    pub async fn read_gaps(&self, tables: &mut [RestorableTable]) {
+    pub async fn read_gaps(&self, lineage: &Lineage, tables: &mut [RestorableTable]) {
         let list = async |folder: String, after: String| self.context.store_proxy.list(folder, after).await;
         let read = async |table: &mut RestorableTable| {
             if let Some(earliest_ms) = table.earliest_ms {
-                let spans = gap_spans((self.context.cluster, table.id), &list).await;
+                let spans = lineage_gaps(lineage, table.id, &list).await;
                 table.gaps = spans.ok().map(|spans| losses_since(earliest_ms, spans));
             }
         };
@@ -45,8 +47,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         time: Timestamp,
         is_now: bool,
     ) -> Result<(), ArchiverError> {
-        let list = async |folder: String, after: String| self.context.store_proxy.list(folder, after).await;
-        let gaps = gap_spans((self.context.cluster, table), list).await;
+        let gaps = self.context.gaps(self.context.timeline(), table).await;
         let gaps = gaps.map_err(|error| ArchiverError::InProgress(error.to_string()))?;
         let at_ms = time.0 / NS_PER_MS;
         let Some(gap) = Gap::at(&gaps, at_ms) else { return Ok(()) };

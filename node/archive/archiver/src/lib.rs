@@ -5,21 +5,27 @@
 //!   thread. [`RetryStore`] adds retries for direct users of a store.
 //!
 //! The store is the only record of what is archived. Objects are immutable and named by their content, so duplicates
-//! are harmless and no coordination is needed. Only [`Watermarks`] are overwritten.
+//! are harmless and no coordination is needed within a [timeline](timelines). Only [`Watermarks`] are overwritten.
 //!
 //! This crate has no sockets or clock of its own, and is independent of the kind of store.
 
+mod accepted_loss;
 mod archiver;
+mod backup_index;
 mod buffer_pool;
 mod catch_up;
+mod claim;
 mod collector;
 mod context;
 mod conversion;
 mod counts;
+mod divergence;
 mod duty_cycle;
+mod earlier_timeline;
 mod gap_check;
 mod log_run;
 mod record_buffer;
+mod repair;
 mod restorable;
 mod restore;
 mod shutdown;
@@ -29,6 +35,7 @@ mod staleness;
 mod store_proxy;
 mod store_worker;
 mod survey;
+mod timeline_steps;
 mod upload;
 mod verification;
 mod verifier;

@@ -130,8 +130,10 @@ pub enum Suffix<'a> {
     Records(Vec<&'a [u8]>),
     /// Entries whose records are only in the WAL.
     InLog,
-    /// Entries that are separated from the position by a gap, or diverge from it.
+    /// Entries that are separated from the position by a gap.
     Disjoint,
+    /// The position is of another history: the run has another chosen entry in its slot.
+    Diverged,
 }
 
 impl LogRun {
@@ -369,11 +371,14 @@ impl LogRun {
         self.mark = None;
     }
 
-    /// The entries after the archived position.
+    /// The entries after the archived position. Whether one beyond the run is of this history, only a leader can tell.
     pub fn behind(&self, at: Position) -> Suffix<'_> {
         let upto = self.upto();
         if at.slot > upto || Some(at) == self.place() {
             return Suffix::Nothing;
+        }
+        if self.position(at.slot).is_some_and(|own| own != at) {
+            return Suffix::Diverged;
         }
         if at.slot == upto || at.slot.next() < self.first {
             return Suffix::Disjoint;
@@ -388,7 +393,7 @@ impl LogRun {
             let block = blocks[0];
             let (record, taken) = first_record(block);
             if record.header.slot > at.slot {
-                return if continues(at, &record) { Suffix::Records(blocks) } else { Suffix::Disjoint };
+                return if continues(at, &record) { Suffix::Records(blocks) } else { Suffix::Diverged };
             }
             blocks[0] = &block[taken..];
         }
@@ -460,8 +465,8 @@ mod tests {
         assert_eq!((log_run.place(), log_run.upto()), (Some(second), Slot(6)));
         assert_eq!(slots(log_run.behind(begin)), [5, 6]);
         assert_eq!(slots(log_run.behind(first)), [6]);
-        assert_eq!(log_run.behind(lost), Suffix::Disjoint, "it has the slot of another entry");
-        assert_eq!(log_run.behind(Position { slot: Slot(4), checksum: 8 }), Suffix::Disjoint);
+        assert_eq!(log_run.behind(lost), Suffix::Diverged, "it has the slot of another entry");
+        assert_eq!(log_run.behind(Position { slot: Slot(4), checksum: 8 }), Suffix::Diverged);
         assert_eq!(log_run.behind(Position { slot: Slot(3), checksum: 9 }), Suffix::Disjoint);
         assert_eq!(log_run.behind(second), Suffix::Nothing);
         // A chosen entry is never replaced.

@@ -180,7 +180,11 @@ impl<D: Disk, R: Runtime> Loads<D, R> {
         let (mut failing_since_ns, mut corrupt) = (None, None);
         let retry = self.context.shard.health().retry(Job::Archive, None);
         loop {
-            let Err(error) = self.load_once(row, &wanted, load).await else { return Ok(()) };
+            let Err(error) = self.load_once(row, &wanted, load).await else {
+                // A member that was loaded earlier may have archived entries before it was lost.
+                self.context.accept_loss(partition.id);
+                return Ok(());
+            };
             let now_ns = self.context.runtime.now_ns();
             if now_ns - load.ordered_ns.get() > ABANDON_AFTER.as_nanos() as u64 {
                 return Err(RestoreError::Abandoned);

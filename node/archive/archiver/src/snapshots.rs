@@ -20,6 +20,9 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use tokio::sync::Semaphore;
 
+/// The start of a gap that includes a partition's first entries. A gap from 0 would say that nothing was archived before.
+pub(crate) const LOST_FROM_START: Timestamp = Timestamp(1_000_000);
+
 pub(crate) struct Snapshots<D: Disk, R: Runtime> {
     pub(crate) context: Rc<ArchiveContext<D, R>>,
     local_turns: Semaphore,
@@ -28,6 +31,8 @@ pub(crate) struct Snapshots<D: Disk, R: Runtime> {
     /// Partitions that wait for one of `request_turns`.
     queued: RefCell<BTreeSet<PartitionId>>,
     in_flight: RefCell<BTreeSet<PartitionId>>,
+    /// Partitions whose archive could not be read for a snapshot, until [`Repairs`](crate::repair::Repairs) takes them.
+    pub unreadable: RefCell<BTreeSet<(PartitionId, Generation)>>,
     /// Each partition's logs since its last snapshot.
     pub logs: LogsToReplay,
 }
@@ -40,8 +45,8 @@ pub(crate) enum LostInterval {
     /// All earlier time, if nothing of the partition is archived yet. Otherwise another replica is uploading it, and no
     /// snapshot is taken.
     All,
-    /// The time range that the archive lacks.
-    Missing,
+    /// The time range that the archive lacks from this slot on. If it has the slot by now, no snapshot is taken.
+    Missing(Slot),
     /// Everything since this time.
     Since(Timestamp),
 }
@@ -105,6 +110,7 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
             request_turns: Semaphore::new(SNAPSHOTS_REQUESTED_MAX),
             queued: RefCell::default(),
             in_flight: RefCell::default(),
+            unreadable: RefCell::default(),
             logs: LogsToReplay::default(),
             context,
         })
@@ -131,7 +137,12 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
         self.logs.are_stale(id, self.context.engine.counts(id).bytes, self.context.runtime.wall_ns())
             && self.context.led_here(id, generation).is_some()
             && !self.context.engine.is_held_back(id, Activity::Archive)
-            && !self.in_flight.borrow().contains(&id)
+            && !self.is_in_flight(id)
+    }
+
+    /// Whether a snapshot of a partition is being taken here.
+    pub(crate) fn is_in_flight(&self, id: PartitionId) -> bool {
+        self.in_flight.borrow().contains(&id)
     }
 
     /// Starts a snapshot of the local replica, if it is the leader and no snapshot is in progress.
@@ -157,7 +168,7 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
         self.context.log.borrow_mut().expedite(id);
     }
 
-    /// Builds a snapshot from the archive, or from the local replica if the archive has lost objects.
+    /// Builds a snapshot from the archive.
     async fn extend(&self, id: PartitionId, generation: Generation) -> Result<(), SnapshotError> {
         let Some(partition) = self.context.led_here(id, generation) else { return Ok(()) };
         let wanted = self.context.wanted(partition.row(), RebuildLimit::End);
@@ -170,13 +181,14 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
                 Ok(())
             }
             Err(RebuildError::Missing(_) | RebuildError::Corrupt { .. }) => {
-                self.snapshot_local(id, generation, LostInterval::Missing).await
+                self.unreadable.borrow_mut().insert((id, generation));
+                Ok(())
             }
             Err(error) => Err(error.into()),
         }
     }
 
-    async fn snapshot_local(
+    pub(crate) async fn snapshot_local(
         &self,
         id: PartitionId,
         generation: Generation,
@@ -187,14 +199,25 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
         let lost_from = match lost {
             LostInterval::Nothing => None,
             LostInterval::Since(time) => Some(time),
-            LostInterval::All | LostInterval::Missing => {
+            LostInterval::All | LostInterval::Missing(_) => {
                 let folder = self.context.folder(partition.row().table, id);
-                match self.reach(folder).await? {
-                    ArchivedExtent::Upto(..) | ArchivedExtent::Unknown if lost == LostInterval::All => {
+                // A log is stored only after what precedes it. Listed first, so that a concurrent start is no loss.
+                let has_logs =
+                    !self.context.store_proxy.list(folder.logs(), String::new()).await?.objects.is_empty();
+                match (self.reach(folder).await?, lost) {
+                    (ArchivedExtent::Upto(..) | ArchivedExtent::Unknown, LostInterval::All) => return Ok(()),
+                    // A snapshot or upload that was under way when the hole was found has closed it.
+                    (ArchivedExtent::Upto(end, _), LostInterval::Missing(slot))
+                        if end.slot >= slot
+                            && !self.context.runtime.mutant_enabled(crate::mutants::CLOSED_HOLE_RESEEDED) =>
+                    {
                         return Ok(());
                     }
-                    ArchivedExtent::Upto(end, time) => Some(self.last_restorable(folder, end, time).await?),
-                    ArchivedExtent::Nothing | ArchivedExtent::Unknown => Some(Timestamp(0)),
+                    (ArchivedExtent::Upto(end, time), _) => {
+                        Some(self.last_restorable(folder, end, time).await?)
+                    }
+                    _ if has_logs => Some(LOST_FROM_START),
+                    _ => Some(Timestamp(0)),
                 }
             }
         };
@@ -206,7 +229,7 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
 
     /// The last time that can be restored if the entries after `end`, whose time is `end_time`, are lost. The outcomes
     /// of open transactions are lost with them.
-    async fn last_restorable(
+    pub(crate) async fn last_restorable(
         &self,
         folder: Folder,
         end: Position,
@@ -251,21 +274,32 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
         }
         // Store the gap before the snapshot, so that a crash in between leaves no unrecorded gap.
         if let Some(from) = lost_from.filter(|from| *from < time) {
-            let gap = GapName { from, to: time, partition: row.id };
-            self.context.put(gap.in_folder(folder), Bytes::new()).await?;
-            if from > Timestamp(0) {
-                add(&self.context.counts.gaps, 1);
-                let (from_ms, to_ms) = (from.0 / 1_000_000, time.0 / 1_000_000);
-                tracing::error!(
-                    partition = row.id.0,
-                    from_ms,
-                    to_ms,
-                    "the archive has lost a part of the log"
-                );
-            }
+            self.record_gap(folder, from, time).await?;
         }
         base.finish(at, time, false).await?;
         Ok(at)
+    }
+
+    /// Stores a gap, and reports it unless it only marks the start of the archive.
+    pub(crate) async fn record_gap(
+        &self,
+        folder: Folder,
+        from: Timestamp,
+        to: Timestamp,
+    ) -> Result<(), ObjectError> {
+        let gap = GapName { from, to, partition: folder.partition };
+        self.context.put(gap.in_folder(folder), Bytes::new()).await?;
+        if from > Timestamp(0) {
+            add(&self.context.counts.gaps, 1);
+            let (from_ms, to_ms) = gap.span();
+            tracing::error!(
+                partition = folder.partition.0,
+                from_ms,
+                to_ms,
+                "the archive has lost a part of the log"
+            );
+        }
+        Ok(())
     }
 
     /// How far the archive of a partition goes.

@@ -74,7 +74,12 @@ pub(crate) enum Request {
         base: (Folder, SnapshotName),
         reply: Responder<(), RebuildError>,
     },
+    CheckSnapshot {
+        base: (Folder, SnapshotName),
+        reply: Responder<(), RebuildError>,
+    },
     Gc {
+        timeline: ClusterId,
         windows: Vec<Window>,
         others_from_ms: u64,
         reply: Responder<GcCounts, RebuildError>,
@@ -147,6 +152,19 @@ impl StoreProxy {
         self.call(|reply| Request::List { folder, after, reply }).await
     }
 
+    /// The names of all objects in a folder.
+    pub(crate) async fn names(&self, folder: String) -> Result<Vec<String>, ObjectError> {
+        let mut names: Vec<String> = Vec::new();
+        loop {
+            let page = self.list(folder.clone(), names.last().cloned().unwrap_or_default()).await?;
+            let is_last = !page.more || page.objects.is_empty();
+            names.extend(page.objects.into_iter().map(|object| object.name));
+            if is_last {
+                return Ok(names);
+            }
+        }
+    }
+
     /// Finds a plan for the target.
     ///
     /// # Errors
@@ -206,16 +224,22 @@ impl StoreProxy {
         self.call(|reply| Request::Confirm { base, reply }).await
     }
 
-    /// Garbage-collects the archive.
+    /// See [`check_snapshot`](crate::check_snapshot()).
+    pub(crate) async fn check_snapshot(&self, base: (Folder, SnapshotName)) -> Result<(), RebuildError> {
+        self.call(|reply| Request::CheckSnapshot { base, reply }).await
+    }
+
+    /// Garbage-collects one timeline of the archive.
     ///
     /// # Errors
     /// See [`tidy`](crate::collect_garbage()).
     pub async fn collect_garbage(
         &self,
+        timeline: ClusterId,
         windows: Vec<Window>,
         others_from_ms: u64,
     ) -> Result<GcCounts, RebuildError> {
-        self.call(|reply| Request::Gc { windows, others_from_ms, reply }).await
+        self.call(|reply| Request::Gc { timeline, windows, others_from_ms, reply }).await
     }
 
     /// Sets whether the store encrypts new objects but still holds plaintext, which leaders supersede with snapshots.

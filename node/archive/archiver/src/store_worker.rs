@@ -133,12 +133,16 @@ impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
                 respond(reply, self.extend(wanted, overdue_bytes).await);
             }
             Request::Confirm { base, reply } => respond(reply, self.confirm(base).await),
-            Request::Gc { windows, others_from_ms, reply } => {
+            Request::CheckSnapshot { base: (folder, name), reply } => {
+                respond(reply, crate::check_snapshot(&self.store, folder, &name).await);
+            }
+            Request::Gc { timeline, windows, others_from_ms, reply } => {
                 let store = self.store.throttle_lists(GC_LISTS_PER_SECOND);
                 // The caller has the cluster time. A local clock that is ahead must not expire backups.
                 let now_ms = others_from_ms.min(self.runtime.wall_ns() / 1_000_000);
                 let archive = Archive { store: &store, mutant_enabled: &*self.mutant_enabled };
                 let mut retention = self.retention.lock().await;
+                retention.follow(timeline);
                 respond(reply, retention.run_on(&archive, &windows, others_from_ms, now_ms).await);
             }
         }

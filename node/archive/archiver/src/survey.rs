@@ -8,8 +8,10 @@ use crate::context::ArchiveContext;
 use crate::limits::{HOLES_REPORTED_MAX, SURVEY_WAIT};
 use crate::log_run::RunSummary;
 use crate::mutants;
+use crate::repair::Repairs;
 use crate::restorable::{RestorableTimes, UrgentUpload};
 use crate::upload::Uploader;
+use crate::verification::Verifications;
 use crate::waiters::Waiters;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
@@ -23,21 +25,37 @@ pub struct Surveys<D: Disk, R: Runtime> {
     context: Rc<ArchiveContext<D, R>>,
     uploader: Rc<Uploader<D, R>>,
     waiters: Rc<Waiters<D, R>>,
+    repairs: Rc<Repairs<D, R>>,
+    verifications: Rc<Verifications<D, R>>,
     restorable: RestorableTimes,
     /// For each hole, the end of the WAL when this shard first heard of it. The entry cannot be after that.
     horizons: RefCell<BTreeMap<ArchiveHole, u64>>,
 }
 
 impl<D: Disk, R: Runtime> Surveys<D, R> {
-    pub(crate) fn new(uploader: Rc<Uploader<D, R>>, waiters: Rc<Waiters<D, R>>) -> Self {
+    pub(crate) fn new(
+        uploader: Rc<Uploader<D, R>>,
+        waiters: Rc<Waiters<D, R>>,
+        repairs: Rc<Repairs<D, R>>,
+        verifications: Rc<Verifications<D, R>>,
+    ) -> Self {
         let (restorable, horizons) = Default::default();
-        Surveys { context: Rc::clone(&uploader.context), uploader, waiters, restorable, horizons }
+        Surveys {
+            context: Rc::clone(&uploader.context),
+            uploader,
+            waiters,
+            repairs,
+            verifications,
+            restorable,
+            horizons,
+        }
     }
 
     /// Starts the uploads that a survey makes urgent, waits briefly for them, and reports the progress.
     pub async fn respond(&self, request: &SurveyArchive) -> ArchiveProgress {
         let context = &*self.context;
         self.apply_results(&request.holes);
+        self.repairs.apply_results(&request.holes);
         let held = self.search(&request.holes);
         let mut progress = ArchiveProgress { held, ..ArchiveProgress::default() };
         let uploads = async {
@@ -50,15 +68,22 @@ impl<D: Disk, R: Runtime> Surveys<D, R> {
         };
         unless(context.closing.closed(), context.runtime.within(SURVEY_WAIT, uploads)).await;
         progress.is_flushed |= context.runtime.mutant_enabled(mutants::LEAVES_UNFLUSHED);
-        let holes: BTreeSet<ArchiveHole> =
+        let mut holes: BTreeSet<ArchiveHole> =
             self.uploader.unsent_runs().iter().filter_map(RunSummary::open_hole).collect();
-        let (restorable_ms, handovers) = self.restorable.confirmed(context);
+        holes.extend(self.repairs.open_holes());
+        let (mut restorable_ms, handovers) = self.restorable.confirmed(context);
+        for (id, time_ms) in &mut restorable_ms {
+            if self.repairs.is_damaged(*id) {
+                *time_ms = 0;
+            }
+        }
         ArchiveProgress {
+            compared_ms: self.verifications.matched_ms(),
             restorable_ms,
             handovers,
             holes: holes.into_iter().take(HOLES_REPORTED_MAX).collect(),
             interval_ms: context.settings.every.as_millis() as u64,
-            failure: context.store_proxy.failing().map(|(_, words)| words),
+            failure: context.failure(),
             ..progress
         }
     }

@@ -1,10 +1,10 @@
 //! Tails a core's WAL and uploads the entries that are due.
 //!
-//! For each run of entries it determines where the archive ends and uploads the rest. It queries the store for that,
-//! unless this archiver has just seen or uploaded the end.
+//! For each run of entries it asks the store where the archive ends, compares the checksum there, and uploads the rest.
 
 use crate::buffer_pool::BufferPool;
 use crate::context::ArchiveContext;
+use crate::divergence::Divergence;
 use crate::format::{encode_log_in, log_object_bytes};
 use crate::limits::{LOG_BYTES_MAX, OBJECT_POOL_BYTES_MAX, PARTITIONS_AT_ONCE, READ_BYTES_MAX};
 use crate::log_run::{Hole, LogRun, RunSummary, Suffix};
@@ -69,6 +69,8 @@ pub(crate) enum UploadDecision {
     Enough(Position),
     /// Nothing yet: another replica should upload it.
     Others,
+    /// Nothing yet: it is unclear whether the archive holds this history.
+    Deferred,
     /// Entries after this position must be reread from the WAL.
     InLog(Position),
     /// The archive lacks the entry in this slot, which the run does not have either.
@@ -312,6 +314,7 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
             Ok(UploadDecision::Others) => {
                 self.reschedule(log_run, self.context.every_ns() + 2 * self.context.pause_ns())
             }
+            Ok(UploadDecision::Deferred) => self.reschedule(log_run, self.context.pause_ns()),
             Ok(UploadDecision::Unarchived) => self.handle_hole(log_run, Slot(1), true),
             Ok(UploadDecision::Disjoint(slot)) => self.handle_hole(log_run, slot, false),
             // Entries that had to be reread are no longer in the WAL.
@@ -338,15 +341,18 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         let (now_ns, every_ns) = (self.context.runtime.now_ns(), self.context.every_ns());
         // If the hole has moved, its holder has uploaded since the search, and another may have the rest.
         let hole = log_run.hole.filter(|hole| hole.slot == slot);
-        let hole = *log_run.hole.insert(hole.unwrap_or(Hole { slot, since_ns: now_ns, is_unheld: false }));
-        // Without a search, wait longer than followers wait for their leader before uploading. Entries that this core has
-        // yet to upload are not lost, however long that takes.
-        let is_late =
-            !log_run.awaits_parent && now_ns >= hole.since_ns + 3 * every_ns + 8 * self.context.pause_ns();
+        let hole = log_run.hole.insert(hole.unwrap_or(Hole { slot, since_ns: now_ns, is_unheld: false }));
+        // The snapshot will close the hole, and needs the entries after it even if this replica no longer leads.
+        if self.snapshots.is_in_flight(log_run.partition) {
+            hole.since_ns = now_ns;
+        }
+        let hole = *hole;
+        // Entries that this core has yet to upload are not lost, however long that takes.
+        let is_late = !log_run.awaits_parent && now_ns >= hole.since_ns + self.context.hole_timeout_ns();
         let (id, generation) = (log_run.partition, log_run.generation);
         if let Some(partition) = self.context.led_here(id, generation) {
             if is_late || hole.is_unheld {
-                self.snapshots.start_local(id, generation, LostInterval::Missing);
+                self.snapshots.start_local(id, generation, LostInterval::Missing(slot));
             } else if is_unarchived && !self.may_continue_parent(partition.row()) {
                 // Every archive starts this way, and no time before it was restorable.
                 self.snapshots.start_local(id, generation, LostInterval::All);
@@ -377,6 +383,9 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
             let is_read = self.upto() >= self.context.engine.wal().next_frame();
             return Ok(if is_read { UploadDecision::Stored } else { UploadDecision::Others });
         };
+        if self.context.accepted_losses.has(id) && !log_run.is_over {
+            return Ok(UploadDecision::Deferred);
+        }
         let folder = self.context.folder(table, id);
         if let Some(parent) = log_run.parent {
             self.context.put(folder.parent(parent), Bytes::new()).await?;
@@ -397,12 +406,15 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         let is_on_time = !log_run.is_buffered() || self.snapshots.logs.are_known(id);
         let known = self.context.log.borrow().known(id).filter(|_| is_on_time);
         if let Some(known) = known {
-            let mut settled = self.resume(log_run, folder, known).await?;
-            if let UploadDecision::InLog(_) = settled {
-                let archived = self.sent_after(folder, known).await?;
-                settled = self.resume(log_run, folder, archived).await?;
-            }
-            if let UploadDecision::Stored | UploadDecision::Enough(_) = settled {
+            let has_more = matches!(log_run.behind(known), Suffix::Records(_) | Suffix::InLog);
+            // Another replica may have continued from there, or a copy of this one.
+            let archived = if has_more && !log_run.is_on_time(known) {
+                self.sent_after(folder, known).await?
+            } else {
+                known
+            };
+            let settled = self.resume(log_run, folder, archived).await?;
+            if let UploadDecision::Stored | UploadDecision::Enough(_) | UploadDecision::Deferred = settled {
                 return Ok(settled);
             }
         }
@@ -424,8 +436,18 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         archived: Position,
     ) -> Result<UploadDecision, ObjectError> {
         match log_run.behind(archived) {
-            Suffix::Nothing => self.context.log.borrow_mut().record_archived(folder.partition, archived),
-            Suffix::Disjoint => return Ok(UploadDecision::Disjoint(archived.slot.next())),
+            Suffix::Nothing => {
+                if !self.context.may_have(folder.partition, log_run.generation, archived).await {
+                    return Ok(UploadDecision::Deferred);
+                }
+                self.context.log.borrow_mut().record_archived(folder.partition, archived);
+            }
+            // A follower leaves the verdict to its leader, which knows of an accepted loss.
+            Suffix::Diverged if self.context.led_here(folder.partition, log_run.generation).is_some() => {
+                self.context.report(folder.partition, Divergence::Differs(archived.slot));
+                return Ok(UploadDecision::Deferred);
+            }
+            Suffix::Disjoint | Suffix::Diverged => return Ok(UploadDecision::Disjoint(archived.slot.next())),
             _ if log_run.is_on_time(archived) => return Ok(UploadDecision::Enough(archived)),
             Suffix::Records(blocks) => {
                 let mut at = archived;

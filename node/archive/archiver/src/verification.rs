@@ -12,6 +12,7 @@
 use crate::context::ArchiveContext;
 use crate::counts::add;
 use crate::limits::{CHECKS_QUEUED_MAX, RANGES_MAX, UPLOAD_TIMEOUT};
+use crate::repair::Repairs;
 use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest};
 use crate::snapshot_writer::{Destination, SnapshotWriter};
 use crate::snapshots::{Content, LostInterval, SnapshotError, Snapshots};
@@ -36,6 +37,7 @@ pub struct Verifications<D: Disk, R: Runtime> {
     context: Rc<ArchiveContext<D, R>>,
     waiters: Rc<Waiters<D, R>>,
     snapshots: Rc<Snapshots<D, R>>,
+    repairs: Rc<Repairs<D, R>>,
     /// Allows one on-demand comparison at a time. These do not wait for the periodic ones, which queue with snapshots.
     turn: Semaphore,
     /// Limits the reads of the periodic comparisons.
@@ -47,6 +49,8 @@ pub struct Verifications<D: Disk, R: Runtime> {
     last: Cell<PartitionId>,
     /// The latest on-demand comparisons.
     compared: RefCell<BTreeMap<PartitionId, ReferenceCompared>>,
+    /// When each partition was last found equal to its archive, in Unix milliseconds.
+    matched_ms: RefCell<BTreeMap<PartitionId, u64>>,
 }
 
 /// Key ranges that contain differences.
@@ -80,6 +84,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
         context: Rc<ArchiveContext<D, R>>,
         waiters: Rc<Waiters<D, R>>,
         snapshots: Rc<Snapshots<D, R>>,
+        repairs: Rc<Repairs<D, R>>,
     ) -> Rc<Self> {
         Rc::new(Self {
             turn: Semaphore::new(1),
@@ -88,10 +93,23 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
             new: Notify::default(),
             last: Cell::default(),
             compared: RefCell::default(),
+            matched_ms: RefCell::default(),
             context,
             waiters,
             snapshots,
+            repairs,
         })
+    }
+
+    /// When each partition of this shard was last found equal to its archive here, in Unix milliseconds.
+    pub(crate) fn matched_ms(&self) -> Vec<(PartitionId, u64)> {
+        let mut matched_ms = self.matched_ms.borrow_mut();
+        matched_ms.retain(|id, _| self.context.engine.generation(*id).is_some());
+        matched_ms.iter().map(|(id, time_ms)| (*id, *time_ms)).collect()
+    }
+
+    fn note_match(&self, id: PartitionId) {
+        self.matched_ms.borrow_mut().insert(id, self.context.shard.wall_ns() / 1_000_000);
     }
 
     /// The next consistency point to check, round-robin over partitions.
@@ -153,7 +171,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
             // The archive starts after the consistency point.
             Err(RebuildError::Missing(MissingData::Earlier { from: Some(_), .. })) => return Ok(0),
             Err(RebuildError::Missing(_) | RebuildError::Corrupt { .. }) => {
-                self.snapshots.start_local(id, generation, LostInterval::Missing);
+                self.repairs.suspect(id, generation);
                 return Ok(0);
             }
             rebuilt => rebuilt?,
@@ -161,6 +179,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
         add(&self.context.counts.references, 1);
         let base = rebuilt.base.filter(|_| !rebuilt.is_verified);
         if rebuilt.hash == content_hash {
+            self.note_match(id);
             // A single replica verifies nothing, and a child covers only part of its parent's snapshot.
             if let Some(base) = base.filter(|(folder, _)| copies > 1 && folder.partition == id) {
                 self.context.store_proxy.confirm(base).await?;
@@ -255,6 +274,10 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
                 // Other objects may cover the same entries.
                 Err(SnapshotError::Archive(RebuildError::Corrupt { name, .. }))
                     if wanted.without.insert(name.clone()) => {}
+                Err(SnapshotError::Archive(RebuildError::Missing(_) | RebuildError::Corrupt { .. })) => {
+                    self.repairs.suspect(id, partition.row().generation);
+                    return compared;
+                }
                 _ => return compared,
             }
         }
@@ -296,6 +319,9 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
         }
         archived.end().await?;
         let DifferingRanges { ranges, items, .. } = found;
+        if ranges.is_empty() {
+            self.note_match(id);
+        }
         self.note(id, |compared| (compared.ranges, compared.items) = (ranges, items));
         Ok(())
     }

@@ -138,7 +138,7 @@ impl<D: Disk, R: Runtime> Waiters<D, R> {
     /// Why a partition is not archived up to a time yet.
     fn wait_reason(&self, partition: &Partition<D, R>, order: &ArchiveUpTo) -> String {
         let id = order.partition;
-        if let Some((_, words)) = self.context.store_proxy.failing() {
+        if let Some(words) = self.context.failure() {
             return format!("partition {id} is waiting for its archive: {words}");
         }
         if self.end_of(order).is_none() && !partition.transactions().open_transactions().is_empty() {

@@ -86,6 +86,11 @@ impl Watermarks {
         Ok((!objects.is_empty()).then_some(all))
     }
 
+    /// The latest time at which a cluster is known to have written them.
+    pub fn written_until(&self) -> Timestamp {
+        self.partitions.values().map(|watermark| watermark.time).max().unwrap_or_default()
+    }
+
     fn encode(&self) -> Bytes {
         let mut object = PREFIX.to_vec();
         object.put_u64_le(self.since.0);

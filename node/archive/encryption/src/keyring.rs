@@ -8,6 +8,7 @@ use crate::key_object::{COPIES, KeyListing, KeyName, folder, plaintext_marker};
 use bytes::Bytes;
 use evenkeel_archive_format::limits::GETS_MAX;
 use evenkeel_archive_format::names::{DataKeyId, split_key, tables};
+use evenkeel_archive_format::timelines::timelines_of;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_keys::RootKey;
@@ -52,6 +53,27 @@ pub(crate) enum Mode {
 
 /// The clusters that have an archive in a store, which must not be an [`EncryptedStore`](crate::EncryptedStore).
 pub async fn clusters(store: &impl Objects) -> Result<Vec<ClusterId>, ObjectError> {
+    let mut clusters = top_folders(store).await?;
+    let mut later_timelines = BTreeSet::new();
+    for &cluster in clusters.iter().filter(|_| clusters.len() > 1) {
+        later_timelines.extend(timelines_of(store, cluster).await?.into_iter().skip(1).map(|later| later.id));
+    }
+    clusters.retain(|id| !later_timelines.contains(id));
+    Ok(clusters)
+}
+
+/// The cluster that has a timeline. Without a record of that, the id is taken for a cluster's.
+pub(crate) async fn cluster_of(store: &impl Objects, timeline: ClusterId) -> Result<ClusterId, ObjectError> {
+    for cluster in top_folders(store).await? {
+        if timelines_of(store, cluster).await?.iter().any(|own| own.id == timeline) {
+            return Ok(cluster);
+        }
+    }
+    Ok(timeline)
+}
+
+/// The ids of all clusters and later timelines.
+async fn top_folders(store: &impl Objects) -> Result<Vec<ClusterId>, ObjectError> {
     let (mut clusters, mut after) = (Vec::new(), String::new());
     loop {
         let listed = store.list("", &after).await?;

@@ -8,6 +8,7 @@ use crate::key_object::{folder, plaintext_marker};
 use crate::store::{EncryptedStore, has_checksums};
 use evenkeel_archive_format::limits::GETS_MAX;
 use evenkeel_archive_format::names::{split_key, with_key};
+use evenkeel_archive_format::timelines::timelines_of;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, ObjectInfo, Objects};
 use std::collections::BTreeSet;
@@ -50,10 +51,13 @@ impl<O: Objects> EncryptedStore<O> {
         let (cluster, mut done) = (self.keyring.cluster, Reencrypted::default());
         for pass in [Pass::Copy, Pass::Delete] {
             tokio::time::sleep(pause).await;
-            let mut next = Some(String::new());
-            while let Some(after) = next {
-                let mut page = self.list(&format!("{cluster}/"), &after).await?;
-                next = page.objects.last().filter(|_| page.more).map(|last| last.name.clone());
+            let timelines = timelines_of(&self.inner, cluster).await?;
+            let mut open: Vec<_> = timelines.iter().map(|timeline| (timeline.id, String::new())).collect();
+            while let Some((timeline, after)) = open.pop() {
+                let mut page = self.list(&format!("{timeline}/"), &after).await?;
+                open.extend(
+                    page.objects.last().filter(|_| page.more).map(|last| (timeline, last.name.clone())),
+                );
                 page.objects.retain(|object| object.bytes > 0 && !object.name.starts_with(&folder(cluster)));
                 let outcomes =
                     at_most(GETS_MAX, page.objects.iter().map(|object| self.visit(&object.name, pass))).await;

@@ -2,7 +2,7 @@
 
 use crate::data_key::{DataKey, Stored};
 use crate::key_object::KeyListing;
-use crate::keyring::Keyring;
+use crate::keyring::{Keyring, cluster_of};
 use bytes::Bytes;
 use evenkeel_archive_format::names::{
     DataKeyId, Folder, LogName, PartName, SnapshotName, split_key, table_folder, tables, with_key,
@@ -73,6 +73,11 @@ impl<O: Objects> EncryptedStore<O> {
         // Objects that an earlier restore copied here are under the keys of its target.
         let objects = Archive::of(&self.inner).list(&table_folder(cluster, table), "").await?;
         ids.extend(objects.iter().filter_map(|object| key_in(&object.name)));
+        if listed.keys.is_empty() && !ids.is_empty() {
+            // A later timeline uses its cluster's keys, and a snapshot's parts may use one that no name shows.
+            let owner = cluster_of(&self.inner, cluster).await?;
+            ids.extend(KeyListing::read(&self.inner, owner).await?.keys.keys().map(|name| name.id));
+        }
         for own in KeyListing::read(&self.inner, self.keyring.cluster).await?.keys.keys() {
             ids.remove(&own.id);
         }

@@ -57,7 +57,11 @@ async fn avoiding_corrupt<T>(
     }
 }
 
-async fn check_snapshot(
+/// Checks that a snapshot's manifest is intact, and that all its parts exist.
+///
+/// # Errors
+/// The snapshot is corrupt, or the store cannot be read.
+pub async fn check_snapshot(
     store: &impl Objects,
     folder: Folder,
     name: &SnapshotName,

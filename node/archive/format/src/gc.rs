@@ -64,9 +64,10 @@ pub async fn collect_garbage(
     Retention::new(cluster).run(store, windows, others_from_ms, now_ms).await
 }
 
-/// The progress of a pass over the archive of a cluster.
+/// The progress of a pass over one timeline of a cluster.
 pub struct Retention {
     cluster: ClusterId,
+    timeline: ClusterId,
     /// Everything up to this name is done; `None` between passes.
     cursor: Option<String>,
     /// Objects that are done since the cursor was saved.
@@ -140,7 +141,18 @@ impl Outcome {
 
 impl Retention {
     pub fn new(cluster: ClusterId) -> Retention {
-        Retention { cluster, cursor: None, unsaved: 0, table: None, outcome: Outcome::default() }
+        Retention::of_timeline(cluster, cluster)
+    }
+
+    fn of_timeline(cluster: ClusterId, timeline: ClusterId) -> Retention {
+        Retention { cluster, timeline, cursor: None, unsaved: 0, table: None, outcome: Outcome::default() }
+    }
+
+    /// Continues on this timeline, with a new pass if it is another one.
+    pub fn follow(&mut self, timeline: ClusterId) {
+        if timeline != self.timeline {
+            *self = Retention::of_timeline(self.cluster, timeline);
+        }
     }
 
     /// As [`collect_garbage()`], but resumes the pass that the last call left unfinished.
@@ -165,9 +177,10 @@ impl Retention {
         others_from_ms: u64,
         now_ms: u64,
     ) -> Result<GcCounts, RebuildError> {
-        let (cluster, store) = (self.cluster, archive.store);
-        let mut moments = archive.moments(cluster, now_ms, &mut self.outcome).await?;
-        let known = archive.known(cluster).await;
+        let timeline = self.timeline;
+        let store = archive.store;
+        let mut moments = archive.moments(self.cluster, timeline, now_ms, &mut self.outcome).await?;
+        let known = archive.known(timeline).await;
         let windows: BTreeMap<_, _> = windows.iter().map(|window| (window.table, window.from_ms)).collect();
         let mut times = |table: TableId| {
             let from_ms = windows.get(&table).unwrap_or(&others_from_ms).saturating_sub(LATE_MS);
@@ -181,13 +194,13 @@ impl Retention {
         }
         let start = self.start(store).await?;
         self.cursor = Some(start.clone());
-        let mut walk = Walk::after(store, tables(cluster), start.clone());
+        let mut walk = Walk::after(store, tables(timeline), start.clone());
         loop {
             let group = walk.next().await?;
             let next = group.as_ref().map(|group| group.table);
             if self.table.as_ref().map(|table| table.id) != next {
                 if let Some(done) = self.table.as_ref().filter(|table| table.is_complete) {
-                    let result = archive.collect_table(cluster, done, &mut self.outcome.collected).await;
+                    let result = archive.collect_table(timeline, done, &mut self.outcome.collected).await;
                     self.outcome.tolerate(result)?;
                 }
                 self.table = next.map(|id| Table {
@@ -195,7 +208,7 @@ impl Retention {
                     times: times(id),
                     lineage: Lineage::default(),
                     is_deleted: known.as_ref().is_some_and(|known| known.was_deleted(id)),
-                    is_complete: !start.starts_with(&table_folder(cluster, id)),
+                    is_complete: !start.starts_with(&table_folder(timeline, id)),
                 });
             }
             let (Some(group), Some(table)) = (group, &mut self.table) else { break };
@@ -207,8 +220,9 @@ impl Retention {
             }
             self.advance(store, &group).await;
         }
-        self.outcome.tolerate(store.delete(&retention_cursor(cluster)).await)?;
-        let Outcome { collected, refusal } = std::mem::replace(self, Retention::new(cluster)).outcome;
+        self.outcome.tolerate(store.delete(&retention_cursor(timeline)).await)?;
+        let next = Retention::of_timeline(self.cluster, timeline);
+        let Outcome { collected, refusal } = std::mem::replace(self, next).outcome;
         refusal.map_or(Ok(collected), |refusal| Err(refusal.into()))
     }
 
@@ -217,7 +231,7 @@ impl Retention {
         if let Some(cursor) = &self.cursor {
             return Ok(cursor.clone());
         }
-        let saved = match store.get(&retention_cursor(self.cluster)).await {
+        let saved = match store.get(&retention_cursor(self.timeline)).await {
             Err(ObjectError::Absent(_)) => return Ok(String::new()),
             saved => saved?,
         };
@@ -234,7 +248,7 @@ impl Retention {
         if self.unsaved >= CURSOR_EVERY_OBJECTS {
             self.unsaved = 0;
             // A full store rejects this, and needs the deletions most.
-            if let Err(error) = store.put(&retention_cursor(self.cluster), end_of(folder).into()).await {
+            if let Err(error) = store.put(&retention_cursor(self.timeline), end_of(folder).into()).await {
                 tracing::warn!("cannot save the retention cursor: {error}");
             }
         }
@@ -248,10 +262,11 @@ fn end_of(folder: Folder) -> String {
 }
 
 impl<O: Objects> Archive<'_, O> {
-    /// The times of all backups, by table. Those that have expired are deleted.
+    /// The times of a timeline's backups, by table. The cluster's backups that have expired are deleted.
     async fn moments(
         &self,
         cluster: ClusterId,
+        timeline: ClusterId,
         now_ms: u64,
         outcome: &mut Outcome,
     ) -> Result<BTreeMap<TableId, BTreeSet<Timestamp>>, RebuildError> {
@@ -271,7 +286,7 @@ impl<O: Objects> Archive<'_, O> {
                 continue;
             }
             let sources = backup.parts.iter().map(|part| part.source);
-            for source in sources.filter(|source| source.cluster == cluster) {
+            for source in sources.filter(|source| source.cluster == timeline) {
                 moments.entry(source.table).or_default().insert(source.time);
             }
         }

@@ -18,10 +18,11 @@ pub mod request;
 mod restore_point;
 pub mod retry;
 mod runs;
+pub mod timelines;
 mod unresolved;
 mod walk;
 
-pub use check::{check_chain, check_content};
+pub use check::{check_chain, check_content, check_snapshot};
 pub use descendants::children;
 pub use final_backup::store_final_backup;
 pub use format::Item;

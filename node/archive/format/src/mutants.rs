@@ -30,3 +30,13 @@ pub const HOLDER_SILENT: Mutant = Mutant("archive: a partition is reseeded while
 /// A membership change does not count as unfinished while the archive is behind it.
 pub const HANDOVER_IGNORED: Mutant =
     Mutant("archive: a replacement is complete before the archive reaches it");
+/// A leader that is told of a lost object does not look for its entries on the other shards.
+pub const LOSS_NOT_SEARCHED: Mutant =
+    Mutant("archive: a lost object is a gap although a replica has its entries");
+/// A reseed goes ahead although its hole has been closed since it was found.
+pub const CLOSED_HOLE_RESEEDED: Mutant = Mutant("archive: a hole that a snapshot has closed becomes a gap");
+
+/// A cluster that starts writes its timeline without comparing its partitions with it.
+pub const TIMELINE_NOT_COMPARED: Mutant = Mutant("archive: a timeline is continued without a comparison");
+/// A cluster ignores the claims that a copy of its disks has made.
+pub const CLAIMS_IGNORED: Mutant = Mutant("archive: a timeline is continued despite another's claim");

@@ -11,7 +11,11 @@
 //! CLUSTER/marker                                                       empty: this is the cluster's store
 //! CLUSTER/retention                                                    where an unfinished retention pass resumes
 //! CLUSTER/on                                                           empty: archiving is enabled
+//! CLUSTER/timeline/BEGAN-TIMELINE                                      empty: a timeline after the first
+//! CLUSTER/claim/TIMELINE/NUMBER-NONCE                                  empty: a start of all nodes on a timeline
 //! ```
+//!
+//! A later [timeline](crate::timelines) has its id in the place of CLUSTER for `t`, `watermark` and `retention`.
 //!
 //! Numbers are zero-padded hexadecimal, so names sort numerically: 32 digits for clusters and checksums, 8 for part
 //! numbers, 16 otherwise. Log names start with the last slot, so all logs that may hold entries after a slot are
@@ -21,6 +25,7 @@
 //!
 //! The name determines the content, so duplicate and concurrent uploads are harmless.
 
+use evenkeel_model::catalogue::timelines::Timeline;
 use evenkeel_model::{ClusterId, JobId, PartitionId, Slot, Source, TableId, Timestamp};
 use std::fmt;
 use std::str::Split;
@@ -28,6 +33,7 @@ use std::str::Split;
 /// The prefix of one partition's objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Folder {
+    /// The timeline. A cluster's first one has the cluster's id.
     pub cluster: ClusterId,
     pub table: TableId,
     pub partition: PartitionId,
@@ -218,6 +224,37 @@ pub fn retention_cursor(cluster: ClusterId) -> String {
 /// The marker object that enables on-demand archiving.
 pub fn switch(cluster: ClusterId) -> String {
     format!("{cluster}/on")
+}
+
+/// The folder that lists a cluster's timelines after the first.
+pub fn timelines(cluster: ClusterId) -> String {
+    format!("{cluster}/timeline/")
+}
+
+pub fn timeline(cluster: ClusterId, timeline: Timeline) -> String {
+    format!("{}{:016x}-{}", timelines(cluster), timeline.began_ms, timeline.id)
+}
+
+/// The timeline that the name of an object in that folder stands for.
+pub fn timeline_in(name: &str) -> Option<Timeline> {
+    let mut fields = Fields::of(name);
+    let began_ms = fields.short()?;
+    let id = ClusterId(fields.long()?);
+    fields.end().map(|()| Timeline { id, began_ms })
+}
+
+/// The folder of a cluster's claims of one timeline.
+pub fn claims(cluster: ClusterId, timeline: ClusterId) -> String {
+    format!("{cluster}/claim/{timeline}/")
+}
+
+/// The name to list after, to find the claims from a number on.
+pub fn claims_from(cluster: ClusterId, timeline: ClusterId, number: u64) -> String {
+    format!("{}{number:016x}", claims(cluster, timeline))
+}
+
+pub fn claim(cluster: ClusterId, timeline: ClusterId, number: u64, nonce: u64) -> String {
+    format!("{}-{nonce:016x}", claims_from(cluster, timeline, number))
 }
 
 /// Separates the suffix `.KEY` from a name.
@@ -418,6 +455,14 @@ mod tests {
         }
         assert_eq!(switch(FOLDER.cluster), format!("{}/on", FOLDER.cluster));
         assert_eq!(table_in(&switch(FOLDER.cluster)), None);
+        let later = Timeline { id: ClusterId(0x5f), began_ms: 0x4f };
+        let name = timeline(FOLDER.cluster, later);
+        assert_eq!(name, format!("{}/timeline/000000000000004f-{}", FOLDER.cluster, long(0x5f)));
+        assert_eq!(timeline_in(&name), Some(later));
+        assert_eq!(
+            claim(FOLDER.cluster, later.id, 1, 2),
+            format!("{}/claim/{}/0000000000000001-0000000000000002", FOLDER.cluster, long(0x5f))
+        );
     }
 
     #[test]

@@ -119,6 +119,12 @@ requests! {
     /// resumes the work.
     backups.cut_table(table: &'a str, time: Option<Timestamp>, max_wait: Duration) -> TableRestorePoint;
 
+    /// The timelines of the cluster's archive.
+    backups.lineage() -> evenkeel_model::catalogue::timelines::Lineage;
+
+    /// Has the leaders of a table's partitions check its archive, and repair it.
+    backups.report_hole(report: &'a evenkeel_wire::message::ReportHole) -> ();
+
     /// The newest restorable time of each table, without its gaps. With `is_fresh`, the shards are surveyed first.
     backups.describe_restorable(is_fresh: bool) -> evenkeel_wire::message::Restorable;
 

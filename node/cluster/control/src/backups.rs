@@ -5,9 +5,12 @@
 //! (`final_backup`), and nodes without an archive are reported (`missing_archives`).
 
 mod final_backup;
+mod holes;
 mod missing_archives;
+mod partition_times;
 pub(crate) mod restore_points;
 mod survey;
+mod timeline;
 
 use crate::catalogue::Tenure;
 use crate::control::controller;
@@ -120,7 +123,7 @@ impl BackupController<'_> {
         let has_archive = self.require_archive().await.is_ok();
         let earliest_ms = earliest_ms(&row, self.control.now_ms()).filter(|_| has_archive);
         let latest_ms = match earliest_ms {
-            Some(earliest_ms) => Some(self.latest_ms(table).await.unwrap_or(0).max(earliest_ms)),
+            Some(earliest_ms) => self.latest_ms(table).await.map(|latest_ms| latest_ms.max(earliest_ms)),
             None => None,
         };
         Recovery { table, days: Some(row.days), earliest_ms, latest_ms }

@@ -100,6 +100,8 @@ pub const ARCHIVE_SURVEY_PAUSE_MIN: Duration = Duration::from_millis(100);
 pub const ARCHIVE_SURVEY_TIMEOUT: Duration = Duration::from_millis(2500);
 /// How long the reason for which a restore point waits is reported without being found again.
 pub const WAIT_REASON_TTL: Duration = Duration::from_secs(10);
+/// After a start of all nodes, how long archiving waits for partitions without a leader to be compared with the archive.
+pub const TIMELINE_COMPARISON_TIMEOUT: Duration = Duration::from_secs(30);
 /// The holes that one survey searches for.
 pub const ARCHIVE_HOLES_MAX: usize = 1024;
 /// How often the control plane polls the progress of a restore.

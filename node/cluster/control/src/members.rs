@@ -6,9 +6,10 @@ use evenkeel_model::{Backup, PartitionId, ShardAddr};
 use evenkeel_partition::Membership;
 use evenkeel_paxos::MemberId;
 use evenkeel_wire::message::{
-    ArchiveProgress, ArchiveState, ArchiveUpTo, AskFeed, BeginWithContent, CreatePartition, DropPartition,
-    FeedState, GrowGroup, PartitionState, PartitionStatistics, PassLead, RenewDuties, RenewSettings,
-    ReplaceMember, SplitPartition, SplitResponse, SurveyArchive, TakeBack,
+    ArchiveProgress, ArchiveState, ArchiveUpTo, AskFeed, BeginWithContent, CheckArchive, CreatePartition,
+    DropPartition, FeedState, FollowTimeline, GrowGroup, PartitionState, PartitionStatistics, PassLead,
+    RenewDuties, RenewSettings, ReplaceMember, SplitPartition, SplitResponse, SurveyArchive, TakeBack,
+    TimelineStanding,
 };
 use evenkeel_wire::refusal::RestoreProgress;
 use std::future::ready;
@@ -99,6 +100,12 @@ pub trait Members {
         no_archive(at)
     }
 
+    /// Has a group's leader check its archive in the background.
+    fn check_archive<'a>(&'a self, at: ShardAddr, command: &'a CheckArchive) -> Reply<'a, ()> {
+        let _ = command;
+        no_archive(at)
+    }
+
     /// Creates an initial member of a new group from archived data. Fails until it exists.
     fn begin_with_content<'a>(&'a self, at: ShardAddr, command: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
         let _ = command;
@@ -120,6 +127,16 @@ pub trait Members {
 
     /// Makes this node start an archive that starts on demand.
     fn start_archive(&self) {}
+
+    /// Has a shard's archiver take a step towards writing a timeline.
+    fn follow_timeline<'a>(
+        &'a self,
+        at: ShardAddr,
+        order: &'a FollowTimeline,
+    ) -> Reply<'a, TimelineStanding> {
+        let _ = order;
+        no_archive(at)
+    }
 
     /// Surveys a shard's archiver.
     fn survey_archive<'a>(&'a self, at: ShardAddr, request: &'a SurveyArchive) -> Reply<'a, ArchiveProgress> {

@@ -28,6 +28,8 @@ impl NodeController<'_> {
     /// See [`crate::Control::register_node`].
     pub(crate) async fn register_node(self, request: &ArchivedRegisterNode) -> Result<(), ControlError> {
         let NodeAddress { id, zone, host, port_base, shards } = (&request.node).into();
+        // The node archives nothing until a survey has told it the timeline.
+        self.control.backups().request_survey();
         let (store, replaces) = (u128::from(request.store), request.replaces.as_ref().map(NodeId::from));
         let lock = self.catalogue.lock().await?;
         let rows = self.catalogue.nodes().await?;

@@ -253,8 +253,11 @@ impl RestoreController<'_> {
         let origins = self.catalogue.origins().await?;
         let origins: BTreeMap<_, _> = origins.iter().map(|row| (row.partition, row.source)).collect();
         let left = rows.iter().filter_map(|row| Some((row, *origins.get(&row.id)?)));
-        let steps = left.map(|(row, source)| self.load_group(tenure, poll, row, source));
+        let steps = left.clone().map(|(row, source)| self.load_group(tenure, poll, row, source));
         let stages = at_most(GROUPS_AT_ONCE, steps).await;
+        let unreadable = left.zip(&stages).filter(|(_, stage)| matches!(stage, Err(StepError::NoContent(_))));
+        let unreadable: Vec<_> = unreadable.map(|(origin, _)| origin).collect();
+        self.control.backups().report_failed_loads(&unreadable).await?;
         let whole = (rows.len() - stages.len()) as u64;
         let mut state =
             Restoring { partitions: rows.len() as u64, loaded: whole, whole, ..Restoring::default() };

@@ -41,7 +41,12 @@ impl Step {
             Class::Table(TableKind::ChangeRecovery) => Some(Step::RECOVERY),
             Class::Table(TableKind::ChangeReplicas) => Some(Step::REPLICAS),
             Class::Admin(AdminKind::ChangeSecurity) => Some(Step::SECURITY),
-            Class::Table(TableKind::MakeLedger | TableKind::CutTable | TableKind::AskRestore)
+            Class::Table(
+                TableKind::MakeLedger
+                | TableKind::CutTable
+                | TableKind::AskRestore
+                | TableKind::ListSystemBackups,
+            )
             | Class::Admin(_)
             | Class::Item(_)
             | Class::Routing(_)

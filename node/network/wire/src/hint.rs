@@ -13,7 +13,7 @@
 //! A `Prepare` uses the same place for a [`CallHint`], which earlier releases may ignore too. A `RowsMerged` uses it
 //! to report that its region stores compact items, a `ChangesAck` that its disk is full, and a
 //! [refusal](crate::refusal) for its cause. Changes to tables use it for their [token](crate::control_token), and
-//! writes of items for an [`AttemptHint`].
+//! writes of items for an [`AttemptHint`]. `ArchiveProgress` and `Restorable` use it for the times of backups and comparisons.
 
 use crate::message::{
     ArchivedAskSlowest, ArchivedChangesAck, ArchivedGet, ArchivedLookUps, ArchivedPrepare, ArchivedRange,
@@ -21,12 +21,31 @@ use crate::message::{
     RowsMerged,
 };
 use crate::refusal::ArchivedRefusal;
-use crate::{Frame, FrameHeader, encode_with, encode_with_hint};
+use crate::{Frame, FrameHeader, Message, encode_with, encode_with_hint};
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 fn before<'a>(frame: &'a Frame, first_field: &[u8]) -> &'a [u8] {
     frame.body.get(..first_field.as_ptr().addr().wrapping_sub(frame.body.as_ptr().addr())).unwrap_or_default()
+}
+
+/// Starts a hint of numbers. No archive starts like that: it is neither text nor an id, a time or a length.
+const NUMBERS_PREFIX: u64 = u64::MAX;
+
+/// Encodes a response with a hint of numbers, which needs no field to mark its end.
+pub(crate) fn reply_with_numbers(request: &FrameHeader, numbers: &[u64], response: &impl Message) -> Bytes {
+    let words = [NUMBERS_PREFIX, numbers.len() as u64].into_iter().chain(numbers.iter().copied());
+    let hint: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
+    encode_with(&|buffer| encode_with_hint(buffer, &hint, response, request.request_id, 0))
+}
+
+/// The numbers of such a hint; none if the frame has no hint.
+pub(crate) fn numbers(frame: &Frame) -> Vec<u64> {
+    let mut words = frame.body.as_chunks::<8>().0.iter().map(|word| u64::from_le_bytes(*word));
+    match (words.next(), words.next()) {
+        (Some(NUMBERS_PREFIX), Some(count)) => words.take(count as usize).collect(),
+        _ => Vec::new(),
+    }
 }
 
 impl ArchivedGet<'_> {

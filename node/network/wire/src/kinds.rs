@@ -212,6 +212,7 @@ kinds! {
         CutTable = 0x0058, Tables;
         AskRestore = 0x005A, Tables;
         ChangeReplicas = 0x0220, Tables;
+        ListSystemBackups = 0x03E2, Router;
     }
     /// Manages the cluster.
     requests Admin(AdminKind) {
@@ -245,6 +246,7 @@ kinds! {
         ReadSteps = 0x02E0, RouterOnly;
         RecordStep = 0x02E1, RouterOnly;
         MeasureTables = 0x03B1, Monitor;
+        ReportHole = 0x03E0, RouterOnly;
     }
     /// Runs or monitors the cluster. It needs no user's permission, and only its denial is audited.
     requests Cluster(ClusterKind) {
@@ -260,11 +262,13 @@ kinds! {
         TakeBack = 0x0031, Node;
         PassLead = 0x0032, Node;
         SplitPartition = 0x0033, Node;
+        FollowTimeline = 0x0388, Node;
         ArchiveUpTo = 0x0054, Node;
         BeginWithContent<'_> = 0x0055, Node;
         AskArchive = 0x0056, Monitor;
         SurveyArchive = 0x0380, Node;
         DescribeRestorable = 0x0381, Monitor;
+        CheckArchive = 0x03E1, Node;
         HealthReport = 0x005C, Node, open_to_removed;
         RenewSettings = 0x0060, Node;
         AskSettings = 0x0061, Monitor;
@@ -325,6 +329,7 @@ kinds! {
         SplitResponse = 0x8033;
         ClusterState = 0x8052;
         ArchiveState = 0x8056;
+        TimelineStanding = 0x8388;
         Recovery = 0x8057;
         TableRestorePoint = 0x8058;
         Restoring = 0x805A;
@@ -388,6 +393,7 @@ kinds! {
         WriteBatchResponse = 0x8390;
         LastPanic = 0x83A0;
         TableSizes = 0x83B1;
+        SystemBackups = 0x83E2;
         Redirect = 0xFFFE;
         Refusal = 0xFFFF;
     }

@@ -184,6 +184,7 @@ impl<'a> User<'a> {
             }
             TableKind::AskRestore => self.describe(&decode::<wire::AskRestore>(frame)?.table),
             TableKind::MakeLedger => Ok(Grant::Full),
+            TableKind::ListSystemBackups => Err(Denial::Role),
         }
     }
 

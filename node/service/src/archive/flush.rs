@@ -51,7 +51,10 @@ pub async fn flush_archive<D: Disk, R: Runtime>(context: &ShardContext<D, R>) {
         let all = async {
             by_leaders.await;
             // This adds the entries of replicas that have left the shard.
-            while context.runtime.within(LEADERS_FIRST_FOR, archiver.surveys.flush()).await.is_none() {}
+            while archiver.timeline.written().is_some()
+                && context.runtime.within(LEADERS_FIRST_FOR, archiver.surveys.flush()).await.is_none()
+            {
+            }
         };
         is_flushed = context.runtime.within(FLUSH_TIMEOUT, all).await.is_some();
     }

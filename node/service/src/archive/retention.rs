@@ -38,7 +38,8 @@ pub async fn run<D: Disk, R: Runtime>(context: &ShardContext<D, R>, upload_inter
         }
         let now_ms = context.shard.wall_ns() / 1_000_000;
         let Some(windows) = read_windows(context, now_ms).await else { continue };
-        let result = store_proxy.collect_garbage(windows, now_ms).await;
+        let Some(timeline) = context.archive.written_timeline() else { continue };
+        let result = store_proxy.collect_garbage(timeline, windows, now_ms).await;
         retry.record(&result.as_ref().map_err(|error| format!("deleting expired objects: {error}")));
         if !matches!(result, Err(RebuildError::Store(ObjectError::Transient(_)))) {
             due_ns = context.runtime.now_ns() + PASS_INTERVAL.as_nanos() as u64;

@@ -137,7 +137,9 @@ pub(super) fn recording(frame: &Frame, shard: ShardId) -> Recording {
             TableKind::ChangeRecovery => {
                 queued_if(decode::<wire::ChangeRecovery>(frame).is_ok_and(|request| request.change.is_some()))
             }
-            TableKind::AskRestore | TableKind::MakeLedger => Recording::Skipped,
+            TableKind::AskRestore | TableKind::ListSystemBackups | TableKind::MakeLedger => {
+                Recording::Skipped
+            }
         },
         Class::Admin(kind) => match kind {
             AdminKind::ChangeUser
@@ -212,7 +214,7 @@ fn describe_table_request(event: &mut Event, kind: TableKind, frame: &Frame) -> 
             request if request.change.is_some() => ("UpdateContinuousBackups", request.table.as_str()),
             request => ("DescribeContinuousBackups", request.table.as_str()),
         },
-        TableKind::AskRestore | TableKind::MakeLedger => return Ok(()),
+        TableKind::AskRestore | TableKind::ListSystemBackups | TableKind::MakeLedger => return Ok(()),
     };
     name_table_action(event, action, table);
     Ok(())

@@ -30,6 +30,10 @@ pub(super) async fn serve(control: Plane, session: &Session, kind: ControlKind, 
         ControlKind::MeasureTables => {
             reply(header, &control?.measure_tables(&decode::<wire::MeasureTables>(frame)?.into()).await?)
         }
+        ControlKind::ReportHole => {
+            control?.report_hole(&decode::<wire::ReportHole>(frame)?.into()).await?;
+            reply(header, &Done {})
+        }
         ControlKind::DescribeHealth => reply(header, &control?.describe_health().await?),
         ControlKind::DescribeWaits => reply(header, &control?.describe_waits().await?),
         ControlKind::DescribeCluster => reply(header, &control?.describe_cluster().await?),

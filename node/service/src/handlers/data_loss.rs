@@ -42,6 +42,7 @@ pub(super) async fn accept_loss<D: Disk, R: Runtime>(host: &ControlHost<D, R>, f
     if let Some(last) = host.context.shard.partitions().into_iter().find(is_replicated) {
         Box::pin(check_others_lost(&host.context, &last)).await?;
         let slot = Box::pin(host.context.shard.resume_alone(id, last.row().generation)).await?;
+        host.context.archive.accept_loss(id);
         tracing::warn!("partition {id} resumes from its last replica, at slot {slot}");
         let lost = format!("any writes after slot {slot} that only its lost replicas had");
         return Ok(reply(&frame.header, &LossAccepted { lost }));
@@ -57,6 +58,7 @@ pub(super) async fn accept_loss<D: Disk, R: Runtime>(host: &ControlHost<D, R>, f
         }
         None => "all its data".to_owned(),
     };
+    host.context.archive.accept_loss(id);
     tracing::warn!("partition {id} resumes after losing {lost}");
     if id == PartitionId::CATALOGUE {
         host.start();

@@ -39,6 +39,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 reply(header, &Table { row: &row })
             }
             TableKind::CutTable => archive::cut_table(&self.control, frame).await?,
+            TableKind::ListSystemBackups => archive::list_system_backups(&self.context, frame).await?,
             TableKind::ChangeRecovery => {
                 let request = decode::<wire::ChangeRecovery>(frame)?;
                 let change = request.change.as_ref().map(Into::into);

@@ -12,10 +12,10 @@ use evenkeel_model::{Backup, PartitionId, ShardAddr};
 use evenkeel_partition::Shard;
 use evenkeel_paxos::MemberId;
 use evenkeel_wire::message::{
-    ArchiveProgress, ArchiveState, ArchiveUpTo, AskArchive, AskFeed, BeginWithContent, CreatePartition,
-    DropPartition, FeedState, Get, GetResponse, GrowGroup, PartitionCounts, PartitionState,
-    PartitionStatistics, PassLead, RenewDuties, RenewSettings, ReplaceMember, ReplicaState, SplitPartition,
-    SplitResponse, SurveyArchive, TakeBack,
+    ArchiveProgress, ArchiveState, ArchiveUpTo, AskArchive, AskFeed, BeginWithContent, CheckArchive,
+    CreatePartition, DropPartition, FeedState, FollowTimeline, Get, GetResponse, GrowGroup, PartitionCounts,
+    PartitionState, PartitionStatistics, PassLead, RenewDuties, RenewSettings, ReplaceMember, ReplicaState,
+    SplitPartition, SplitResponse, SurveyArchive, TakeBack, TimelineStanding,
 };
 use evenkeel_wire::{DecodeError, Frame, Kind, Message, Refusal, RefusalCode, decode};
 use std::rc::Rc;
@@ -161,6 +161,16 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
         })
     }
 
+    fn check_archive<'a>(&'a self, at: ShardAddr, order: &'a CheckArchive) -> Reply<'a, ()> {
+        Box::pin(async move {
+            if at != self.own {
+                return self.order(at, order).await;
+            }
+            let archiver = self.archive.archiver().map_err(|none| none.at(at))?;
+            archiver.repairs.start(*order).map_err(|unfinished| unfinished_at(at, &unfinished))
+        })
+    }
+
     fn begin_with_content<'a>(&'a self, at: ShardAddr, order: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
         Box::pin(async move {
             if at != self.own {
@@ -199,6 +209,21 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
         self.archive.request_start();
     }
 
+    fn follow_timeline<'a>(
+        &'a self,
+        at: ShardAddr,
+        order: &'a FollowTimeline,
+    ) -> Reply<'a, TimelineStanding> {
+        Box::pin(async move {
+            if at == self.own {
+                return self.archive.follow(order).await.map_err(|none| none.at(at));
+            }
+            let reply = self.result_of(at, order, Kind::TimelineStanding).await?;
+            let malformed = |error: DecodeError| CallError::Refused { place: at, message: error.to_string() };
+            decode::<TimelineStanding>(&reply).map(TimelineStanding::from).map_err(malformed)
+        })
+    }
+
     fn survey_archive<'a>(&'a self, at: ShardAddr, request: &'a SurveyArchive) -> Reply<'a, ArchiveProgress> {
         Box::pin(async move {
             if at == self.own {
@@ -206,7 +231,7 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
             }
             let reply = self.result_of(at, request, Kind::ArchiveProgress).await?;
             let malformed = |error: DecodeError| CallError::Refused { place: at, message: error.to_string() };
-            decode::<ArchiveProgress>(&reply).map(ArchiveProgress::from).map_err(malformed)
+            ArchiveProgress::read(&reply).map_err(malformed)
         })
     }
 

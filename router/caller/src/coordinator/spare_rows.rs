@@ -82,8 +82,7 @@ pub async fn open_spare_row<H: TransactionHost>(
 ) {
     let Ok(id) = id_led_in(host, zone.as_deref(), options).await else { return };
     let opened_ns = host.caller().0.wall_ns();
-    if let Ok(session) = ledger::create(host, &ledger::pending_row(id, None, opened_ns), options).await
-    {
+    if let Ok(session) = ledger::create(host, &ledger::pending_row(id, None, opened_ns), options).await {
         let mut rows = lock(&host.caller().0.state().spare_rows.0);
         if rows.len() == ROWS_MAX {
             rows.pop_front();

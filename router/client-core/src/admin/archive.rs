@@ -2,14 +2,14 @@
 
 use crate::admin::Admin;
 use crate::admin::control::{Control, control_requests};
-use crate::admin::tables::{CreateTable, response_row, table_row};
+use crate::admin::tables::{CreateTable, not_found_as, response_row, table_row};
 use crate::api::indexes::{IndexCapacity, billings, index_settings};
 use crate::client::Client;
 use crate::health;
 use bytes::Bytes;
 use evenkeel_caller::{Blame, Cause, Error, Target};
 use evenkeel_model::catalogue::{Restored, SettingsChange, TableRow};
-use evenkeel_model::{Part, PartitionId, ShardAddr, Timestamp};
+use evenkeel_model::{Backup, Part, PartitionId, ShardAddr, Source, Timestamp};
 use evenkeel_wire::message::{self, AskArchive, CompareReference};
 use evenkeel_wire::{Kind, decode};
 use std::time::Duration;
@@ -23,6 +23,8 @@ pub use evenkeel_wire::message::{
 const ARCHIVE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Short, because the caller's own deadline has passed.
 const WAIT_REASON_TIMEOUT: Duration = Duration::from_secs(1);
+/// Short, because the caller has an error to return.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A restore point: where the archive holds a table as of one time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,10 +78,11 @@ impl Admin<'_> {
     pub async fn recovery(self, table: &str, change: Option<RecoveryChange>) -> Result<Recovery, Error> {
         let request =
             message::ChangeRecovery { table: self.client.local_name(table).await?.to_owned(), change };
-        match request.change {
+        let recovery = match request.change {
             Some(_) => self.client.submit(&request).await,
             None => self.client.inner().call(&Control(&request), self.client.deadline()).await,
-        }
+        };
+        recovery.map_err(not_found_as(table))
     }
 }
 
@@ -104,7 +107,7 @@ impl Client {
                     return Err(reason
                         .map_or(error, |message| Error::Overloaded { cause: Cause::InProgress, message }));
                 }
-                cut => break cut?,
+                cut => break cut.map_err(not_found_as(table))?,
             }
         };
         Ok(TableRestorePoint { table: table_row(&cut.row)?, time: cut.time, parts: cut.parts })
@@ -139,7 +142,32 @@ impl Client {
     /// Returns the progress of a restore.
     pub async fn restoring(&self, table: &str) -> Result<Restoring, Error> {
         let request = message::AskRestore { table: self.local_name(table).await?.to_owned() };
-        self.inner().call(&Control(&request), self.deadline()).await
+        self.inner().call(&Control(&request), self.deadline()).await.map_err(not_found_as(table))
+    }
+
+    /// Tells the cluster that content cannot be read from the archive, so that the leaders of its table check and repair it.
+    /// `corrupt` has the key ranges whose objects exist, but are damaged.
+    pub async fn report_hole(&self, source: Source, corrupt: Vec<KeyRange>) -> Result<(), Error> {
+        let deadline = self.within(REPORT_TIMEOUT).deadline();
+        self.inner().call(&Control(&message::ReportHole { source, corrupt }), deadline).await
+    }
+
+    /// The unexpired system backups of the tables that had this name, oldest first, each with the gaps in its table's archive.
+    pub async fn system_backups(&self, table: &str) -> Result<Vec<(Backup, Vec<(u64, u64)>)>, Error> {
+        let table = self.local_name(table).await?.to_owned();
+        let mut request = message::ListSystemBackups { table, after: String::new() };
+        let mut backups = Vec::new();
+        loop {
+            let page = self.inner().call(&Control(&request), self.deadline()).await?;
+            if page.backups.is_empty() {
+                return Ok(backups);
+            }
+            for found in page.backups {
+                let backup = Backup::decode(&found.manifest).map_err(Error::internal)?;
+                request.after = backup.id.to_string();
+                backups.push((backup, found.gaps));
+            }
+        }
     }
 
     /// Fetches the archiving state of every shard of every current node, concurrently.
@@ -180,8 +208,10 @@ impl Client {
 
 control_requests!(as Read:
     message::AskRestore => Restoring, |frame| decode::<Restoring>(frame).map(Restoring::from);
+    message::ListSystemBackups => message::SystemBackups, |frame| decode::<message::SystemBackups>(frame).map(message::SystemBackups::from);
 );
 control_requests!(as RepeatableWrite:
+    message::ReportHole => (), |frame| decode::<message::Done>(frame).map(drop);
     message::ChangeRecovery => Recovery, |frame| decode::<Recovery>(frame).map(Recovery::from);
     message::CutTable => message::TableRestorePoint, |frame| decode::<message::TableRestorePoint>(frame).map(message::TableRestorePoint::from);
 );

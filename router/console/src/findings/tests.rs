@@ -168,8 +168,7 @@ fn a_fully_replicated_cluster_can_be_degraded() {
             earliest_ms: None,
             latest_ms: 1,
             age_ms,
-            gaps: None,
-            wait_reason: None,
+            ..RestorableTable::default()
         };
         kinds(|facts| facts.restorable.tables.push(table))
     };

@@ -53,7 +53,8 @@ pub async fn refresh(client: Client, catalogue: Arc<Mutex<Catalogue>>) {
         due.into_iter().map(|table| measure(client.clone(), table, catalogue.clone())).collect();
     let (_, restorable) = tokio::join!(tasks.join_all(), health::restorable(&client, false));
     let tables = restorable.unwrap_or_default().tables;
-    lock(&catalogue).restorable_age_ms = tables.iter().map(|table| (table.id, table.age_ms)).collect();
+    lock(&catalogue).restorable_age_ms =
+        tables.iter().filter_map(|table| Some((table.id, table.known_age_ms()?))).collect();
 }
 
 async fn measure(client: Client, Table { row, mut size }: Table, catalogue: Arc<Mutex<Catalogue>>) {

@@ -15,6 +15,8 @@ pub struct ContinuousBackups {
     pub days: Option<u16>,
     /// The earliest and latest restorable time, in Unix milliseconds, once there is one.
     pub window: Option<(u64, u64)>,
+    /// Whether the cluster does not know the latest time at the moment. The window then ends at the present.
+    pub is_latest_unknown: bool,
     /// Gaps in that window, each bounded by the restorable times before and after it.
     pub gaps: Vec<(u64, u64)>,
 }
@@ -45,10 +47,10 @@ pub fn write_continuous_backups(out: &mut Vec<u8>, backups: &ContinuousBackups) 
         backups.window.map(|(earliest_ms, latest_ms)| (earliest_ms.next_multiple_of(1000), latest_ms));
     if let Some((earliest_ms, latest_ms)) = window.filter(|(earliest_ms, latest_ms)| earliest_ms <= latest_ms)
     {
-        write_times(
-            out,
-            [("EarliestRestorableDateTime", earliest_ms), ("LatestRestorableDateTime", latest_ms)],
-        );
+        write_times(out, [("EarliestRestorableDateTime", earliest_ms)]);
+        if !backups.is_latest_unknown {
+            write_times(out, [("LatestRestorableDateTime", latest_ms)]);
+        }
     }
     if !backups.gaps.is_empty() {
         member(out, "Gaps");
@@ -215,6 +217,7 @@ mod tests {
             is_available: true,
             days: Some(35),
             window: Some((1500, 9000)),
+            is_latest_unknown: false,
             gaps: vec![(2000, 3250)],
         });
         let recovery = json!({
@@ -229,10 +232,19 @@ mod tests {
             json!({ "ContinuousBackupsStatus": "ENABLED", "PointInTimeRecoveryDescription": recovery })
         );
         let window = Some((1500, 1900));
-        let begun =
-            described(&ContinuousBackups { is_available: true, days: Some(35), window, gaps: Vec::new() });
+        let begun = described(&ContinuousBackups {
+            is_available: true,
+            days: Some(35),
+            window,
+            ..Default::default()
+        });
         let recovery = json!({ "PointInTimeRecoveryStatus": "ENABLED", "RecoveryPeriodInDays": 35 });
         assert_eq!(begun["PointInTimeRecoveryDescription"], recovery, "it has no whole second yet");
+        let unknown =
+            ContinuousBackups { window: Some((1500, 9000)), is_latest_unknown: true, ..Default::default() };
+        let recovery = &described(&unknown)["PointInTimeRecoveryDescription"];
+        assert_eq!(recovery["EarliestRestorableDateTime"], 2.0);
+        assert!(recovery.get("LatestRestorableDateTime").is_none(), "{recovery}");
     }
 
     #[test]

@@ -48,7 +48,7 @@ async fn take_backup(
     archive.enable(call.client).await?;
     let cut = call.client.within(ARCHIVE_TIMEOUT).cut_table(table, None).await;
     let cut = cut.map_err(|error| backup_error(table, error))?;
-    archive.check_restorable(&cut.parts).await?;
+    archive.check_restorable(call.client, &cut.parts).await?;
     let (items, bytes) = counts(call.client, &cut.table).await?;
     let indexes = index_tables::read(call.client, &cut.table).await.map_err(api_error)?;
     let id = claim_id(call, new_id()).await?;

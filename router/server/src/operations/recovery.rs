@@ -5,7 +5,8 @@ use crate::archive::{store_error, unavailable};
 use crate::audit::now_ms;
 use crate::effect::Effect;
 use crate::response::{ApiResponse, api_error};
-use evenkeel_archive_format::gaps::{Gap, Span, gap_spans};
+use evenkeel_archive_format::gaps::{Gap, Span};
+use evenkeel_archive_format::timelines::lineage_gaps;
 use evenkeel_client_core::{Error, RecoveryChange};
 use evenkeel_dynamodb::reply::{self, ContinuousBackups};
 use evenkeel_dynamodb::request::{DescribeFeature, UpdateContinuousBackups};
@@ -13,6 +14,7 @@ use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_host::Objects;
 use evenkeel_model::Timestamp;
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::catalogue::timelines::{LINEAGE_SETTING, Lineage};
 use std::time::Duration;
 
 /// Timeout of a settings change. Any remaining archiving continues afterwards.
@@ -57,7 +59,8 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let mut backups =
         pitr_status(call, &request.table, Some(change)).await.map_err(|error| effect.report(error))?;
     // The window opens once the table is archived.
-    while backups.days.is_some() && backups.window.is_none() && call.began.elapsed() < CHANGE_TIMEOUT {
+    let is_opening = |backups: &ContinuousBackups| backups.window.is_none() || backups.is_latest_unknown;
+    while backups.days.is_some() && is_opening(&backups) && call.began.elapsed() < CHANGE_TIMEOUT {
         tokio::time::sleep(WINDOW_POLL_INTERVAL).await;
         let Ok(later) = pitr_status(call, &request.table, None).await else { break };
         backups = later;
@@ -98,11 +101,15 @@ pub(super) async fn pitr_status(
     let is_available = call.archive.is_some() || recovery.days.is_some();
     let mut backups = ContinuousBackups { is_available, days: recovery.days, ..Default::default() };
     // Only the archive has the gaps, so a router without one cannot state the window.
-    if let (Some(archive), Some(earliest_ms), Some(latest_ms)) =
-        (call.archive, recovery.earliest_ms, recovery.latest_ms)
-    {
+    if let (Some(archive), Some(earliest_ms)) = (call.archive, recovery.earliest_ms) {
+        // Restores upload what is pending, so they do not depend on the latest time.
+        let latest_ms = recovery.latest_ms.unwrap_or_else(now_ms);
+        backups.is_latest_unknown = recovery.latest_ms.is_none();
         let list = async |folder: String, after: String| archive.store.list(&folder, &after).await;
-        let gap_spans = match gap_spans((archive.cluster, recovery.table), list).await {
+        let lineage = Lineage::of(archive.cluster, call.client.known_security().get(LINEAGE_SETTING));
+        let lineage =
+            lineage.map_err(|error| unavailable(&format!("the list of timelines is malformed: {error}")))?;
+        let gap_spans = match lineage_gaps(&lineage, recovery.table, list).await {
             // The change is committed, so the response only goes without the window.
             Err(_) if is_change => return Ok(backups),
             gap_spans => gap_spans.map_err(store_error)?,

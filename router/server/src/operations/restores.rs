@@ -144,7 +144,7 @@ async fn restore(
     let RestoredTable { throughput, settings, features, throughputs, index_settings } =
         overrides.apply(row, &indexes)?;
     let capacity = IndexCapacity::new(throughputs, index_settings);
-    call.archive()?.check_restorable(&parts).await?;
+    call.archive()?.check_restorable(call.client, &parts).await?;
     let order = RestoreTable {
         table: CreateTable {
             name: target.to_owned(),
@@ -208,6 +208,7 @@ mod tests {
             is_available: true,
             days: Some(35),
             window: Some((10_000, 90_000)),
+            is_latest_unknown: false,
             gaps: vec![(20_000, 30_000)],
         };
         for at_ms in [10_000, 20_000, 30_000, 90_000, 95_000] {

@@ -367,6 +367,7 @@ mod tests {
             is_available: true,
             days: Some(35),
             window: Some((HOUR_MS, 99 * HOUR_MS)),
+            is_latest_unknown: false,
             gaps: vec![(50 * HOUR_MS, 51 * HOUR_MS)],
         };
         Times::of(&request, &backups, HOUR_MS, 100 * HOUR_MS).map_err(|error| error.message)

@@ -2,10 +2,12 @@
 
 use super::changes::{Items, merge};
 use super::job::{RetryingStore, RunningJob, retrying};
+use crate::archive::report_hole;
 use crate::response::error_text;
 use evenkeel_archive_encryption::{EncryptedStore, ScratchStore};
-use evenkeel_archive_format::{Item, RebuildError, RebuildRequest, rebuild};
-use evenkeel_client_core::{Client, TableRestorePoint};
+use evenkeel_archive_format::names::Folder;
+use evenkeel_archive_format::{Item, RebuildError, RebuildLimit, RebuildRequest, rebuild};
+use evenkeel_client_core::{Client, KeyRange, TableRestorePoint};
 use evenkeel_dynamodb::reply::{EpochMillis, ExportState, Failure};
 use evenkeel_dynamodb::request::ExportFormat;
 use evenkeel_host::join::at_most;
@@ -191,7 +193,21 @@ impl Attempt<'_> {
         let scratch = Store::directory(&self.scratch.path().join(folder));
         let scratch = scratch.map_err(|error| Fault::Failed(failure("ScratchFailed", error)))?;
         let scratch = ScratchStore::new(scratch, self.archive.inner().keyring());
-        rebuild(self.archive, &scratch, wanted, MEMORY_BYTES, take).await.map(drop).map_err(Fault::from)
+        let rebuilt = rebuild(self.archive, &scratch, wanted, MEMORY_BYTES, take).await;
+        if let Err(RebuildError::Missing(_)) = rebuilt {
+            self.report_hole(wanted).await;
+        }
+        rebuilt.map(drop).map_err(Fault::from)
+    }
+
+    async fn report_hole(&self, wanted: &RebuildRequest) {
+        let Folder { cluster, table, partition } = wanted.folder;
+        let time = if let RebuildLimit::Time(time) = wanted.until { time } else { Source::NEWEST };
+        let mut corrupt = Vec::new();
+        if !wanted.without.is_empty() {
+            corrupt.push(KeyRange { lower: wanted.lower.clone(), upper: wanted.upper.clone() });
+        }
+        report_hole(&self.order.client, Source { cluster, table, partition, time }, corrupt).await;
     }
 
     async fn write_items(&self, part: &Part) -> Result<(), Fault> {

@@ -36,8 +36,8 @@ const BY_ROLE: [(&str, &str); 11] = [
          ReadSamples AskEncryption AskMembership DescribeWaits DescribeRestorable AskPanic MeasureTables",
     ),
     ("admin router node metadata", "PingRegion CompareMaps AskLed AskSettings AskClock AppendAudit AskRuns"),
-    ("admin router", "RestoreTable CreateTableWithPolicy WithIndexSettings"),
-    ("router", "RecordSample OnBehalf ForwardCall TakeCall FinishCall ReadSteps RecordStep"),
+    ("admin router", "RestoreTable ListSystemBackups CreateTableWithPolicy WithIndexSettings"),
+    ("router", "RecordSample OnBehalf ForwardCall TakeCall FinishCall ReadSteps RecordStep ReportHole"),
     ("node", "DeliverCall Detoured ComparePerformance Enroll AskRebuild"),
     ("router node", "TakeShares"),
     (
@@ -48,9 +48,9 @@ const BY_ROLE: [(&str, &str); 11] = [
     ),
     (
         "node",
-        "AskKeyProof CallRegion PollRegionCall CreatePartition DropPartition RegisterNode ReplaceMember Rejoin GrowGroup TakeBack PassLead SplitPartition \
+        "FollowTimeline AskKeyProof CallRegion PollRegionCall CreatePartition DropPartition RegisterNode ReplaceMember Rejoin GrowGroup TakeBack PassLead SplitPartition \
          HealthReport RelayedReport ShardWishes RequestBatch ArchiveUpTo BeginWithContent RenewSettings RenewDuties \
-         ConfigureReplication SurveyArchive \
+         ConfigureReplication SurveyArchive CheckArchive \
          TakeChanges ToPartition AskPartitionReport ReplicaCall Join",
     ),
 ];

@@ -29,7 +29,7 @@ const IN_PLAY: [&str; 9] = [
 ];
 
 /// The other additions, each with the reason why the workload lacks it.
-const LEFT_OUT: [(&str, &str); 11] = [
+const LEFT_OUT: [(&str, &str); 13] = [
     ("packed rows", "no release since 0.4.0 writes them"),
     ("splits", "the tests of `recover::ranges` have survivors that disagree about them"),
     ("a resuming scrub", "only a running node reads its position"),
@@ -41,6 +41,8 @@ const LEFT_OUT: [(&str, &str); 11] = [
     ("tables that stay closed during an import", "the plan leaves them out, with a note"),
     ("a region's record of its peers' removed machines", "pairings are not recovered"),
     ("the table in the record of a dropped replica", "a dropped replica is no source"),
+    ("tokens that are bound to their writes", "the outcomes of writes are not recovered"),
+    ("timelines", "they change only the folder of the archive, and `timelines.rs` recovers from a later one"),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,6 +5,7 @@
 //! cycle repeats; it runs at least once.
 
 mod migration;
+mod timelines;
 mod tokens;
 
 use evenkeel_client_core::{Distance, KeyType, TableDefinition, VectorIndex};

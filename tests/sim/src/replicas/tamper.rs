@@ -39,6 +39,11 @@ impl Replicas {
         wrong.into_iter().flatten().map(|member| member.0).collect()
     }
 
+    /// The timeline of the archive that this core writes, if any.
+    pub fn timeline(&self) -> Option<evenkeel_model::ClusterId> {
+        self.node.get()?.service.context.archive.archiver().ok()?.timeline.written()
+    }
+
     /// The number of divergent replicas repaired here.
     pub fn repaired(&self) -> u64 {
         self.node.get().map_or(0, |node| node.shard.repaired_count())

@@ -2,8 +2,10 @@
 //!
 //! The upload interval is the default one, so the archive depends on the uploads that maintenance itself causes.
 
+mod histories;
+
 use super::{ScriptedCluster, shape};
-use crate::archives::Archive;
+use crate::archives::{Archive, CLUSTER};
 use crate::client::image;
 use crate::cluster::{CLIENTS_TABLE, Command, REPLICAS, Shape, may_be_initial};
 use crate::names::{node_number, partition_number, table_name};
@@ -15,8 +17,8 @@ use evenkeel_host::memory::{Random, StoreFaults};
 use evenkeel_model::system_rows::is_item;
 use evenkeel_model::{NodeStatus, PartitionId, Timestamp};
 use evenkeel_wire::message::{
-    ChangeRecovery, ClusterState, CutTable, DescribeCluster, DescribeRestorable, Message, NodeChange,
-    Recovery, RecoveryChange, Restorable, TableRestorePoint,
+    ChangeRecovery, ClusterState, CutTable, DescribeCluster, DescribeRestorable, Done, Message, NodeChange,
+    Recovery, RecoveryChange, ReportHole, Restorable, TableRestorePoint,
 };
 use evenkeel_wire::{Frame, Kind, decode, encode, frame};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +38,7 @@ const NS_PER_MS: u64 = 1_000_000;
 type Content = BTreeMap<Vec<u8>, i64>;
 
 /// The table at a time between two writes.
+#[derive(Clone)]
 struct Moment {
     time: Timestamp,
     content: Content,
@@ -49,25 +52,37 @@ pub struct Maintenance {
     content: Content,
     history: Vec<Moment>,
     store_faults: StoreFaults,
+    past: histories::Past,
+}
+
+fn padded_shape() -> Shape {
+    Shape { padding_bytes: 1000, ..shape(NODES) }
 }
 
 impl Maintenance {
     /// A cluster whose table has point-in-time recovery, and logs so long that a new replica starts from a snapshot.
     pub fn new(seed: u64, mutants: &'static [Mutant]) -> Maintenance {
         let archive = Archive::with_interval(seed, mutants, INTERVAL);
-        let shape = Shape { padding_bytes: 1000, ..shape(NODES) };
-        let mut scene = ScriptedCluster::with_archive(shape, seed, Some(archive), mutants);
+        let scene = ScriptedCluster::with_archive(padded_shape(), seed, Some(archive), mutants);
+        let mut cluster = Maintenance::of(scene, seed);
+        cluster.enable_recovery();
+        cluster.write(4 * cluster.scene.world.shape.key_count() as u64);
+        cluster
+    }
+
+    fn of(mut scene: ScriptedCluster, seed: u64) -> Maintenance {
         scene.operator.leaves_drained_on = true;
-        let (content, history, store_faults) = Default::default();
-        let mut cluster = Maintenance { scene, random: Random(seed), content, history, store_faults };
+        let (content, history, store_faults, past) = Default::default();
+        Maintenance { scene, random: Random(seed), content, history, store_faults, past }
+    }
+
+    fn enable_recovery(&mut self) {
         let enable =
             ChangeRecovery { table: table_name(CLIENTS_TABLE), change: Some(RecoveryChange::On(None)) };
-        cluster.wait_for("the recovery window", |cluster| {
+        self.wait_for("the recovery window", |cluster| {
             let reply = cluster.call(&enable);
             decode::<Recovery>(&reply).is_ok_and(|recovery| recovery.earliest_ms.is_some())
         });
-        cluster.write(4 * cluster.scene.world.shape.key_count() as u64);
-        cluster
     }
 
     /// Takes a random step, and checks what the cluster then calls restorable.
@@ -102,7 +117,7 @@ impl Maintenance {
     /// Puts and deletes random keys, and records the table's content after each.
     pub fn write(&mut self, count: u64) {
         for _ in 0..count {
-            let (key, value) = (self.random_key(), self.history.len() as i64);
+            let (key, value) = (self.random_key(), self.scene.sequence.cast_signed());
             let encoded = self.scene.world.shape.encoded(key);
             if self.random.once_in(4) {
                 self.scene.ask(key, Request::Delete, Kind::Written);
@@ -207,6 +222,19 @@ impl Maintenance {
         self.scene.world.order(Command::CutTable { time_ns });
         self.scene.pass(REQUEST_TIMEOUT);
         self.restorable(false).tables.pop()?.wait_reason
+    }
+
+    /// Takes a backup, loses the newest log object of a key's partition, and reports that as a router does.
+    pub fn lose_newest_log(&mut self, key: usize) {
+        let present = CutTable { table: table_name(CLIENTS_TABLE), time: None };
+        let point =
+            self.read(&present, |reply| decode::<TableRestorePoint>(reply).ok().map(TableRestorePoint::from));
+        let logs = self.scene.wanted(key, RebuildLimit::End).folder.logs();
+        let store = self.scene.archive.store();
+        let newest = store.names().into_iter().rfind(|name| name.starts_with(&logs));
+        assert!(newest.is_some_and(|name| store.lose(&name)));
+        let report = ReportHole { source: point.parts[0].source, corrupt: Vec::new() };
+        self.read(&report, |reply| decode::<Done>(reply).ok().map(drop));
     }
 
     pub fn has_gaps(&self) -> bool {
@@ -317,7 +345,10 @@ impl Maintenance {
         let gaps: Vec<_> = self.scene.archive.missing().iter().map(|gap| gap.span()).collect();
         let claimed = self.history.iter().rfind(|moment| moment.time.0 <= latest_ms * NS_PER_MS);
         if let Some(moment) = claimed.filter(|moment| Gap::at(&gaps, moment.time.0 / NS_PER_MS).is_none()) {
-            assert_eq!(self.rebuild(&moment.parts), moment.content, "restorable up to {latest_ms}");
+            let timeline = self.timeline().unwrap_or(CLUSTER);
+            let mut parts = moment.parts.clone();
+            parts.iter_mut().for_each(|part| part.folder.cluster = timeline);
+            assert_eq!(self.rebuild(&parts), moment.content, "restorable up to {latest_ms}");
         }
     }
 

@@ -118,13 +118,17 @@ fn an_entry_that_has_lost_its_slot_blocks_nothing() {
     passes_unless(&[mutants::RIVAL_KEPT], the_last_node_archives_what_it_has_learned);
 }
 
-/// All nodes crash twice before uploading the writes of a store outage.
+/// All nodes crash, first one by one and then together, before uploading the writes of a store outage.
 fn unsent_data_is_sent_after_a_restart(mutants: &'static [Mutant]) -> bool {
     let mut scene = archived(mutants);
     scene.set_down(true);
     (1..=5).for_each(|round| scene.write_all(100 * round));
     // An idle partition pins the WAL regardless of the archive. Startup flushes all partitions, so the second start
-    // does not need it.
+    // does not need it. An archiver reads the WAL only if another node has kept running.
+    for node in (0..3).chain(0..3) {
+        scene.crash(node, SECOND);
+        scene.pass(SETTLE);
+    }
     for _ in 0..2 {
         (0..3).for_each(|node| scene.crash(node, SECOND));
         scene.pass(SETTLE);
@@ -196,9 +200,9 @@ fn children_outlive_parent(mutants: &'static [Mutant]) -> bool {
     scene.pass(SETTLE);
     // Data is retained for a day after it leaves the window.
     let from_ms = scene.wall_ns() / 1_000_000 + DAY_MS;
-    let collected = scene
-        .archive()
-        .ask(async |store_proxy: StoreProxy| store_proxy.collect_garbage(Vec::new(), from_ms).await);
+    let collected = scene.archive().ask(async |store_proxy: StoreProxy| {
+        store_proxy.collect_garbage(evenkeel_sim::archives::CLUSTER, Vec::new(), from_ms).await
+    });
     assert!(collected.is_ok(), "{collected:?}");
     halves.into_iter().all(|key| scene.reaches(SECOND, |scene| scene.is_archived(key)))
 }
@@ -216,7 +220,97 @@ fn every_time_is_restored_exactly_after_random_maintenance() {
         let mut cluster = Maintenance::new(seed, &[]);
         (0..6).for_each(|_| cluster.step());
         assert_eq!(cluster.restore(10), 0, "no write was lost, so there is no gap");
+        assert_eq!(cluster.timeline_count(), 1);
+        (0..3).for_each(|_| cluster.change_history());
+        for _ in 0..2 {
+            cluster.lose_object();
+            cluster.check_histories();
+        }
     }
+}
+
+/// The archive shows the undone write in one partition only, and the nodes have not restarted since the snapshot.
+fn a_rollback_adds_nothing_to_its_timeline(mutants: &'static [Mutant]) -> bool {
+    let mut cluster = Maintenance::new(1, mutants);
+    cluster.back_up();
+    let disks = cluster.copy_disks();
+    cluster.write(1);
+    cluster.upload_writes();
+    cluster.set_store(away());
+    let before = cluster.first_timeline();
+    let mut cluster = cluster.start_copy(Some(&disks));
+    cluster.write(10);
+    cluster.back_up();
+    cluster.timeline_count() == 2 && cluster.first_timeline() == before
+}
+
+#[test]
+fn all_partitions_are_compared_before_any_is_uploaded() {
+    passes_unless(&[mutants::TIMELINE_NOT_COMPARED], a_rollback_adds_nothing_to_its_timeline);
+}
+
+/// Two copies with the same random state find the store at the same moment, when neither has uploaded anything.
+fn copies_stay_apart(mutants: &'static [Mutant]) -> bool {
+    let mut cluster = Maintenance::new(1, mutants);
+    cluster.back_up();
+    let disks = cluster.copy_disks();
+    cluster.set_store(away());
+    let mut copies = [(); 2].map(|()| cluster.start_copy(Some(&disks)));
+    copies.iter_mut().for_each(|copy| copy.write(5));
+    copies[0].set_store(StoreFaults { latency_ns: 2_000_000_000, ..StoreFaults::default() });
+    for _ in 0..1000 {
+        copies.iter_mut().for_each(|copy| copy.pass(SECOND / 10));
+    }
+    copies.iter_mut().for_each(Maintenance::back_up);
+    copies[0].timeline() != copies[1].timeline() && copies[0].are_histories_apart()
+}
+
+#[test]
+fn two_copies_of_the_same_disks_end_in_different_timelines() {
+    passes_unless(&[mutants::CLAIMS_IGNORED], copies_stay_apart);
+}
+
+#[test]
+fn a_running_cluster_and_a_copy_of_it_end_in_different_timelines() {
+    let mut cluster = Maintenance::new(2, &[]);
+    cluster.back_up();
+    let disks = cluster.copy_disks();
+    let mut copy = cluster.start_copy(Some(&disks));
+    for each in [&mut copy, &mut cluster] {
+        each.write(5);
+        each.back_up();
+    }
+    assert_ne!(cluster.timeline(), copy.timeline());
+    assert!(cluster.are_histories_apart());
+}
+
+#[test]
+fn a_second_claim_with_the_same_number_ends_all_writes_to_its_timeline() {
+    let mut cluster = Maintenance::new(2, &[]);
+    cluster.back_up();
+    cluster.add_rival_claim();
+    cluster.pass(SECOND);
+    let before = cluster.first_timeline();
+    cluster.write(5);
+    cluster.back_up();
+    assert_eq!((cluster.timeline_count(), cluster.first_timeline()), (2, before));
+}
+
+#[test]
+fn a_restart_of_all_nodes_continues_the_timeline() {
+    let mut cluster = Maintenance::new(3, &[]);
+    for faults in [StoreFaults::default(), away()] {
+        cluster.set_store(faults);
+        cluster.write(5);
+        let disks = cluster.copy_disks();
+        // Nothing of the time after the snapshot gets into the store.
+        cluster.set_store(away());
+        cluster = cluster.start_copy(Some(&disks));
+        cluster.write(5);
+        cluster.back_up();
+    }
+    cluster.check_histories();
+    assert_eq!((cluster.timeline_count(), cluster.has_gaps()), (1, false));
 }
 
 /// A cluster with writes that only the current replicas have.
@@ -271,8 +365,8 @@ fn a_partition_is_not_reseeded_while_a_replica_has_its_entries() {
 fn repair_ignores_the_store_and_a_real_loss_is_reseeded_at_once() {
     let mut cluster = with_unarchived_writes(away(), &[]);
     cluster.lose_all_machines();
-    let age_ms = |cluster: &mut Maintenance| cluster.restorable(true).tables[0].age_ms;
-    assert!(age_ms(&mut cluster) > 15_000, "nothing was confirmed since the outage began");
+    let age_ms = |cluster: &mut Maintenance| cluster.restorable(true).tables[0].known_age_ms();
+    assert_eq!(age_ms(&mut cluster), None, "no running node has seen the store");
     assert!(cluster.wait_reason().unwrap().contains("not archived up to that time yet: "));
     cluster.check_claim();
     cluster.set_store(StoreFaults::default());
@@ -280,5 +374,17 @@ fn repair_ignores_the_store_and_a_real_loss_is_reseeded_at_once() {
     assert!(cluster.has_gaps(), "without a backup that asks for it");
     cluster.write(1);
     assert_eq!(cluster.restore(20), 1);
-    assert!(age_ms(&mut cluster) < 2000, "an idle table is current");
+    assert!(age_ms(&mut cluster).is_some_and(|age_ms| age_ms < 2000), "an idle table is current");
+}
+
+fn a_lost_object_is_uploaded_again(mutants: &'static [Mutant]) -> bool {
+    let mut cluster = with_unarchived_writes(StoreFaults::default(), mutants);
+    cluster.lose_newest_log(KEY);
+    cluster.pass(2 * SETTLE);
+    cluster.restore(10) == 0
+}
+
+#[test]
+fn a_reported_hole_is_no_gap_while_a_follower_has_its_entries() {
+    passes_unless(&[mutants::LOSS_NOT_SEARCHED], a_lost_object_is_uploaded_again);
 }

@@ -84,7 +84,11 @@ impl StoredBackup {
     }
 
     fn decode(object: &[u8]) -> Result<StoredBackup, RowError> {
-        let backup = Backup::decode(object)?;
+        StoredBackup::of(Backup::decode(object)?)
+    }
+
+    /// Reads the table's definition from a manifest.
+    pub fn of(backup: Backup) -> Result<StoredBackup, RowError> {
         let row = ItemView::parse(&backup.table).map_err(|_| RowError { attribute: "table" })?;
         let cluster = backup.parts.first().ok_or(RowError { attribute: "parts" })?.source.cluster;
         Ok(StoredBackup { table: TableRow::from_attributes(&row.to_attributes())?, cluster, backup })

@@ -26,7 +26,7 @@ impl Catalogue {
     /// Rebuilds the catalogue.
     pub async fn read(archive: &Archive, until: RebuildLimit) -> Result<Catalogue, CommandError> {
         let (table, partition) = (TableId::CATALOGUE, PartitionId::CATALOGUE);
-        let wanted = RebuildRequest::all(Folder { cluster: archive.cluster, table, partition }, until);
+        let wanted = RebuildRequest::all(Folder { cluster: archive.timeline.id, table, partition }, until);
         let (mut catalogue, mut fault) = (Catalogue::default(), None);
         let take = |items: Vec<Item>| {
             let added = items.iter().try_for_each(|item| catalogue.add(item));

@@ -8,7 +8,7 @@ use evenkeel_host::Objects;
 
 /// Creates the marker.
 pub async fn run(place: &LocationArguments) -> Result<(), CommandError> {
-    let archive = place.open().await?;
+    let archive = place.open_cluster(None).await?;
     let marker = marker(archive.cluster);
     archive.store.put(&marker, Default::default()).await?;
     Ok(print(&format!("created {marker}; restart the nodes one at a time, then back up each table\n"))?)

@@ -29,7 +29,7 @@ pub async fn run(look: &ReadArguments) -> Result<(), CommandError> {
     let archive = look.place.open().await?;
     let names = names(&archive).await;
     let mut summaries: BTreeMap<TableId, Summary> = BTreeMap::new();
-    let mut walk = Walk::new(&archive.store, tables(archive.cluster));
+    let mut walk = Walk::new(&archive.store, tables(archive.timeline.id));
     while let Some(group) = walk.next().await? {
         summaries.entry(group.table).or_default().add(&group);
     }

@@ -10,7 +10,8 @@ use evenkeel_archive::{
 };
 use evenkeel_archive_encryption::{EncryptedStore, Keyring, ScratchStore, clusters};
 use evenkeel_keys::RootKey;
-use evenkeel_model::ClusterId;
+use evenkeel_model::catalogue::timelines::Timeline;
+use evenkeel_model::{ClusterId, Timestamp};
 use evenkeel_objects::{Store, StoreSection};
 use serde::Deserialize;
 use std::ops::ControlFlow;
@@ -38,6 +39,9 @@ pub struct LocationArguments {
     /// Id of the cluster that wrote the archive, if the store holds several.
     #[arg(long, value_name = "ID")]
     from: Option<ClusterId>,
+    /// Id of the timeline, if the cluster's disks were rolled back or copied. Default: the newest, or the one that has --at.
+    #[arg(long, value_name = "ID")]
+    timeline: Option<ClusterId>,
     #[command(flatten)]
     root_key: RootKeyOptions,
 }
@@ -49,6 +53,8 @@ pub struct Archive {
     pub store: RetryingStore,
     pub section: StoreSection,
     pub cluster: ClusterId,
+    /// The history whose tables are read.
+    pub timeline: Timeline,
     /// Spill space for rebuilds.
     pub scratch: ScratchStore<Store>,
     _directory: TempDir,
@@ -71,11 +77,20 @@ struct ArchiveSection {
 
 impl LocationArguments {
     pub async fn open(&self) -> Result<Archive, CommandError> {
-        self.open_other(None).await
+        self.open_other(None, None).await
     }
 
-    /// The same, but among several clusters `own` is no candidate.
-    pub async fn open_other(&self, own: Option<ClusterId>) -> Result<Archive, CommandError> {
+    /// The same, but among several clusters `own` is no candidate, and the timeline is the one that has a time.
+    pub async fn open_other(
+        &self,
+        own: Option<ClusterId>,
+        at: Option<Timestamp>,
+    ) -> Result<Archive, CommandError> {
+        self.open_cluster(own).await?.follow(self.timeline, at).await
+    }
+
+    /// The archive, for what all timelines of the cluster share.
+    pub async fn open_cluster(&self, own: Option<ClusterId>) -> Result<Archive, CommandError> {
         let (archive, mut clusters) = self.open_all().await?;
         if clusters.len() > 1 {
             clusters.retain(|cluster| Some(*cluster) != own);
@@ -151,7 +166,7 @@ fn only(clusters: Vec<ClusterId>, url: &str) -> Result<ClusterId, CommandError> 
 }
 
 impl Archive {
-    /// Opens the archive of a known cluster, without a request to the store.
+    /// Opens the archive of a known cluster at its first timeline, without a request to the store.
     pub fn open(
         section: StoreSection,
         cluster: ClusterId,
@@ -160,7 +175,14 @@ impl Archive {
         let (store, directory) =
             (open_store(&section, Keyring::existing(cluster, root_key))?, TempDir::new().context(SETUP)?);
         let scratch = ScratchStore::new(Store::directory(directory.path())?, store.keyring());
-        Ok(Archive { store, section, cluster, scratch, _directory: directory })
+        Ok(Archive {
+            store,
+            section,
+            cluster,
+            timeline: Timeline::first(cluster),
+            scratch,
+            _directory: directory,
+        })
     }
 
     pub fn root_key(&self) -> Option<RootKey> {

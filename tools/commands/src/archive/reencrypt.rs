@@ -7,7 +7,8 @@ use evenkeel_archive_encryption::{REFRESH_INTERVAL, Reencrypted};
 
 /// Rewrites the objects, and lists those that are damaged.
 pub async fn run(place: &LocationArguments) -> Result<(), CommandError> {
-    let (archive, bar) = (place.open().await?, verify::bar());
+    let archive = place.open_cluster(None).await?;
+    let bar = verify::bar();
     let result = archive.store.reencrypt(REFRESH_INTERVAL, |done| bar.set_position(done.bytes)).await;
     bar.finish_and_clear();
     let Reencrypted { objects, bytes, damaged } = result?;

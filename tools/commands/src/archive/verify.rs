@@ -28,6 +28,7 @@ struct VerifyReport<'a> {
     reads_content: bool,
     bar: ProgressBar,
     partitions: u64,
+    backups: u64,
     bytes: u64,
     faults: Vec<String>,
 }
@@ -53,19 +54,33 @@ pub async fn run(look: &ReadArguments, reads_content: bool) -> Result<(), Comman
         reads_content,
         bar: bar(),
         partitions: 0,
+        backups: 0,
         bytes: 0,
         faults: Vec::new(),
     };
     verified.tables(only).await?;
     verified.backups(only).await?;
     verified.bar.finish_and_clear();
-    let VerifyReport { partitions, bytes, faults, .. } = verified;
+    let VerifyReport { partitions, backups, bytes, faults, .. } = verified;
     match look.output {
         Output::Table => {
             let lines: String = faults.iter().map(|fault| format!("{fault}\n")).collect();
-            print(&format!("{lines}{partitions} partitions and {bytes} bytes checked\n"))?;
+            let checked = if reads_content {
+                format!("{partitions} partitions, {backups} backups and {bytes} bytes checked")
+            } else {
+                format!(
+                    "{partitions} partitions and {backups} backups checked by their object names and manifests; --content also reads the objects"
+                )
+            };
+            print(&format!("{lines}{checked}\n"))?;
         }
-        Output::Json => print_json(&json!({ "partitions": partitions, "bytes": bytes, "faults": faults }))?,
+        Output::Json => print_json(&json!({
+            "partitions": partitions,
+            "backups": backups,
+            "content": reads_content,
+            "bytes": bytes,
+            "faults": faults,
+        }))?,
     }
     if faults.is_empty() { Ok(()) } else { Err(failure!("{} problems found in the archive", faults.len())) }
 }
@@ -78,7 +93,7 @@ pub(super) fn bar() -> ProgressBar {
 
 impl VerifyReport<'_> {
     async fn tables(&mut self, only: Option<TableId>) -> Result<(), CommandError> {
-        let cluster = self.archive.cluster;
+        let cluster = self.archive.timeline.id;
         let folder = only.map_or_else(|| tables(cluster), |table| table_folder(cluster, table));
         let mut walk = Walk::new(&self.archive.store, folder);
         let (mut table, mut gaps) = (None, Vec::new());
@@ -182,7 +197,11 @@ impl VerifyReport<'_> {
         for row in self.catalogue.partitions.iter().filter(|row| tables.contains(&row.table)) {
             // The children of a recent split may not be uploaded yet.
             if !listed.contains(&row.id) && !row.parent.is_some_and(|parent| listed.contains(&parent)) {
-                absent.push(Folder { cluster: self.archive.cluster, table: row.table, partition: row.id });
+                absent.push(Folder {
+                    cluster: self.archive.timeline.id,
+                    table: row.table,
+                    partition: row.id,
+                });
             }
         }
         for folder in absent {
@@ -231,12 +250,13 @@ impl VerifyReport<'_> {
 
     async fn backup(&mut self, backup: &Backup, only: Option<TableId>) -> Result<(), CommandError> {
         let is_expired = backup.expires_ms.is_some_and(|expires_ms| expires_ms <= self.now_ms);
-        for part in backup.parts.iter().filter(|_| !is_expired) {
-            if only.is_none_or(|only| only == part.source.table) {
-                let wanted = RebuildRequest::of(&part.source, &part.lower, part.upper.as_deref());
-                self.check(&wanted, &format!("backup {} of {}", backup.name, shown_moment(backup.time)))
-                    .await?;
-            }
+        if is_expired || only.is_some_and(|only| backup.parts.iter().all(|part| part.source.table != only)) {
+            return Ok(());
+        }
+        self.backups += 1;
+        for part in &backup.parts {
+            let wanted = RebuildRequest::of(&part.source, &part.lower, part.upper.as_deref());
+            self.check(&wanted, &format!("backup {} of {}", backup.name, shown_moment(backup.time))).await?;
         }
         Ok(())
     }
@@ -321,6 +341,7 @@ mod tests {
                 reads_content: false,
                 bar: ProgressBar::hidden(),
                 partitions: 0,
+                backups: 0,
                 bytes: 0,
                 faults: Vec::new(),
             };

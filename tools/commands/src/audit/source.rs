@@ -48,7 +48,7 @@ impl SourceArguments {
         work: impl AsyncFnOnce(Source<'_>) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         if self.archive {
-            let work = async { work(Source::Archive(&self.location.open().await?)).await };
+            let work = async { work(Source::Archive(&self.location.open_cluster(None).await?)).await };
             return waiting_runtime().context(SETUP)?.block_on(work);
         }
         self.cluster.ask(async |client| work(Source::Cluster(client)).await)

@@ -38,7 +38,10 @@ pub(super) async fn run(source: Source<'_>, arguments: &SourceArguments) -> Resu
         Output::Json => print_json(&json!({ "trails": trails, "problems": problems }))?,
     }
     if !problems.is_empty() {
-        return Err(failure!("{} problems found in the audit log", problems.len()));
+        return Err(failure!(
+            "{} problems found in the audit log; if the cluster's disks were rolled back, give a later time as --since",
+            problems.len()
+        ));
     }
     Ok(())
 }

@@ -91,7 +91,7 @@ impl<'a> RecoveryCut<'a> {
     /// A plan for a source whose snapshot is not later than the cut, so that its log shows all later transactions.
     async fn log_across_cut(&self, source: &Source) -> Result<Option<Plan>, RebuildError> {
         let folder =
-            Folder { cluster: self.archive.cluster, table: source.row.table, partition: source.row.id };
+            Folder { cluster: self.archive.timeline.id, table: source.row.table, partition: source.row.id };
         let mut request = RebuildRequest::all(folder, RebuildLimit::Slot(source.end.slot));
         loop {
             let plan = match plan(&self.archive.store, &request).await {
@@ -122,10 +122,10 @@ pub async fn archived_sources(
     scanner: &Scanner,
     listed: &[&PartitionRow],
 ) -> Result<Vec<Source>, RebuildError> {
-    let Some(Archive { store, cluster, .. }) = &scanner.archive else { return Ok(Vec::new()) };
+    let Some(Archive { store, timeline, .. }) = &scanner.archive else { return Ok(Vec::new()) };
     let (mut rows, mut sources) = (Vec::new(), Vec::new());
     for &row in listed {
-        rows.extend(children(store, *cluster, row.clone()).await?);
+        rows.extend(children(store, timeline.id, row.clone()).await?);
     }
     for row in &rows {
         let parent = row.parent.map(|id| {
@@ -133,7 +133,7 @@ pub async fn archived_sources(
             PartitionRow { id, lower: left.lower.clone(), ..row.clone() }
         });
         for row in [row.clone()].into_iter().chain(parent) {
-            let folder = Folder { cluster: *cluster, table: row.table, partition: row.id };
+            let folder = Folder { cluster: timeline.id, table: row.table, partition: row.id };
             let found = match plan(store, &RebuildRequest::all(folder, RebuildLimit::End)).await {
                 Err(RebuildError::Missing(_)) => continue,
                 found => found?,

@@ -3,6 +3,7 @@
 use super::archived::{RecoveryCut, archived_sources};
 use super::losses::Losses;
 use super::ranges::{KeyRange, Overlay, Source, choose};
+use super::same_history::{check_entries, check_timeline};
 use super::scan::{Scanner, Subject};
 use super::survivors::Survivors;
 use super::transactions::{History, ItemKey, Transaction, transaction_of};
@@ -71,6 +72,8 @@ impl Plan {
             .await
             .map_err(unreadable_archive)?;
         let own = replicas.remove(&TableId::CATALOGUE).unwrap_or_default();
+        check_timeline(&scanner, &own).await?;
+        check_entries(&scanner, &archived, &own).await?;
         let catalogue_range = choose(&own, &archived, &[]).remove(0);
         let (mut catalogue, nodes) = read_catalogue(&scanner, &catalogue_range).await?;
         let mut notes =
@@ -97,6 +100,7 @@ impl Plan {
             }
             let listed = catalogue.partitions_of(row.id);
             let mut archived = archived_sources(&scanner, &listed).await.map_err(unreadable_archive)?;
+            check_entries(&scanner, &archived, &own).await?;
             if let Some(cut) = cut.as_ref().filter(|_| row.name != LEDGER) {
                 for source in &mut archived {
                     let note = cut.trim(source, &own, &mut history).await.map_err(unreadable_archive)?;

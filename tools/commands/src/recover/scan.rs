@@ -154,7 +154,8 @@ impl Scanner {
         take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         let archive = self.archive.as_ref().expect("the source was found in the archive");
-        let folder = Folder { cluster: archive.cluster, table: source.row.table, partition: source.row.id };
+        let folder =
+            Folder { cluster: archive.timeline.id, table: source.row.table, partition: source.row.id };
         let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
         let wanted = RebuildRequest {
             lower,

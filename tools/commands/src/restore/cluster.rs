@@ -159,13 +159,15 @@ impl ClusterRestore {
         let cut = Cut::find(archive).await.map_err(|error| {
             failure!("cannot determine the latest complete time: {error}; --salvage restores without it")
         })?;
+        archive.check_begun(cut.as_ref().map(|cut| cut.point.time))?;
         let Some(Cut { catalogue: newest, point, watermarks }) = cut else {
             return unchecked(catalogue, "the archive has no watermarks");
         };
         if self.at.is_some_and(|at| at > point.time) {
             return Err(failure!(
-                "the archive is complete for all tables only up to {}; restore to that time by omitting \
-                 --at, or give --salvage to include newer writes, with parts of transactions",
+                "timeline {} is complete for all tables only up to {}; give that time as --at, or give --salvage \
+                 to include newer writes, with parts of transactions",
+                archive.timeline.id,
                 exact_moment(point.time)
             ));
         }
@@ -226,7 +228,7 @@ impl ClusterRestore {
     }
 
     pub(super) async fn run(&self, client: &Client) -> Result<(), CommandError> {
-        let archive = self.place.open_other(self.cluster.id()?).await?;
+        let archive = self.place.open_other(self.cluster.id()?, self.at).await?;
         let mut snapshot = self.snapshot(&archive).await?;
         self.update_access(&archive, &mut snapshot).await?;
         let (catalogue, at) = (&snapshot.catalogue, snapshot.time.map(exact_moment));
@@ -246,8 +248,9 @@ impl ClusterRestore {
             existing.into_iter().map(|table| (table.name.clone(), table)).collect();
         let due = self.tables_due(client, &archive, &snapshot, &existing).await?;
         eprint(format_args!(
-            "cluster {}, {}: {} users and {} tables to restore; {} tables already exist",
+            "cluster {}, timeline {}, {}: {} users and {} tables to restore; {} tables already exist",
             archive.cluster,
+            archive.timeline.id,
             at.as_deref().unwrap_or("up to the end of its archive"),
             users.len(),
             due.len(),
@@ -298,7 +301,7 @@ impl ClusterRestore {
             Output::Json => {
                 let users = users.len();
                 print_json(
-                    &json!({ "users": users, "tables": done, "failed": failed, "backups": backups, "at": at, "notes": snapshot.notes }),
+                    &json!({ "users": users, "tables": done, "failed": failed, "backups": backups, "at": at, "timeline": archive.timeline.id.to_string(), "notes": snapshot.notes }),
                 )?;
             }
         }
@@ -414,7 +417,7 @@ impl ClusterRestore {
         let mut found: Vec<LostPartition> = Vec::new();
         let mut first_snapshot = None;
         for row in catalogue.partitions_of(table.id) {
-            for successor in children(&archive.store, archive.cluster, row.clone()).await? {
+            for successor in children(&archive.store, archive.timeline.id, row.clone()).await? {
                 if point.as_ref().is_some_and(|point| point.vanished.contains(&successor.id)) {
                     return Err(failed(format!(
                         "partition {} is missing from the store; --salvage leaves it empty",
@@ -483,7 +486,7 @@ impl ClusterRestore {
             if self.at.is_some() && deleted.contains(&table.id) {
                 check_resolved(archive, &parts, time).await?;
             }
-            target.copy_table(archive.cluster, table.id).await?;
+            target.copy_table(archive.timeline.id, table.id).await?;
             index_tables::restore(client, order(table, false, time, parts.clone()), capacity).await?;
         }
         Ok(parts)
@@ -493,7 +496,7 @@ impl ClusterRestore {
 /// Whether a restore of the table would load anything. Otherwise it is created like any other, and not marked as restored.
 async fn has_items(archive: &Archive, snapshot: &Snapshot, table: &TableRow) -> Result<bool, CommandError> {
     for row in snapshot.catalogue.partitions_of(table.id) {
-        for successor in children(&archive.store, archive.cluster, row.clone()).await? {
+        for successor in children(&archive.store, archive.timeline.id, row.clone()).await? {
             match source_of(archive, table, &successor, snapshot.time_in(successor.id)).await {
                 Ok(None) => {}
                 Ok(Some(_)) | Err(RebuildError::Missing(_)) => return Ok(true),
@@ -557,7 +560,7 @@ pub(crate) async fn is_new(
     }
     // A table older than the archive may be absent just because it has had no writes since.
     let catalogue =
-        Folder { cluster: archive.cluster, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
+        Folder { cluster: archive.timeline.id, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
     let before = Timestamp(table.created_ms.saturating_sub(1).saturating_mul(NS_PER_MS));
     match plan(&archive.store, &RebuildRequest::all(catalogue, RebuildLimit::Time(before))).await {
         Err(RebuildError::Missing(_)) => Ok(false),

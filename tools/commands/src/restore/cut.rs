@@ -29,7 +29,7 @@ pub struct Cut {
 impl Cut {
     /// Finds it, unless the archive has no watermarks.
     pub async fn find(archive: &Archive) -> Result<Option<Cut>, CommandError> {
-        let Some(watermarks) = Watermarks::read(&archive.store, archive.cluster).await? else {
+        let Some(watermarks) = Watermarks::read(&archive.store, archive.timeline.id).await? else {
             return Ok(None);
         };
         let catalogue = read_catalogue(archive, RebuildLimit::End).await?;
@@ -162,7 +162,7 @@ pub(super) async fn as_of(
     partition: PartitionId,
     at: Option<Timestamp>,
 ) -> Result<RebuildLimit, RebuildError> {
-    let folder = Folder { cluster: archive.cluster, table, partition };
+    let folder = Folder { cluster: archive.timeline.id, table, partition };
     if let Some(time) = at {
         let until = RebuildLimit::Time(time);
         match plan(&archive.store, &RebuildRequest::all(folder, until)).await {
@@ -179,7 +179,7 @@ pub(super) async fn has_nothing(
     table: TableId,
     partition: PartitionId,
 ) -> Result<bool, RebuildError> {
-    let folder = Folder { cluster: archive.cluster, table, partition };
+    let folder = Folder { cluster: archive.timeline.id, table, partition };
     let listed = archive.store.list(&folder.to_string(), "").await?;
     Ok(listed.objects.iter().all(|object| parent_in(&object.name).is_some()))
 }

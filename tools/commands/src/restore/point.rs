@@ -89,8 +89,11 @@ impl RestorePoint {
         watermarks: &Watermarks,
     ) -> Result<RestorePoint, RebuildError> {
         // Tables that the archived catalogue lacks may take part in later transactions.
-        let folder =
-            Folder { cluster: archive.cluster, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
+        let folder = Folder {
+            cluster: archive.timeline.id,
+            table: TableId::CATALOGUE,
+            partition: PartitionId::CATALOGUE,
+        };
         let Coverage { table, closed, end, .. } =
             coverage(archive, watermarks, "(catalogue)", folder).await?;
         let (uncovered, vanished, clocks, unsettled) = Default::default();
@@ -197,7 +200,7 @@ async fn survey<'a>(
     row: &PartitionRow,
 ) -> Result<(Vec<Coverage<'a>>, Vec<PartitionId>), RebuildError> {
     let (mut covered, mut vanished) = (Vec::new(), Vec::new());
-    for row in children(&archive.store, archive.cluster, row.clone()).await? {
+    for row in children(&archive.store, archive.timeline.id, row.clone()).await? {
         match (source_of(archive, table, &row, None).await?, watermarks.partitions.get(&row.id)) {
             (Some(source), _) => {
                 let found = coverage(archive, watermarks, &table.name, (&source).into()).await?;
@@ -206,7 +209,7 @@ async fn survey<'a>(
             (None, Some(watermark)) if !watermark.is_empty => vanished.push(row.id),
             (None, watermark) => covered.push(Coverage {
                 table: &table.name,
-                folder: Folder { cluster: archive.cluster, table: table.id, partition: row.id },
+                folder: Folder { cluster: archive.timeline.id, table: table.id, partition: row.id },
                 closed: created(table).max(watermark.map(|watermark| watermark.time).unwrap_or_default()),
                 end: Timestamp(0),
                 watermark: watermark.copied(),
@@ -264,7 +267,7 @@ pub async fn gap_at(archive: &Archive, table: TableId, at: Timestamp) -> Result<
 
 async fn gaps_of(archive: &Archive, table: TableId) -> Result<Vec<Span>, RebuildError> {
     let list = async |folder: String, after: String| archive.store.list(&folder, &after).await;
-    let mut spans = gap_spans((archive.cluster, table), list).await?;
+    let mut spans = gap_spans((archive.timeline.id, table), list).await?;
     spans.retain(|(from_ms, _)| *from_ms > 0);
     Ok(spans)
 }
@@ -317,7 +320,7 @@ pub(super) async fn source_of(
         RebuildLimit::Time(time) => time,
         _ => Source::NEWEST,
     };
-    Ok(Some(Source { cluster: archive.cluster, table: table.id, partition, time }))
+    Ok(Some(Source { cluster: archive.timeline.id, table: table.id, partition, time }))
 }
 
 #[cfg(test)]

@@ -25,10 +25,10 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
         let covers = |&(from_ms, to_ms): &(u64, u64)| {
             (1..=now.0).contains(&(from_ms * NS_PER_MS)) && to_ms * NS_PER_MS + FUTURE_AFTER_NS >= to.0
         };
-        if gap_spans((self.cluster, row.table), list).await?.iter().any(covers) {
+        if gap_spans((self.timeline(), row.table), list).await?.iter().any(covers) {
             return Ok(());
         }
-        let folder = Folder { cluster: self.cluster, table: row.table, partition: row.id };
+        let folder = Folder { cluster: self.timeline(), table: row.table, partition: row.id };
         let mut times: Vec<_> =
             self.stored_watermarks(row.id).await?.iter().map(|watermark| watermark.time).collect();
         for until in [RebuildLimit::Time(now), RebuildLimit::End] {
@@ -44,6 +44,7 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
         // A gap from 0 would say that the archive begins at its end.
         let from = times.into_iter().filter(|time| *time <= now).fold(Timestamp(NS_PER_MS), Ord::max);
         let name = GapName { from, to, partition: row.id }.in_folder(folder);
+        self.check_claim().await?;
         Ok(self.store_proxy.put(name, Default::default()).await?)
     }
 
@@ -51,7 +52,7 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
     pub(crate) async fn stored_watermarks(&self, id: PartitionId) -> Result<Vec<Watermark>, RebuildError> {
         let (mut found, mut after) = (Vec::new(), Some(String::new()));
         while let Some(cursor) = after {
-            let listed = self.store_proxy.list(folder(self.cluster), cursor).await?;
+            let listed = self.store_proxy.list(folder(self.timeline()), cursor).await?;
             after = listed.objects.last().filter(|_| listed.more).map(|last| last.name.clone());
             for object in listed.objects {
                 let shard = Watermarks::decode(&self.store_proxy.get(object.name).await?).ok();

@@ -61,7 +61,8 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
 impl<D: Disk, R: Runtime> Publisher<D, R> {
     /// Continues from the stored object, which may hold the only watermark of a partition.
     async fn load(archiver: Rc<Archiver<D, R>>, place: ShardAddr) -> Self {
-        let (name, runtime) = (object_name(archiver.context.cluster, place), &archiver.context.runtime);
+        let name = object_name(archiver.context.timeline(), place);
+        let runtime = &archiver.context.runtime;
         let clocks_ns = (runtime.now_ns(), archiver.context.shard.wall_ns());
         runtime.sleep(START_DELAY).await;
         let stored = loop {
@@ -199,7 +200,7 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
     }
 
     async fn publish(&mut self) {
-        if self.is_dirty {
+        if self.is_dirty && self.archiver.context.check_claim().await.is_ok() {
             let stored =
                 self.archiver.context.store_proxy.put(self.name.clone(), self.watermarks.encode()).await;
             self.is_dirty = stored.is_err();

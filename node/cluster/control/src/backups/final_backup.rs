@@ -15,7 +15,7 @@ use evenkeel_host::Runtime;
 use evenkeel_host::join::{at_most, unless};
 use evenkeel_model::catalogue::{PartitionRow, TableRow};
 use evenkeel_model::{Backup, BackupKind, JobId};
-use evenkeel_wire::message::PartitionStatistics;
+use evenkeel_wire::message::{PartitionStatistics, ReportHole};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -128,7 +128,11 @@ impl BackupController<'_> {
         if backup.parts.iter().any(|part| part.source.table != table.id) {
             return Err(ControlError::NotFound(table.name.clone()).into());
         }
-        Ok(self.control.members.store_final_backup(self.control.own, &backup).await?)
+        let stored = self.control.members.store_final_backup(self.control.own, &backup).await;
+        if let (Err(CallError::Refused { .. }), Some(part)) = (&stored, backup.parts.first()) {
+            self.report_hole(&ReportHole { source: part.source, corrupt: Vec::new() }).await?;
+        }
+        Ok(stored?)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::table_spec::validation::table_name;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableRow};
-use evenkeel_model::{Part, Source, TableId, Timestamp, encode_item};
+use evenkeel_model::{ClusterId, Part, Source, Timestamp, encode_item};
 use evenkeel_wire::message::{ArchiveUpTo, TableRestorePoint};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -47,6 +47,11 @@ pub(crate) fn tile<'a>(parts: impl IntoIterator<Item = &'a Part>) -> bool {
         next = upper.as_deref();
     }
     next.is_none()
+}
+
+fn part_of(timeline: ClusterId, row: PartitionRow, time: Timestamp) -> Part {
+    let source = Source { cluster: timeline, table: row.table, partition: row.id, time };
+    Part { lower: row.lower, upper: row.upper, source }
 }
 
 impl BackupController<'_> {
@@ -112,15 +117,21 @@ impl BackupController<'_> {
         step: impl AsyncFn(&PartitionRow) -> Result<Timestamp, StepError>,
     ) -> Result<Vec<Part>, ControlError> {
         let (mut cut, began_ns) = (RestorePoint::default(), self.runtime.now_ns());
+        let mut timeline = self.lineage().await?.current.id;
         loop {
             let mut waits = "its partitions are being split".to_owned();
             let rows = self.uncovered(table, &cut).await?;
             let results = at_most(GROUPS_AT_ONCE, rows.iter().map(|row| step(row))).await;
             for (row, ended) in rows.into_iter().zip(results) {
                 match ended {
-                    Ok(time) => drop(cut.0.insert(row.lower.clone(), self.part(table.id, row, time))),
+                    Ok(time) => drop(cut.0.insert(row.lower.clone(), part_of(timeline, row, time))),
                     Err(error) => waits = error.to_string(),
                 }
+            }
+            let current = self.lineage().await?.current.id;
+            if std::mem::replace(&mut timeline, current) != current {
+                cut = RestorePoint::default();
+                "the archive has begun a new timeline".clone_into(&mut waits);
             }
             if tile(cut.0.values()) {
                 self.recoveries.wait_reasons.borrow_mut().remove(&table.id);
@@ -136,11 +147,6 @@ impl BackupController<'_> {
             self.request_survey();
             self.runtime.sleep(RETRY_PAUSE).await;
         }
-    }
-
-    fn part(self, table: TableId, row: PartitionRow, time: Timestamp) -> Part {
-        let source = Source { cluster: self.control.cluster, table, partition: row.id, time };
-        Part { lower: row.lower, upper: row.upper, source }
     }
 
     /// The table's partitions that the restore point does not cover yet.
@@ -177,7 +183,7 @@ impl BackupController<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_model::{ClusterId, PartitionId};
+    use evenkeel_model::{PartitionId, TableId};
 
     fn part(lower: &[u8], upper: Option<&[u8]>) -> Part {
         let source = Source {

@@ -5,6 +5,8 @@
 //!   one after that reports whether any had them. If none had, the partition's leader reseeds at once.
 //! - A node without replicas may have the last copy of their entries. It counts as drained only when it has uploaded them.
 
+use super::partition_times::PartitionTimes;
+use super::timeline::TimelineChoice;
 use super::{BackupController, earliest_ms};
 use crate::catalogue::Tenure;
 use crate::catalogue::view::Subset;
@@ -30,8 +32,8 @@ use std::rc::Rc;
 /// What one survey passes on to the next.
 #[derive(Default)]
 struct Surveyor {
-    /// The newest restorable time of each partition, in Unix milliseconds.
-    restorable_ms: BTreeMap<PartitionId, u64>,
+    timeline: TimelineChoice,
+    times: PartitionTimes,
     holes: Vec<(ArchiveHole, HoleSearch)>,
     flushed_drains: BTreeSet<(NodeId, u64)>,
 }
@@ -100,7 +102,7 @@ impl BackupController<'_> {
                 let pause = ARCHIVE_SURVEY_PAUSE_PER_SHARD * backups.reports.shards_up() as u32;
                 let pauses = async {
                     control.runtime.sleep(ARCHIVE_SURVEY_PAUSE_MIN.max(pause / 10)).await;
-                    if surveyor.holes.is_empty() {
+                    if surveyor.holes.is_empty() && !surveyor.timeline.is_in_progress() {
                         control
                             .runtime
                             .within(ARCHIVE_POLL_INTERVAL.max(pause), surveys.requested.notified())
@@ -127,6 +129,10 @@ impl BackupController<'_> {
         if !is_on {
             return Ok(findings);
         }
+        if !self.choose_timeline(tenure, &mut surveyor.timeline).await? {
+            // Those times were confirmed for a timeline that the cluster may have left.
+            surveyor.times = PartitionTimes::default();
+        }
         let leaving = self.leaving_nodes(surveyor).await?;
         let request =
             SurveyArchive { holes: std::mem::take(&mut surveyor.holes), urgent_tables, is_leaving: false };
@@ -144,6 +150,7 @@ impl BackupController<'_> {
             tables: self.restorable_tables(&responses, surveyor).await?,
             handover_count: responses.all().map(|progress| progress.handovers.len() as u64).sum(),
             interval_ms: responses.all().map(|progress| progress.interval_ms).max().unwrap_or(0),
+            now_ms: self.control.now_ms(),
         });
         Ok(findings)
     }
@@ -170,9 +177,8 @@ impl BackupController<'_> {
         Ok(leaving)
     }
 
-    /// Surveys the shards of all nodes that are not down.
-    async fn ask_shards(self, request: &SurveyArchive, leaving: &BTreeMap<NodeId, u64>) -> Responses {
-        let last_request = SurveyArchive { is_leaving: true, ..request.clone() };
+    /// The shards of all nodes that are not down.
+    pub(super) fn running_shards(self) -> Vec<ShardAddr> {
         let mut nodes = self.reports.nodes(self.runtime.now_ns());
         nodes.retain(|node| {
             !matches!(node.status, NodeStatus::Down | NodeStatus::Gone) && !node.is_shut_down()
@@ -180,6 +186,13 @@ impl BackupController<'_> {
         let places = nodes.iter().flat_map(|KnownNode { row, .. }| {
             (0..row.shards).map(|shard| ShardAddr { node: row.id, shard: ShardId(shard) })
         });
+        places.collect()
+    }
+
+    /// Surveys them.
+    async fn ask_shards(self, request: &SurveyArchive, leaving: &BTreeMap<NodeId, u64>) -> Responses {
+        let last_request = SurveyArchive { is_leaving: true, ..request.clone() };
+        let places = self.running_shards().into_iter();
         let ask = async |at: ShardAddr| {
             (
                 at.node,
@@ -224,11 +237,10 @@ impl BackupController<'_> {
         responses: &Responses,
         surveyor: &mut Surveyor,
     ) -> Result<Vec<RestorableTable>, ControlError> {
-        let (now_ms, mut known) = (self.control.now_ms(), std::mem::take(&mut surveyor.restorable_ms));
-        for &(id, time_ms) in responses.all().flat_map(|progress| &progress.restorable_ms) {
+        let now_ms = self.control.now_ms();
+        for progress in responses.all() {
             self.runtime.yield_if_due().await;
-            let newest_ms = known.entry(id).or_default();
-            *newest_ms = time_ms.max(*newest_ms);
+            surveyor.times.add(progress);
         }
         let windows: BTreeMap<TableId, u64> = self
             .catalogue
@@ -238,26 +250,34 @@ impl BackupController<'_> {
             .filter_map(|row| Some((row.table, earliest_ms(row, now_ms)?)))
             .collect();
         let (view, mut tables) = (self.catalogue.view().await?, BTreeMap::new());
+        let earlier = std::mem::take(&mut surveyor.times);
         for row in view.rows(Subset::All) {
             self.runtime.yield_if_due().await;
             let Some(table) = view.table(row.table).filter(|table| is_users(table)) else { continue };
-            // A child starts where its parent was. No write precedes a table's creation.
-            let reported_ms = known.get(&row.id).or_else(|| known.get(&row.parent?)).copied();
-            let time_ms = reported_ms.unwrap_or(table.created_ms).min(now_ms);
-            surveyor.restorable_ms.insert(row.id, time_ms);
-            let latest_ms =
-                responses.unreported_ms.map_or(time_ms, |until_ms| time_ms.max(until_ms.min(now_ms)));
+            let times = surveyor.times.carry_over(&earlier, row, now_ms);
+            // No write precedes a table's creation.
+            let unreported_ms =
+                responses.unreported_ms.map(|until_ms| until_ms.max(table.created_ms).min(now_ms));
+            let latest_ms = times.restorable_ms.max(unreported_ms);
             let shown = tables.entry(table.id).or_insert_with(|| RestorableTable {
                 id: table.id,
                 name: table.name.clone(),
                 earliest_ms: windows.get(&table.id).copied(),
-                latest_ms,
-                age_ms: 0,
-                gaps: None,
-                wait_reason: None,
+                latest_ms: now_ms,
+                compared_ms: times.compared_ms,
+                ..RestorableTable::default()
             });
-            shown.latest_ms = shown.latest_ms.min(latest_ms);
-            shown.age_ms = now_ms - shown.latest_ms;
+            shown.latest_ms = shown.latest_ms.min(latest_ms.unwrap_or(0));
+            // A time that stays unknown becomes overdue too.
+            let since_ms = latest_ms.or(times.unknown_since_ms).unwrap_or(now_ms);
+            shown.age_ms = shown.age_ms.max(now_ms.saturating_sub(since_ms));
+            shown.compared_ms = shown.compared_ms.min(times.compared_ms);
+            if times.is_damaged {
+                shown.wait_reason = Some(format!(
+                    "the store has lost an object of table {}; the leader of partition {} is repairing the archive",
+                    table.name, row.id
+                ));
+            }
         }
         Ok(tables.into_values().collect())
     }
@@ -290,11 +310,11 @@ impl BackupController<'_> {
         self.findings()
     }
 
-    /// A table's newest restorable time, after its pending writes have had a moment to be uploaded.
+    /// A table's newest restorable time, after its pending writes have had a moment to be uploaded; `None` if it is unknown.
     pub(super) async fn latest_ms(self, table: TableId) -> Option<u64> {
         self.recoveries.surveys.urgent_tables.borrow_mut().insert(table);
         let findings = self.fresh_findings().await?;
-        findings.restorable.tables.iter().find(|found| found.id == table).map(|found| found.latest_ms)
+        findings.restorable.tables.iter().find(|found| found.id == table)?.known_latest_ms()
     }
 
     /// See [`crate::Control::describe_restorable`].
@@ -313,8 +333,11 @@ impl BackupController<'_> {
         let mut reasons = self.recoveries.wait_reasons.borrow_mut();
         reasons.retain(|_, (found_ns, _)| now_ns - *found_ns < WAIT_REASON_TTL.as_nanos() as u64);
         for table in &mut restorable.tables {
-            table.wait_reason = reasons.get(&table.id).map(|(_, reason)| reason.clone());
+            if let Some((_, reason)) = reasons.get(&table.id) {
+                table.wait_reason.get_or_insert_with(|| reason.clone());
+            }
         }
+        restorable.now_ms = self.control.now_ms();
         Ok(restorable)
     }
 

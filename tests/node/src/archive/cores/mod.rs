@@ -1,5 +1,7 @@
 //! Cores that keep an archive, in one process, with a store that fails half of the calls.
 
+mod histories;
+mod repair;
 mod restore_points;
 mod world;
 
@@ -365,7 +367,7 @@ fn a_restore_from_lost_or_corrupt_objects_fails_within_seconds() {
 
 /// The manual states these numbers.
 #[test]
-fn a_written_partition_costs_at_most_one_put_per_interval_and_as_many_lists() {
+fn a_written_partition_costs_at_most_one_put_per_interval_and_twice_as_many_lists() {
     const INTERVALS: u64 = 50;
     let world = World::without_checks(9);
     world.topic.store.set_faults(StoreFaults::default());
@@ -379,7 +381,7 @@ fn a_written_partition_costs_at_most_one_put_per_interval_and_as_many_lists() {
     let ((before, sent_before), (after, sent)) = (write(10), write(INTERVALS));
     let (puts, lists) = ((sent - sent_before) as u64, after.lists - before.lists);
     println!("{puts} PUTs, {lists} LISTs");
-    assert!((1..=INTERVALS + 1).contains(&puts) && lists.abs_diff(puts) <= 2);
+    assert!((1..=INTERVALS + 1).contains(&puts) && lists.abs_diff(2 * puts) <= 2);
     assert!(after.puts - before.puts <= puts + 3 * (INTERVALS + 1), "and one watermark per shard");
     assert_eq!(after.gets, before.gets);
 }

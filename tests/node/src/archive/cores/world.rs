@@ -247,11 +247,17 @@ impl World {
             });
             match differs {
                 Some(differs) => last = differs,
-                None => return,
+                None => return assert_eq!(self.divergence(), None),
             }
             self.pass(SECOND / 2);
         }
         panic!("the archive does not have {last}");
+    }
+
+    /// What any core has found of another history.
+    pub fn divergence(&self) -> Option<String> {
+        let mut failures = self.topic.cores.values().filter_map(|core| core.archiver.state().failure);
+        failures.find(|failure| failure.contains("another history"))
     }
 
     pub fn now(&self) -> Timestamp {

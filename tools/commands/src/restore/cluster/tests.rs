@@ -70,7 +70,7 @@ fn unarchived_partitions_are_restored_empty() {
 
 /// Archives the next entry of the catalogue. Slot N is written in second N.
 async fn append(archive: &Archive, before: Position, operations: &[Operation]) -> Position {
-    let (cluster, id) = (archive.cluster, before.slot.0 + 1);
+    let (cluster, id) = (archive.timeline.id, before.slot.0 + 1);
     let folder = Folder { cluster, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
     let header = record::RecordHeader {
         partition: folder.partition,
