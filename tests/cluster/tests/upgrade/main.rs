@@ -227,9 +227,8 @@ async fn users_a_console_and_recovery_work_throughout_an_upgrade_and_a_rollback(
     archive::write(&mut http, "before").await;
     let (before, items) =
         (archive::restorable(&mut http).await, archive::read(&mut http, archive::TABLE).await);
-    // The former release gives this user every permission.
     for line in [
-        format!("user create ann --cluster {}", admin.display()),
+        format!("user create ann --allow all --cluster {}", admin.display()),
         format!(
             "certs client --user ann --machine ann --dir {} --cluster {}",
             certificates.display(),
