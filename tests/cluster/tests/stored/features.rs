@@ -85,31 +85,32 @@ async fn new_records(http: &mut Http, streams: &Value) -> Vec<Value> {
 
 /// The open shards of a stream, each with its records.
 ///
-/// The noted shards are overdue, and rotate within a minute of the start. A child is listed as its parent's continuation.
+/// The noted shards are overdue, and rotate within a minute of the start. A descendant is listed as their continuation.
 async fn open_shards(http: &mut Http, stream: &str, noted: &Map<String, Value>) -> BTreeMap<String, Records> {
     let described = http.call("DescribeStream", json!({ "StreamArn": stream })).await;
     let mut found = BTreeMap::new();
-    for shard in described["StreamDescription"]["Shards"].as_array().expect("a list") {
+    let shards = described["StreamDescription"]["Shards"].as_array().expect("a list");
+    let parent_of = |id: &str| shards.iter().find(|shard| shard["ShardId"] == id)?["ParentShardId"].as_str();
+    for shard in shards {
         if !shard["SequenceNumberRange"]["EndingSequenceNumber"].is_null() {
             continue;
         }
-        let id = shard["ShardId"].as_str().expect("text");
-        let parent = shard["ParentShardId"].as_str().filter(|parent| noted.contains_key(*parent));
-        let mut all = Records::new();
-        for id in parent.into_iter().chain([id]) {
-            all.extend(records(http, stream, id).await);
+        let mut id = shard["ShardId"].as_str().expect("text");
+        let mut all = records(http, stream, id).await;
+        while !noted.contains_key(id) {
+            let Some(parent) = parent_of(id) else {
+                id = expired_parent(http, stream, noted, id).await;
+                break;
+            };
+            id = parent;
+            all.splice(..0, records(http, stream, id).await);
         }
-        let continued = match parent {
-            Some(parent) => parent,
-            None if noted.contains_key(id) => id,
-            None => expired_parent(http, stream, noted, id).await,
-        };
-        assert!(found.insert(continued.to_owned(), all).is_none(), "{described}");
+        assert!(found.insert(id.to_owned(), all).is_none(), "{described}");
     }
     found
 }
 
-/// The noted parent of a shard. It is no longer listed, because all its records had expired when it was closed.
+/// The noted parent of a shard. It is no longer listed, because all its records have expired.
 async fn expired_parent<'a>(
     http: &mut Http,
     stream: &str,
