@@ -1,4 +1,5 @@
-//! Keeps a node that started empty unready while any partition that has a quorum lacks a full replica.
+//! Keeps a node that started empty unready while any partition that has a quorum lacks a full replica, and until it
+//! holds its share of the replicas.
 //!
 //! Its first shard polls the catalogue's leader, which decides (`control::health::rebuild`). The first answer that
 //! nothing is missing is final, so later faults of other nodes do not affect this node's readiness.
@@ -111,7 +112,7 @@ impl<'a, D: Disk, R: Runtime> RebuildPoller<'a, D, R> {
                 *self.rebuild.reason() = None;
                 if self.waited_ns.is_some() {
                     let node = self.context.identity.place.node.0;
-                    tracing::info!(node, "no partition lacks a replica any more");
+                    tracing::info!(node, "the node holds its share, and no partition lacks a replica");
                 }
             }
             Some(Verdict::Undecided | Verdict::Complete) | None => {}
@@ -129,7 +130,8 @@ impl<'a, D: Disk, R: Runtime> RebuildPoller<'a, D, R> {
             None => Verdict::Complete,
             Some(_) if request.uptime_ms < HEARTBEAT_WAIT_MS => Verdict::Undecided,
             Some(id) => Verdict::Wait(format!(
-                "partition {id} still lacks a replica, or its archive is behind a new one"
+                "it does not hold its share of the replicas yet, or partition {id} still lacks a replica or has an archive that \
+                 is behind a new one"
             )),
         })
     }

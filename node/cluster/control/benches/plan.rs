@@ -43,6 +43,7 @@ fn view() -> View {
         }
     };
     View {
+        joining: Vec::new(),
         nodes: (0..NODES).map(node).collect(),
         groups: (1..=PARTITIONS).map(group).collect(),
         copysets: Default::default(),

@@ -74,6 +74,8 @@ pub const READY_BEFORE_REBUILD: Mutant = Mutant("control: an empty node ignores 
 pub const READY_DESPITE_OTHER_ZONES: Mutant = Mutant("control: an empty node ignores other zones");
 /// An empty node is ready while its groups still depend on the members that it has replaced.
 pub const READY_BEFORE_SETTLED: Mutant = Mutant("control: an empty node ignores unsettled groups");
+/// An empty node that joins a healthy cluster is ready before it holds any replica.
+pub const READY_WITHOUT_SHARE: Mutant = Mutant("control: an empty node does not wait for its share");
 /// A dead node is removed when its grace period ends, whatever the state of the partitions.
 pub const NEEDED_NODE_RETIRED: Mutant = Mutant("control: a dead node is removed with its replicas");
 /// The nodes of a zone that is cut off are removed once another zone has their replicas.

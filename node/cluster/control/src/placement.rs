@@ -26,6 +26,7 @@ mod node_view;
 mod partition_count;
 mod relocation;
 mod repair;
+mod share;
 #[cfg(test)]
 mod tests;
 mod topology;
@@ -39,7 +40,9 @@ pub use log_replica::pick_shard;
 pub use node_view::NodeView;
 pub(crate) use partition_count::{initial_partitions, partitions_for_throughput, subdivide};
 pub(crate) use topology::Topology;
-pub use view::{BlockedPartitions, GroupView, PlacementLimits, Plan, Relocation, ShardLoad, Step, View};
+pub use view::{
+    BlockedPartitions, GroupView, PlacementLimits, Plan, Relocation, ShardLoad, Share, Step, View,
+};
 
 use crate::slices::Slices;
 use accounting::Accounting;
@@ -86,7 +89,8 @@ pub(crate) async fn plan_in_slices(view: &View, limits: &PlacementLimits, slices
     };
     planner.repair().await;
     planner.shed_leaders().await;
-    if !planner.is_healing().await {
+    let may_balance = !planner.is_healing().await;
+    if may_balance {
         if view.copysets.all().is_empty() {
             planner.place_preferred_replicas().await;
             planner.rebalance().await;
@@ -101,7 +105,8 @@ pub(crate) async fn plan_in_slices(view: &View, limits: &PlacementLimits, slices
         partitions,
         example,
     };
-    Plan { steps: planner.steps, waiting: planner.waiting.into_iter().map(waiting).collect() }
+    let shares = planner.shares(may_balance).await;
+    Plan { shares, steps: planner.steps, waiting: planner.waiting.into_iter().map(waiting).collect() }
 }
 
 impl Planner<'_> {

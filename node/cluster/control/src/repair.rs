@@ -23,7 +23,7 @@ use crate::limits::{
     GROUPS_PLANNED_MAX, HEAL_INTERVAL, HEARTBEAT_INTERVAL, PART_TO_PLAN, PART_TO_REFILL, REFILL_AFTER,
     SHARDS_PER_STEP, STEPS_AT_ONCE,
 };
-use crate::placement::{GroupView, NodeView, PlacementLimits, Step, View, plan_in_slices};
+use crate::placement::{GroupView, NodeView, PlacementLimits, Share, Step, View, plan_in_slices};
 use crate::slices::Slices;
 use crate::state::survey::Survey;
 use evenkeel_host::Runtime;
@@ -60,6 +60,11 @@ impl RepairController<'_> {
         });
     }
 
+    /// Whether a node that started empty holds its share of the replicas.
+    pub(crate) fn share_of(self, node: NodeId) -> Share {
+        self.survey.share_of(node, self.runtime.now_ns())
+    }
+
     /// Waits for the next round, after one that used this much CPU time. Returns true if leadership was lost.
     async fn pause(self, took: Duration) -> bool {
         // A partial view takes its loads from heartbeats, which must first show the completed steps.
@@ -92,9 +97,12 @@ impl RepairController<'_> {
         };
         let (planned, took) = timed(self.runtime, planning).await;
         let (view, plan, is_quiescent) = planned?;
+        self.survey.joining.borrow_mut().record(&plan.shares);
         if !is_quiescent {
             self.survey.unexamined.set(self.catalogue.partition_count());
-        } else if self.survey.unexamined.get() == 0 {
+        } else if self.survey.unexamined.get() == 0
+            && self.survey.joining.borrow_mut().waiting(self.runtime.now_ns()).is_empty()
+        {
             self.survey.rest(basis, began_ns, &view.groups);
         }
         self.reports.explain(plan.waiting.iter().map(ToString::to_string).collect());

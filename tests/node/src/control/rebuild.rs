@@ -1,4 +1,4 @@
-//! A node that starts empty waits while a partition that has a quorum lacks a replica, and only then.
+//! A node that starts empty waits while a partition that has a quorum lacks a replica, and until it holds its share.
 
 use crate::control::cluster::{Cluster, REPLACE_AFTER, SECOND};
 use crate::control::healing::{TIMEOUT, groups, is_full, with_table_on};
@@ -55,14 +55,44 @@ fn catalogue_follower(cluster: &Cluster) -> u32 {
 }
 
 #[test]
-fn new_clusters_and_healthy_scale_outs_wait_for_no_replica() {
+fn a_new_cluster_waits_for_no_replica() {
     let mut cluster = Cluster::new(3, 3);
     let first = EmptyNode { id: NodeId(1), started_ns: cluster.runtime.now_ns(), seen: RefCell::default() };
     assert!(first.is_ready(&cluster));
     cluster.pass(3 * SECOND);
-    cluster.create_table("orders");
     let added = EmptyNode::start(&mut cluster, 4, None);
-    assert!(added.until_ready(&cluster, 2 * SECOND).is_some());
+    assert!(added.until_ready(&cluster, 3 * SECOND).is_some(), "there is nothing to share");
+}
+
+#[test]
+fn nodes_that_join_a_healthy_cluster_are_ready_with_their_share_and_without_a_grace_period() {
+    for ids in [&[4][..], &[4, 5, 6], &[4, 7]] {
+        let mut cluster = with_table_on(3);
+        for number in 0..3 {
+            cluster.create_table(&format!("more-{number}"));
+        }
+        cluster.pass(3 * SECOND);
+        let partitions = groups(&cluster).len();
+        let added: Vec<_> = ids.iter().map(|&id| EmptyNode::start(&mut cluster, id, None)).collect();
+        let ready = RefCell::new(BTreeSet::new());
+        let waited = cluster.until(TIMEOUT, |cluster| {
+            for node in &added {
+                if !ready.borrow().contains(&node.id) && node.is_ready(cluster) {
+                    let is_own =
+                        |member: &&ReplicaDescriptor| member.place.node == node.id && is_full(member);
+                    let held = groups(cluster).values().flatten().filter(is_own).count();
+                    assert!(
+                        held * 5 >= partitions,
+                        "node {} of {ids:?} is ready with {held} of {partitions}",
+                        node.id
+                    );
+                    ready.borrow_mut().insert(node.id);
+                }
+            }
+            ready.borrow().len() == added.len()
+        });
+        assert!(waited.is_some_and(|waited| waited < REPLACE_AFTER), "{ids:?}: {waited:?}");
+    }
 }
 
 #[test]
@@ -106,7 +136,7 @@ fn a_node_that_starts_before_its_predecessor_stops_waits_for_the_rebuild_in_the_
     let mut cluster = with_table_on(3);
     let lost = catalogue_follower(&cluster);
     let first = EmptyNode::start(&mut cluster, lost + 3, None);
-    assert!(first.until_ready(&cluster, 2 * SECOND).is_some());
+    assert!(first.until_ready(&cluster, TIMEOUT).is_some());
     cluster.kill(lost);
     let second = EmptyNode::start(&mut cluster, lost % 3 + 4, None);
     assert!(second.until_ready(&cluster, TIMEOUT).is_some());

@@ -56,7 +56,13 @@ impl Schedule {
     async fn launch(&self, machine: usize) -> Checked {
         self.0.launched.borrow_mut().insert(machine);
         self.0.restart(machine);
-        self.check_replicas_when_ready(machine).await
+        self.check_replicas_when_ready(machine).await?;
+        let own = self.0.process(machine).id()?;
+        let mut groups = self.leaders().map(|(_, group)| group.redirect().members);
+        if !groups.any(|members| members.addresses.iter().any(|place| place.node == own)) {
+            return Err(format!("node {own} is ready, but holds no replica"));
+        }
+        Ok(())
     }
 
     async fn check_handshake(&self, machine: usize) -> Checked {

@@ -2,7 +2,7 @@
 
 use evenkeel_control::mutants::{
     ID_FOLLOWS_NAME, NEEDED_NODE_RETIRED, READY_BEFORE_REBUILD, READY_BEFORE_SETTLED,
-    READY_DESPITE_OTHER_ZONES, REPLACED_WITHOUT_QUORUM, UNREACHABLE_ZONE_RETIRED,
+    READY_DESPITE_OTHER_ZONES, READY_WITHOUT_SHARE, REPLACED_WITHOUT_QUORUM, UNREACHABLE_ZONE_RETIRED,
 };
 use evenkeel_host::memory::seeds;
 use evenkeel_node_service::mutants::INITIAL_MEMBER_BY_NAME;
@@ -56,4 +56,10 @@ fn thirty_replacements_in_both_orders_lose_nothing_and_leave_no_address_behind()
 fn a_successor_that_ignores_other_zones_is_caught() {
     let found = rotation::run(0, 3, &[READY_DESPITE_OTHER_ZONES]);
     assert!(found.as_ref().is_err_and(|found| found.contains("is ready, but")), "{found:?}");
+}
+
+#[test]
+fn a_successor_that_is_ready_without_data_is_caught() {
+    let found = rotation::run(0, 1, &[READY_WITHOUT_SHARE]);
+    assert!(found.as_ref().is_err_and(|found| found.contains("holds no replica")), "{found:?}");
 }

@@ -1,5 +1,5 @@
 //! Decides whether a node that has never been ready must still wait: whether any partition that has a quorum lacks a full
-//! replica.
+//! replica, or the node has yet to receive its share of the replicas.
 //!
 //! An orchestrator stops another machine as soon as this one is ready, and may choose it in any zone. So it does not
 //! matter who could rebuild the replica, and any doubt counts as a missing one. A partition without a quorum is not
@@ -10,7 +10,7 @@ use crate::catalogue::view::Subset;
 use crate::error::ControlError;
 use crate::limits::{NODE_SUSPECT_AFTER, RETURN_TIMEOUT};
 use crate::mutants;
-use crate::placement::{NodeView, is_full};
+use crate::placement::{NodeView, Share, is_full};
 use crate::state::reports::{KnownNode, lists};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
@@ -50,6 +50,14 @@ impl Candidate {
         self.peers.get(&node).map_or(Presence::Absent, |peer| peer.presence)
     }
 
+    /// Whether it can take replicas from a node that runs. If not, its share is the replicas that are missing.
+    fn shares_replicas(&self) -> bool {
+        let others =
+            self.peers.iter().filter(|(id, peer)| **id != self.id && peer.presence != Presence::Absent);
+        let zones: BTreeSet<&String> = others.map(|(_, peer)| &peer.zone).collect();
+        zones.len() >= MEMBERS_MAX || zones.contains(&self.peers[&self.id].zone)
+    }
+
     /// Whether a group with its only replica on `holder` is about to grow, which takes two other zones.
     fn can_grow(&self, holder: NodeId) -> bool {
         let is_usable = |peer: &&Peer| peer.presence != Presence::Absent;
@@ -83,11 +91,15 @@ impl HealthController<'_> {
         let awaited = match status {
             NodeStatus::Gone => return Err(ControlError::Removed(request.node)),
             NodeStatus::Draining => None,
-            _ => match self.first_awaited(&candidate).await? {
-                // The next machine to stop may have the last copy of the entries before a new replica's snapshot.
-                None => self.control.backups().pending_handover()?,
-                awaited => awaited,
-            },
+            _ => {
+                // First, so that the moves which complete the share are checked below like any other new replica.
+                let incoming = self.next_incoming(&candidate);
+                match self.first_awaited(&candidate).await?.or(incoming) {
+                    // The next machine to stop may have the last copy of the entries before a new replica's snapshot.
+                    None => self.control.backups().pending_handover()?,
+                    awaited => awaited,
+                }
+            }
         };
         self.control.backups().request_survey();
         self.catalogue.check(tenure)?;
@@ -117,6 +129,18 @@ impl HealthController<'_> {
             (node.id, Peer { zone: node.zone, presence, has_space })
         };
         known.into_iter().map(peer).collect()
+    }
+
+    /// A partition that the node awaits for its share. Until a plan has named one, that is the catalogue.
+    fn next_incoming(self, candidate: &Candidate) -> Option<PartitionId> {
+        if !candidate.shares_replicas() || self.runtime.mutant_enabled(mutants::READY_WITHOUT_SHARE) {
+            return None;
+        }
+        match self.control.repair().share_of(candidate.id) {
+            Share::Unknown => Some(PartitionId::CATALOGUE),
+            Share::Awaits(partition) => Some(partition),
+            Share::Held => None,
+        }
     }
 
     /// Any partition for which the node must wait. One suffices, so the search is short while many are left.

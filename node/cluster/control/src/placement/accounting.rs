@@ -47,6 +47,8 @@ pub(super) struct Account {
     pub state: Eligibility,
     /// Whether it has been up long enough to receive more load.
     pub is_settled: bool,
+    /// Whether it waits for its share of the replicas.
+    is_joining: bool,
     /// Whether its replicas may soon rejoin groups that replaced them with log replicas.
     pub is_expected: bool,
     /// Whether log replicas still replace some of its replicas.
@@ -101,7 +103,7 @@ pub(super) struct Candidate {
     pub place: ShardAddr,
     /// The index of its node.
     pub node: usize,
-    /// Whether the node is stable.
+    /// Whether the node is stable, or joining.
     pub is_settled: bool,
     /// The cost of adding the replica to the node.
     pub cost: f64,
@@ -176,6 +178,7 @@ impl Account {
             zone,
             state,
             is_settled: node.status == NodeStatus::Up && for_ms >= limits.replace_after_ms,
+            is_joining: false,
             is_expected,
             lacks_replicas: false,
             busy: 0,
@@ -183,6 +186,11 @@ impl Account {
             shards: node.shards.iter().map(room).collect(),
             cores: LoadModel::new(vec![[core; KINDS]; node.shards.len()]),
         }
+    }
+
+    /// Whether balancing may move replicas to it.
+    pub fn takes_replicas(&self) -> bool {
+        self.is_settled || self.is_joining && self.state == Eligibility::Up && !self.lacks_replicas
     }
 
     /// Scales one of the [`PlacementLimits`] to this node's shards.
@@ -276,7 +284,8 @@ impl<'a> Accounting<'a> {
         for (at, node) in view.nodes.iter().enumerate() {
             slices.yield_if_due().await;
             let zone = names.binary_search(&node.zone.as_str()).expect("every zone is among them");
-            let account = Account::new(node, zone, core, view.now_ms, limits);
+            let mut account = Account::new(node, zone, core, view.now_ms, limits);
+            account.is_joining = view.joining.contains(&node.id);
             zones[zone].record(at, &account);
             let is_recent = view.now_ms.saturating_sub(node.since_ms) < REBUILT_AFTER_MS;
             zones[zone].has_lost |= account.state == Eligibility::Lost && is_recent;
@@ -546,7 +555,7 @@ impl<'a> Accounting<'a> {
 
     fn candidate(&self, node: usize, place: ShardAddr, weight: &ReplicaLoad) -> Candidate {
         let cost = self.copies.cost(node, &weight.shares);
-        Candidate { place, node, is_settled: self.accounts[node].is_settled, cost }
+        Candidate { place, node, is_settled: self.accounts[node].takes_replicas(), cost }
     }
 
     /// One of the [`PlacementLimits`], scaled for each node.

@@ -1,6 +1,6 @@
 //! Balances a cluster without copysets: across nodes, then across each node's shards, with few moves.
 //!
-//! A move requires a clear imbalance between its two nodes or shards. Only stable nodes receive replicas, so a flapping
+//! A move requires a clear imbalance between its two nodes or shards. Only stable and new nodes receive replicas, so a flapping
 //! node causes no moves. Nothing moves while groups are under-replicated, because the cluster then has less spare
 //! capacity.
 
@@ -79,7 +79,7 @@ impl Planner<'_> {
     pub(super) fn lightest(&self, loads: &LoadModel) -> Vec<Vec<usize>> {
         let may_take = |node: &usize| {
             let account = &self.ledger.accounts[*node];
-            account.is_settled && !account.is_busy(self.limits.moves_at_once)
+            account.takes_replicas() && !account.is_busy(self.limits.moves_at_once)
         };
         let of_zone = |eligible: &[usize]| {
             let least = |kind: usize| {

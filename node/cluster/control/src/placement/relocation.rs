@@ -180,7 +180,7 @@ impl Planner<'_> {
     }
 
     fn can_receive(&self, core: Core) -> bool {
-        self.ledger.accounts[core.0].is_settled && self.can_move(core)
+        self.ledger.accounts[core.0].takes_replicas() && self.can_move(core)
     }
 }
 

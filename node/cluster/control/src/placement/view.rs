@@ -3,7 +3,7 @@
 use super::copysets::Copysets;
 use super::node_view::NodeView;
 use crate::limits::REPLICAS;
-use evenkeel_model::{MemberId, MemberKind, PartitionId, ReplicaDescriptor, ShardAddr};
+use evenkeel_model::{MemberId, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr};
 use std::collections::HashMap;
 use std::fmt;
 use std::rc::Rc;
@@ -27,6 +27,8 @@ pub struct View {
     pub is_partial: bool,
     /// Unfinished steps of earlier plans. Without them, a node's headroom would be allocated twice.
     pub in_flight: Vec<Step>,
+    /// The nodes that started empty and are not ready yet. They receive replicas without first having to prove stable.
+    pub joining: Vec<NodeId>,
     /// Milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
@@ -195,4 +197,16 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// Blocked partitions, one entry per reason.
     pub waiting: Vec<BlockedPartitions>,
+    /// The progress of the joining nodes.
+    pub shares: Vec<(NodeId, Share)>,
+}
+
+/// Whether a joining node holds its share of the replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Share {
+    /// No plan could give it replicas yet.
+    Unknown,
+    /// This partition must move to it, or keeps others from moving.
+    Awaits(PartitionId),
+    Held,
 }

@@ -89,7 +89,8 @@ impl RepairController<'_> {
         returns.apply(&mut groups, &nodes, Duration::from_nanos(self.runtime.now_ns()), slices).await;
         survey.returns.replace(returns);
         let copysets = self.copysets(&nodes).await?;
-        Ok(View { nodes, copysets, groups, is_partial: selected.is_some(), in_flight, now_ms })
+        let joining = survey.joining.borrow_mut().waiting(self.runtime.now_ns());
+        Ok(View { nodes, copysets, groups, is_partial: selected.is_some(), in_flight, joining, now_ms })
     }
 
     /// Whether the shard of a replaced replica has returned without its data, so that waiting for it is pointless.

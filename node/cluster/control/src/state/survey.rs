@@ -1,16 +1,18 @@
 //! What the repair loop remembers between plans.
 
 mod flapping;
+mod joining;
 mod leader_zones;
 mod window;
 
 use crate::limits::{HEAL_INTERVAL_IDLE, RETURN_TIMEOUT};
-use crate::placement::{Copysets, GroupView, NodeView, Step, Topology};
+use crate::placement::{Copysets, GroupView, NodeView, Share, Step, Topology};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{
     MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, Slot,
 };
 use flapping::FlappingNodes;
+use joining::JoiningNodes;
 use leader_zones::ReturnDelays;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -26,6 +28,7 @@ pub(crate) struct Survey {
     formers: RefCell<HashMap<PartitionId, FormerReplica>>,
     /// Members with a failed leadership transfer, and its time in milliseconds since the Unix epoch.
     pub unready: RefCell<HashMap<PartitionId, (MemberId, u64)>>,
+    pub joining: RefCell<JoiningNodes>,
     pub returns: RefCell<ReturnDelays>,
     pub copysets: RefCell<Option<CachedCopysets>>,
     pub window: Cell<Window>,
@@ -33,7 +36,7 @@ pub(crate) struct Survey {
     pub unexamined: Cell<usize>,
     /// The versions of the cluster map and of the leader zones in the last view.
     pub examined_with: Cell<(u64, u64)>,
-    /// Signalled when a step has completed.
+    /// Signalled when a step has completed, or a node joins.
     pub step_completed: Notify,
     rest: RefCell<Option<IdleSurvey>>,
 }
@@ -74,8 +77,18 @@ impl Survey {
         let is_recent = |former: &FormerReplica| now_ms.saturating_sub(former.lost_ms) < expected_ms;
         self.formers.borrow_mut().retain(|_, former| is_recent(former));
         self.returns.take();
+        self.joining.take();
         self.copysets.take();
         self.examined_with.take();
+    }
+
+    /// Whether a node that started empty holds its share. Its first request has the next plan made soon.
+    pub(crate) fn share_of(&self, node: NodeId, now_ns: u64) -> Share {
+        self.joining.borrow_mut().ask(node, now_ns).unwrap_or_else(|| {
+            self.rest.take();
+            self.step_completed.notify_one();
+            Share::Unknown
+        })
     }
 
     /// Forgets a partition that has no row.
