@@ -61,7 +61,7 @@ pub use api::items::{
     ItemFault, ItemKey, ItemStream, Items, QueryItems, ScanItems, SearchItems, Set, ToItem, ToKey,
     ToKeyValue, ToKeyValues, ToValue, Transaction, TransactionFailure, UpdateItem, WriteItem, attribute,
 };
-pub use api::lanes::{Ended, Lanes};
+pub use api::lanes::{Ended, LaneTimeouts, Lanes};
 pub use api::page::ItemPage;
 pub use api::range::RangeRequest;
 pub use api::streams::{FeedPage, FeedShard};

@@ -6,25 +6,27 @@
 use crate::limits::TIMEOUT_DEFAULT;
 use crate::{Client, EncodedWrite, Error, TableRow, WriteOptions};
 use evenkeel_model::backoff::Backoff;
+use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-/// How long to retry an item while the cluster is overloaded or full.
-const RETRY_MAX: Duration = Duration::from_secs(30);
-/// A write without a response fails once no write has been acknowledged for this long.
-const STALL_TIMEOUT: Duration = Duration::from_secs(4);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 const BATCH_ITEMS_MAX: u16 = 32;
 /// Batches that wait in each lane behind the one being written.
 const WAITING_BATCHES_MAX: usize = 4;
+/// How many writes a lane takes from its queue in search of different keys. Input that is sorted by key has its repeats together.
+const LOOKAHEAD_ITEMS_MAX: usize = 1024;
 /// Maximum size of in-flight encoded items, in KiB.
 const MEMORY_KIB_MAX: usize = 64 * 1024;
 
-const _: () = assert!(STALL_TIMEOUT.as_millis() < TIMEOUT_DEFAULT.as_millis(), "the first timeout tells");
+const _: () = assert!(
+    LaneTimeouts::ATTENDED.stall.as_millis() < TIMEOUT_DEFAULT.as_millis(),
+    "the first timeout tells"
+);
 const _: () = assert!(MEMORY_KIB_MAX * 1024 > evenkeel_model::limits::ENCODED_ITEM_BYTES_MAX);
 
 /// Writes items concurrently, preserving per-key order. `T` is the caller's item identifier. Submitted items are still
@@ -33,6 +35,24 @@ pub struct Lanes<T> {
     lanes: Vec<mpsc::Sender<Job<T>>>,
     memory: Arc<Semaphore>,
     runtime: tokio::runtime::Handle,
+}
+
+/// How long lanes wait for a cluster in trouble.
+#[derive(Clone, Copy, Debug)]
+pub struct LaneTimeouts {
+    /// How long to retry an item while the cluster is overloaded or full.
+    retry: Duration,
+    /// A write without a response fails once no write has been acknowledged for this long.
+    stall: Duration,
+}
+
+impl LaneTimeouts {
+    /// For a command, whose user wants to hear of an outage, and can resume.
+    pub const ATTENDED: LaneTimeouts =
+        LaneTimeouts { retry: Duration::from_secs(30), stall: Duration::from_secs(4) };
+    /// For a job that may have run for hours, and would have to start over.
+    pub const UNATTENDED: LaneTimeouts =
+        LaneTimeouts { retry: Duration::from_mins(10), stall: Duration::from_mins(10) };
 }
 
 /// The receiving side has closed.
@@ -48,10 +68,56 @@ struct Job<T> {
     _memory: OwnedSemaphorePermit,
 }
 
+/// The writes that a lane has taken from its queue. Those of a batch are unordered, so it gets only the first of each key.
+struct Backlog<T> {
+    /// One per key.
+    batch: Vec<Job<T>>,
+    /// For each of those, the later writes of its key.
+    later: Vec<VecDeque<Job<T>>>,
+    item_count: usize,
+}
+
+impl<T> Backlog<T> {
+    fn new() -> Backlog<T> {
+        Backlog { batch: Vec::new(), later: Vec::new(), item_count: 0 }
+    }
+
+    /// Takes waiting writes until the batch has `batch_items`.
+    fn fill(&mut self, batch_items: usize, mut next: impl FnMut() -> Option<Job<T>>) {
+        while self.batch.len() < batch_items
+            && self.item_count < LOOKAHEAD_ITEMS_MAX
+            && let Some(job) = next()
+        {
+            self.push(job);
+        }
+    }
+
+    fn push(&mut self, job: Job<T>) {
+        self.item_count += 1;
+        match self.batch.iter().position(|first| first.key == job.key) {
+            Some(at) => self.later[at].push_back(job),
+            None => {
+                self.batch.push(job);
+                self.later.push(VecDeque::new());
+            }
+        }
+    }
+
+    /// Ends the batch, and returns its names. The next write of each of its keys begins the next one.
+    fn advance(&mut self) -> Vec<T> {
+        self.item_count -= self.batch.len();
+        let names = self.batch.drain(..).map(|job| job.name).collect();
+        self.later.retain(|writes| !writes.is_empty());
+        self.batch.extend(self.later.iter_mut().filter_map(VecDeque::pop_front));
+        names
+    }
+}
+
 /// What all lanes share.
 struct Writer {
     client: Client,
     table: Arc<TableRow>,
+    timeouts: LaneTimeouts,
     started: Instant,
     /// When the last write of any lane was acknowledged, in milliseconds after the start.
     last_acknowledged_ms: AtomicU64,
@@ -60,12 +126,19 @@ struct Writer {
 impl<T: Send + 'static> Lanes<T> {
     /// Starts lanes for up to `in_flight` writes at a time. `ended` receives each result, and closes once submission
     /// has ended and all items are written. An invalid item is skipped; any other error stops its lane.
-    pub fn start<E>(client: Client, table: Arc<TableRow>, in_flight: u16, ended: mpsc::Sender<E>) -> Lanes<T>
+    pub fn start<E>(
+        client: Client,
+        table: Arc<TableRow>,
+        in_flight: u16,
+        timeouts: LaneTimeouts,
+        ended: mpsc::Sender<E>,
+    ) -> Lanes<T>
     where
         E: From<(T, Result<(), Error>)> + Send + 'static,
     {
         let started = Instant::now();
-        let writer = Arc::new(Writer { client, table, started, last_acknowledged_ms: AtomicU64::new(0) });
+        let writer =
+            Arc::new(Writer { client, table, timeouts, started, last_acknowledged_ms: AtomicU64::new(0) });
         let lanes = in_flight.div_ceil(BATCH_ITEMS_MAX);
         let lane = |_| {
             let batch_items = usize::from(in_flight / lanes);
@@ -98,14 +171,16 @@ impl Writer {
         batch_items: usize,
         ended: mpsc::Sender<E>,
     ) {
-        let mut waiting = Vec::new();
-        while !waiting.is_empty() || jobs.recv_many(&mut waiting, batch_items).await > 0 {
-            // The writes of a batch are unordered, so it ends before a key that it has already.
-            let is_repeated = |at: &usize| waiting[..*at].iter().any(|job| job.key == waiting[*at].key);
-            let count = (1..waiting.len()).find(is_repeated).unwrap_or(waiting.len());
+        let mut backlog = Backlog::new();
+        loop {
+            if backlog.batch.is_empty() {
+                let Some(job) = jobs.recv().await else { return };
+                backlog.push(job);
+            }
+            backlog.fill(batch_items, || jobs.try_recv().ok());
             let options = WriteOptions::default();
-            let mut writes = Vec::with_capacity(count);
-            for Job { key, item, .. } in &waiting[..count] {
+            let mut writes = Vec::with_capacity(backlog.batch.len());
+            for Job { key, item, .. } in &backlog.batch {
                 writes.push(EncodedWrite { key, item: item.as_deref(), options });
             }
             let results = self.write(&writes).await;
@@ -113,8 +188,7 @@ impl Writer {
                 !matches!(result, Ok(()) | Err(Error::Invalid { .. } | Error::IndexKey { .. }))
             };
             let is_last = results.iter().any(is_fatal);
-            let names: Vec<T> = waiting.drain(..count).map(|job| job.name).collect();
-            for result in names.into_iter().zip(results) {
+            for result in backlog.advance().into_iter().zip(results) {
                 if ended.send(result.into()).await.is_err() {
                     return;
                 }
@@ -127,7 +201,7 @@ impl Writer {
 
     /// Writes a batch, and repeats the writes that fail transiently.
     async fn write(&self, writes: &[EncodedWrite<'_>]) -> Vec<Result<(), Error>> {
-        let deadline = Instant::now() + RETRY_MAX;
+        let deadline = Instant::now() + self.timeouts.retry;
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         let mut results = vec![Ok(()); writes.len()];
         let mut pending: Vec<usize> = (0..writes.len()).collect();
@@ -165,9 +239,47 @@ impl Writer {
                 // Another thread may record a later acknowledgement between the two reads.
                 let silent_ms =
                     self.now_ms().saturating_sub(self.last_acknowledged_ms.load(Ordering::Relaxed));
-                Duration::from_millis(silent_ms) < STALL_TIMEOUT
+                Duration::from_millis(silent_ms) < self.timeouts.stall
             }
             _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_keys_keep_their_order_and_leave_no_batch_short() {
+        const BATCH_ITEMS: usize = 32;
+        const KEYS: u32 = 320;
+        for versions in [1, 2, 7, 32] {
+            let memory = Arc::new(Semaphore::new(MEMORY_KIB_MAX));
+            let names = (0..KEYS).flat_map(|key| (0..versions).map(move |version| (key, version)));
+            let mut jobs = names.clone().map(|name| {
+                let _memory = memory.clone().try_acquire_owned().unwrap();
+                Job { name, key: name.0.to_be_bytes().to_vec(), item: None, _memory }
+            });
+            let (mut backlog, mut batches) = (Backlog::new(), Vec::new());
+            backlog.fill(BATCH_ITEMS, || jobs.next());
+            while !backlog.batch.is_empty() {
+                batches.push(backlog.advance());
+                backlog.fill(BATCH_ITEMS, || jobs.next());
+            }
+            let fewest = KEYS as usize * versions / BATCH_ITEMS;
+            assert!(
+                batches.len() <= fewest + 2 * versions,
+                "{versions} versions took {} batches",
+                batches.len()
+            );
+            assert!(
+                batches.iter().all(|batch| batch.is_sorted_by(|one, next| one.0 < next.0)),
+                "{batches:?}"
+            );
+            let mut written = batches.concat();
+            written.sort_by_key(|name| name.0);
+            assert_eq!(written, Vec::from_iter(names));
         }
     }
 }

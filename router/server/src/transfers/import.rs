@@ -9,7 +9,7 @@ use super::export::{failure, no_such_bucket};
 use super::job::{RunningJob, retrying};
 use super::remote::Remote;
 use crate::buckets::{ARCHIVE_DENIED, is_missing_directory, reaches_archive};
-use evenkeel_client_core::{Client, Error, Lanes, TableRow, TableStatus};
+use evenkeel_client_core::{Client, Error, LaneTimeouts, Lanes, TableRow, TableStatus};
 use evenkeel_dynamodb::reply::{Failure, ImportState};
 use evenkeel_dynamodb::request::ImportFormat;
 use evenkeel_host::ObjectError;
@@ -94,7 +94,13 @@ impl ImportJob {
         }
         let feed = Feed { notation: Some(notation(&self.format)), ..Feed::new(&table) };
         let (events, mut received) = mpsc::channel(EVENTS_MAX);
-        let lanes = Lanes::start(self.client.clone(), Arc::new(table), WRITES_IN_FLIGHT, events.clone());
+        let lanes = Lanes::start(
+            self.client.clone(),
+            Arc::new(table),
+            WRITES_IN_FLIGHT,
+            LaneTimeouts::UNATTENDED,
+            events.clone(),
+        );
         let (over, helper) = oneshot::channel();
         running.helper.replace(Some(helper));
         let shared = Arc::<Shared>::default();

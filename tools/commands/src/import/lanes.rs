@@ -1,6 +1,6 @@
 //! The import pipeline: one reader thread, many write lanes, one event stream.
 
-use evenkeel_client_core::{Client, Error, Lanes};
+use evenkeel_client_core::{Client, Error, LaneTimeouts, Lanes};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::compact;
 use evenkeel_transfer::convert::Change;
@@ -85,7 +85,8 @@ pub fn start(
     bar: ProgressBar,
 ) -> io::Result<mpsc::Receiver<Event>> {
     let (events, received) = mpsc::channel(EVENTS_MAX);
-    let lanes: Lanes<PendingRecord> = Lanes::start(client, Arc::new(table), lanes, events.clone());
+    let lanes: Lanes<PendingRecord> =
+        Lanes::start(client, Arc::new(table), lanes, LaneTimeouts::ATTENDED, events.clone());
     let mut dispatcher = Dispatcher { lanes, events, records: 0, has_good_record: false };
     let read = move || {
         let last = match feed.read(move |bytes| bar.inc(bytes), &mut dispatcher) {
