@@ -34,6 +34,13 @@ impl CellType {
         Some((name.trim_end(), CellType::from_name(type_name)?)).filter(|(name, _)| !name.is_empty())
     }
 
+    /// Splits a column name like `price:N`, as options such as `--column` write a type.
+    pub fn split_option(header: &str) -> Option<(&str, CellType)> {
+        let (name, type_name) = header.rsplit_once(':')?;
+        Some((name.trim_end(), CellType::from_name(type_name.trim_start())?))
+            .filter(|(name, _)| !name.is_empty())
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             CellType::S => "S",

@@ -151,7 +151,8 @@ impl Header {
     /// The column of a key, and its spelling there. Another letter case counts if only one column has it.
     pub fn column_of(&self, key: &str) -> Option<(usize, &str)> {
         let names = self.names.iter().enumerate().flat_map(|(at, name)| {
-            [Some(name.as_str()), CellType::split_header(name).map(|(name, _)| name)]
+            let typed = CellType::split_header(name).or_else(|| CellType::split_option(name));
+            [Some(name.as_str()), typed.map(|(name, _)| name)]
                 .into_iter()
                 .flatten()
                 .map(move |name| (at, name))

@@ -1,6 +1,7 @@
 //! Decides whether the `(N)` of a column such as `price (N)` is its type, or a part of its name as in `Force (N)`.
 //!
-//! A header has types if a column that is known by its name, such as a key, has a suffix.
+//! A header has types if a column that is known by its name, such as a key, has a suffix. The `:N` of `price:N` is
+//! never read as a type, but is too likely to be meant as one to pass for a part of the name.
 
 use crate::convert::cells::{CellType, Column};
 use evenkeel_model::KeyAttribute;
@@ -10,8 +11,8 @@ const SHOWN_BYTES_MAX: usize = 300;
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the header is ambiguous: the end of {column:?} may be a type or a part of the name. For types, give the key one \
-     too: `{as_types}`. For names, add their types as well: `{as_names}`"
+    "the header is ambiguous: the end of {column:?} may be a type or a part of the name. For types, put them in \
+     parentheses, also the key's: `{as_types}`. For names, add their types as well: `{as_names}`"
 )]
 pub struct AmbiguousHeader {
     column: String,
@@ -49,20 +50,29 @@ impl<'a> Suffixes<'a> {
 
     /// Fails if nothing shows what a suffix means.
     pub fn check(&self, delimiter: char) -> Result<(), AmbiguousHeader> {
-        let first = self.header.iter().find(|column| self.without_suffix(column).is_some());
-        let Some(first) = first.filter(|_| !self.are_types) else { return Ok(()) };
+        let is_unclear = |column: &&String| {
+            self.as_option(column).is_some() || !self.are_types && self.without_suffix(column).is_some()
+        };
+        let Some(first) = self.header.iter().find(is_unclear) else { return Ok(()) };
         let is_short = self.header.iter().map(|column| column.len() + 1).sum::<usize>() <= SHOWN_BYTES_MAX;
-        let is_key = |column: &String| *column == self.declared[0].name;
+        let key = &self.declared[0].name;
+        let is_key =
+            |column: &String| column == key || self.as_option(column).is_some_and(|(name, _)| name == key);
         let rewrite = |as_names: bool| {
             let shown = self.header.iter().filter(|column| is_short || is_key(column) || *column == first);
             let cells = shown.map(|column| {
                 let keeps_suffix = CellType::split_header(column).is_some()
-                    && (as_names || self.without_suffix(column).is_none());
+                    && (as_names && !self.are_types || self.without_suffix(column).is_none());
                 let cell_type = self.known_type(column).unwrap_or(CellType::S).name();
-                let cell = if is_key(column) || keeps_suffix {
-                    format!("{column} ({cell_type})")
-                } else {
-                    column.clone()
+                let cell = match self.as_option(column) {
+                    // The table needs its key, so that suffix is a type in either reading.
+                    Some((name, stated)) if !as_names || is_key(column) => {
+                        format!("{name} ({})", stated.name())
+                    }
+                    option if option.is_some() || is_key(column) || keeps_suffix => {
+                        format!("{column} ({cell_type})")
+                    }
+                    _ => column.clone(),
                 };
                 if cell.contains([delimiter, '"']) {
                     format!("\"{}\"", cell.replace('"', "\"\""))
@@ -79,6 +89,13 @@ impl<'a> Suffixes<'a> {
     fn known_type(&self, name: &str) -> Option<CellType> {
         let given = self.given.iter().find(|column| column.name == name);
         given.map(|column| column.cell_type).or_else(|| self.declared_type(name))
+    }
+
+    /// A column's name and type, if it may be meant like the `price:N` of an option.
+    fn as_option<'c>(&self, column: &'c str) -> Option<(&'c str, CellType)> {
+        let (name, stated) = CellType::split_option(column)?;
+        (self.known_type(column).is_none() && !self.header.iter().any(|other| other == name))
+            .then_some((name, stated))
     }
 
     /// The name that a column has if its suffix is a type; `None` if it has none, or that cannot be a type.
