@@ -139,6 +139,11 @@ impl Api {
         Ok(status.is_success())
     }
 
+    /// Whether it is AWS's own, which encrypts all tables.
+    pub fn is_aws(&self) -> bool {
+        transport::is_aws(&self.dynamodb.0)
+    }
+
     async fn retry<T>(
         &self,
         operation: &'static str,

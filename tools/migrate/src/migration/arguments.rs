@@ -97,7 +97,7 @@ pub enum Setting {
     Recovery,
     /// Deletion protection.
     DeletionProtection,
-    /// Encryption with a KMS key.
+    /// Encryption with a KMS key, or that of an encrypted Evenkeel cluster.
     Encryption,
     /// The billing mode and throughput limits.
     Throughput,

@@ -8,6 +8,7 @@ use super::context::Context;
 use super::policy::{is_equivalent, translate};
 use crate::api::{Api, text};
 use crate::error::{Error, Result};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 /// What the source has, except for what is left out.
@@ -15,6 +16,7 @@ pub struct Protections {
     name: String,
     source_arn: String,
     policy: Option<String>,
+    /// Whether the target needs an SSESpecification.
     is_encrypted: bool,
     /// The description of point-in-time recovery, if it is enabled.
     recovery: Option<Value>,
@@ -35,6 +37,10 @@ impl Protections {
             blocks_deletion: copies(Setting::DeletionProtection)
                 && table["DeletionProtectionEnabled"] == true,
         };
+        if copies(Setting::Encryption) {
+            let needs_proof = check_at_rest(api, &context.target.api).await;
+            protections.is_encrypted |= needs_proof.map_err(not_copied(name, Setting::Encryption))?;
+        }
         if copies(Setting::Policy) {
             protections.policy = policy(api, arn).await.map_err(not_copied(name, Setting::Policy))?;
         }
@@ -135,6 +141,41 @@ pub fn not_copied(table: &str, setting: Setting) -> impl Fn(Error) -> Error {
     }
 }
 
+/// Which nodes of an Evenkeel cluster are encrypted.
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+enum AtRest {
+    All,
+    Some,
+    None,
+}
+
+/// What an endpoint says about its encryption at rest, if it is an Evenkeel router that can.
+async fn at_rest(api: &Api) -> Result<Option<AtRest>> {
+    const MEMBER: &str = "EncryptionAtRest";
+    if api.is_aws() {
+        return Ok(None);
+    }
+    let limits = read_setting(api, "DescribeLimits", json!({MEMBER: true})).await?;
+    Ok(AtRest::deserialize(&limits[MEMBER]).ok())
+}
+
+/// Fails if the items of an encrypted cluster would be stored in plaintext. Returns true if the target does not say, and
+/// must prove its encryption by accepting an SSESpecification.
+async fn check_at_rest(source: &Api, target: &Api) -> Result<bool> {
+    if target.is_aws() || matches!(at_rest(source).await?, None | Some(AtRest::None)) {
+        return Ok(false);
+    }
+    match at_rest(target).await? {
+        None => Ok(true),
+        Some(AtRest::All) => Ok(false),
+        Some(AtRest::Some | AtRest::None) => Err(Error::Precondition(format!(
+            "{} is encrypted at rest, but {} would store the items in plaintext",
+            source.name, target.name
+        ))),
+    }
+}
+
 fn is_encrypted(table: &Value) -> bool {
     matches!(text(&table["SSEDescription"]["Status"]), "ENABLED" | "ENABLING" | "UPDATING")
 }
@@ -186,6 +227,23 @@ async fn put_policy(api: &Api, document: &str, arns: [&str; 2]) -> Result {
 mod tests {
     use super::*;
     use crate::mock;
+
+    #[tokio::test]
+    async fn an_encrypted_cluster_is_copied_only_to_an_encrypted_target() {
+        let reporting =
+            |state: Option<&'static str>| mock::api(move |_, _| Ok(json!({"EncryptionAtRest": state})));
+        for (source, target, expected) in [
+            (Some("ALL"), Some("ALL"), Some(false)),
+            (Some("ALL"), None, Some(true)),
+            (Some("ALL"), Some("SOME"), None),
+            (Some("SOME"), Some("NONE"), None),
+            (Some("NONE"), Some("NONE"), Some(false)),
+            (None, Some("NONE"), Some(false)),
+        ] {
+            let checked = check_at_rest(&reporting(source), &reporting(target)).await;
+            assert_eq!(checked.ok(), expected, "{source:?} to {target:?}");
+        }
+    }
 
     #[tokio::test]
     async fn a_setting_that_cannot_be_read_or_applied_is_an_error() {
