@@ -154,8 +154,12 @@ pub fn reject_foreign(data: &Path) -> Result<(), LocalError> {
     // Files that a crash may leave before the file with the directory's settings is written, and the key file of a
     // cluster that is to be restored here.
     let ours = [LOCK_FILE, CERTIFICATES, SETTINGS_TEMP_FILE, KEY_FILE, ROOT_KEY_FILE, crate::LOST_AND_FOUND];
-    let mut entries = fs::read_dir(data).map_err(unusable)?;
-    if entries.any(|entry| entry.is_ok_and(|entry| !ours.iter().any(|ours| entry.file_name() == *ours))) {
+    let is_foreign = |entry: fs::DirEntry| {
+        // Git and file managers leave hidden files, such as `.gitkeep`, in a directory that its owner calls empty.
+        let is_marker = entry.file_name().as_encoded_bytes().starts_with(b".") && entry.path().is_file();
+        !is_marker && !ours.iter().any(|ours| entry.file_name() == *ours)
+    };
+    if fs::read_dir(data).map_err(unusable)?.flatten().any(is_foreign) {
         return Err(LocalError::Foreign { data: data.to_owned() });
     }
     Ok(())
@@ -346,6 +350,8 @@ fn node_config(
             busy_poll_microseconds: Some(config.busy_poll_microseconds).filter(|&time| time > 0),
             stall_threshold_microseconds: None,
             lease: Default::default(),
+            // One machine and directory hold all of the cluster.
+            allow_key_on_data_disk: saved.encryption.is_some().then_some(true),
             replaces: None,
         },
         cluster: ClusterSection {
@@ -466,6 +472,7 @@ fn router_config(config: &LocalConfig, saved: &StoredSettings, entries: &[NodeEn
             trace_every: 0,
             slow_request_milliseconds: None,
             allowed_origins: config.allowed_origins.clone(),
+            trusted_proxies: config.trusted_proxies.clone(),
             allow_plain_http: None,
             tls: None,
         },

@@ -110,6 +110,8 @@ pub struct LocalConfig {
     pub accept_without_effect: bool,
     /// The web origins whose requests the router accepts; `None` for its default.
     pub allowed_origins: Option<Vec<WebOrigin>>,
+    /// The routers' `http.trusted_proxies`.
+    pub trusted_proxies: Option<Vec<evenkeel_router::config::Network>>,
     /// Errors on request. They are written to no file, so the routers must run in this process.
     pub injector: Option<Arc<Injector>>,
     /// Total memory in MiB, for memtables, page caches and overhead.
@@ -176,6 +178,7 @@ impl LocalConfig {
             authentication: AuthenticationMode::Off,
             accept_without_effect: false,
             allowed_origins: None,
+            trusted_proxies: None,
             injector: None,
             memory_mib: memory_mib_default(),
             replace_after_seconds: None,

@@ -5,7 +5,7 @@
 
 use crate::error::LocalError;
 use crate::layout::{SETTINGS_FILE, StoredSettings, read_toml, router_file};
-use evenkeel_router::config::{AuthenticationMode, WebOrigin};
+use evenkeel_router::config::{AuthenticationMode, Network, WebOrigin};
 use serde::Deserialize;
 use std::path::PathBuf;
 
@@ -14,6 +14,7 @@ pub struct Protections {
     /// `None` if no router has run yet.
     pub authentication: Option<AuthenticationMode>,
     pub allowed_origins: Option<Vec<WebOrigin>>,
+    pub trusted_proxies: Option<Vec<Network>>,
     /// Whether there are clusters, and all of them are encrypted.
     pub is_encrypted: bool,
 }
@@ -28,6 +29,7 @@ struct RouterFile {
 #[derive(Deserialize)]
 struct Http {
     allowed_origins: Option<Vec<WebOrigin>>,
+    trusted_proxies: Option<Vec<Network>>,
 }
 
 #[derive(Deserialize)]
@@ -52,6 +54,8 @@ impl Protections {
             let RouterFile { http, authentication } =
                 read_toml(&file).map_err(|error| LocalError::Protections(Box::new(error)))?;
             found.authentication = found.authentication.max(authentication.map(|section| section.mode));
+            // One command writes the files of all regions.
+            found.trusted_proxies = found.trusted_proxies.or(http.trusted_proxies);
             match (&mut found.allowed_origins, http.allowed_origins) {
                 (Some(kept), Some(origins)) => kept.retain(|origin| origins.contains(origin)),
                 (kept @ None, origins) => *kept = origins,
@@ -74,7 +78,7 @@ mod tests {
         let regions = ["us", "eu", "new"].map(|name| root.path().join(name));
         assert_eq!(Protections::read(&regions).unwrap(), Protections::default());
         let routers = [
-            "http.allowed_origins = []\nauthentication.mode = 'enforce'",
+            "http.allowed_origins = []\nhttp.trusted_proxies = []\nauthentication.mode = 'enforce'",
             "[http]\n[authentication]\nmode = 'off'",
         ];
         for (data, router) in regions.iter().zip(routers) {
@@ -84,7 +88,12 @@ mod tests {
             fs::write(router_file(data, 1), router).unwrap();
         }
         let authentication = Some(AuthenticationMode::Enforce);
-        let expected = Protections { authentication, allowed_origins: Some(Vec::new()), is_encrypted: true };
+        let expected = Protections {
+            authentication,
+            allowed_origins: Some(Vec::new()),
+            trusted_proxies: Some(Vec::new()),
+            is_encrypted: true,
+        };
         assert_eq!(Protections::read(&regions).unwrap(), expected);
         fs::write(router_file(&regions[0], 1), "").unwrap();
         assert!(Protections::read(&regions).unwrap_err().to_string().contains("--authentication"));

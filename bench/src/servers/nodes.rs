@@ -62,7 +62,10 @@ impl Nodes {
         let Settings { node, storage, is_encrypted, .. } = settings;
         let has_backends = crate::program::has_dev_flag(program, "--io-backend");
         let backend = if has_backends { "io_backend = 'auto'" } else { "" };
-        let mut shared = format!("[node]\n{backend}\n{node}\n[storage]\n{storage}\n");
+        // Release 0.5.0, with which this one is compared, has neither that flag nor the key.
+        let needs_choice = *is_encrypted && crate::program::has_dev_flag(program, "--trusted-proxy");
+        let key_location = if needs_choice { "allow_key_on_data_disk = true" } else { "" };
+        let mut shared = format!("[node]\n{backend}\n{key_location}\n{node}\n[storage]\n{storage}\n");
         if *is_encrypted {
             RootKey::create_file(&nodes.path("root.key")).phase(PHASE)?;
             shared.push_str("[encryption]\nkey_file = '../root.key'");

@@ -116,6 +116,9 @@ pub struct NodeSection {
     /// How long a task may hold its core before it is reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stall_threshold_microseconds: Option<u32>,
+    /// Whether the root key file may share a disk with the data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allow_key_on_data_disk: Option<bool>,
     /// The node with a lost disk whose replicas this one takes over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u32>,

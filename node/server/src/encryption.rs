@@ -54,13 +54,10 @@ impl NodeKeys {
         archive: Option<(ArchiveKeys, Arc<ArchiveKeyring>)>,
         mut stop: watch::Receiver<bool>,
     ) -> io::Result<Arc<NodeKeys>> {
-        let key_file =
-            config.encryption.as_ref().and_then(|section| section.key_file.as_ref()?.canonicalize().ok());
-        let mut drives = config.node.data.iter().flat_map(|drive| drive.canonicalize());
-        if let Some(file) = key_file.filter(|file| drives.any(|drive| file.starts_with(drive))) {
+        if let Some((key, data)) = crate::hazards::key_on_data_disk(config) {
+            let [key, data] = [key, data].map(|path| path.display());
             tracing::warn!(
-                "the root key {} is stored with the data; move it to another disk",
-                file.display()
+                "the root key {key} is on the same disk as {data}; see docs/encryption.md#a-key-file"
             );
         }
         keyring.root().keep_token_alive()?;

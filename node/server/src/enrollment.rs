@@ -55,6 +55,8 @@ pub fn enroll(
     report: Box<dyn Fn(&str) + Send>,
 ) -> Result<(), NodeError> {
     let Some(name) = config.node.name.clone().filter(|_| config.node.id == 0) else { return Ok(()) };
+    // Getting an id can replace another node for good, so a node that could not start must not ask for one.
+    store::check_key_location(config)?;
     let nonce = Record::nonce(&config.node.data)?;
     let own = NamedNode { name, nonce, address: config.own().into() };
     let port = Port::of(config, config.own().port, config.seeds())?;

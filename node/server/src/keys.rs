@@ -99,6 +99,13 @@ const NODE: &[Key] = &[
         "Connections of routers and native clients per shard. Nodes and operators have separate reserves. \
          Defaults to 4096 per GiB of memory per shard, and at least 1024.",
     ),
+    Key::optional(
+        "allow_key_on_data_disk",
+        ValueKind::Bool,
+        "false",
+        "Accept that `encryption.key_file` is on a disk with the data, so that whoever takes that disk can read it. \
+         Otherwise a new node does not start, and `evenkeel status` reports an existing one.",
+    ).defaults_to("false"),
     IO_BACKEND,
     Key::optional(
         "lease",

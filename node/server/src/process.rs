@@ -30,6 +30,8 @@ use tokio::sync::watch;
 
 /// Exit status of a node that was permanently removed from the cluster. It should not be restarted.
 pub const REMOVED_STATUS: u8 = 3;
+/// The target of the line that describes a starting node, which is logged at the default level too.
+pub const STARTUP_LOG_TARGET: &str = "evenkeel_node::startup";
 /// Default size at which a partition is split.
 const PARTITION_BYTES_MAX: u64 = 10 << 30;
 /// Polling interval for startup cancellation.
@@ -133,6 +135,7 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
     let store = Arc::new(store);
     let limits = raise_limits();
     tracing::info!(
+        target: STARTUP_LOG_TARGET,
         node = config.node.id,
         version = env!("CARGO_PKG_VERSION"),
         commit = config.commit,
@@ -185,6 +188,7 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
     };
     let topology = config.node.pin.then(|| config.topology());
     let (mut listening, measurements) = (Vec::new(), Measurements::default());
+    let hazards = crate::hazards::of(&config);
     let queues = drive_queues(&store, config.storage.drive_queue_depth.unwrap_or(0));
     for shard in (0..config.own().shards).map(ShardId) {
         let plan = ShardPlan {
@@ -201,6 +205,7 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
             keys: keys.clone(),
             health: health.clone(),
             measurements: measurements.clone(),
+            hazards,
             archive: handle.archive.as_ref().map(ArchiveThread::archive),
             stop: stopped.clone(),
             flushed: has_flushed.clone(),

@@ -7,7 +7,7 @@ use evenkeel_host::Runtime;
 use evenkeel_model::ShardId;
 use evenkeel_node_service::meters::RequestTally;
 use evenkeel_partition::LeaderChanges;
-use evenkeel_process::samples::{Detail, INTERVAL, NodeUsage, Rates, Sample, Source, Summary};
+use evenkeel_process::samples::{Detail, Hazards, INTERVAL, NodeUsage, Rates, Sample, Source, Summary};
 use evenkeel_process::{ProcessUsage, thread_cpu_time};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -35,6 +35,7 @@ pub struct Measurement {
 /// One shard's sampler.
 pub struct Sampler {
     measurements: Measurements,
+    hazards: Hazards,
     memory_bytes_max: Option<u64>,
     sequence: u64,
     sampled_at: Instant,
@@ -45,9 +46,10 @@ pub struct Sampler {
 
 impl Sampler {
     /// Starts the first interval. Call this on the shard's thread.
-    pub fn new(measurements: Measurements) -> Sampler {
+    pub fn new(measurements: Measurements, hazards: Hazards) -> Sampler {
         Sampler {
             measurements,
+            hazards,
             memory_bytes_max: evenkeel_driver::memory_bytes(),
             sequence: 0,
             sampled_at: Instant::now(),
@@ -166,7 +168,7 @@ impl Sampler {
         let table_ids = busiest(tables.into_iter().collect()).into_iter().collect();
         (
             Summary { requests, node: Some(node), ..Summary::default() },
-            Detail { table_ids, others: requests, denied, ..Detail::default() },
+            Detail { table_ids, others: requests, denied, hazards: self.hazards, ..Detail::default() },
         )
     }
 }

@@ -99,6 +99,7 @@ pub struct ShardPlan {
     pub health: Arc<Health>,
     /// Where the shard reports its figures for the console.
     pub measurements: Measurements,
+    pub hazards: evenkeel_process::samples::Hazards,
     /// The node's archive, if it keeps one.
     pub archive: Option<Archive>,
     pub stop: watch::Receiver<bool>,
@@ -225,7 +226,7 @@ async fn work(
 ) -> Result<(), ShardError> {
     let (mut ready, mut was_full) = (Some(ready), false);
     let mut reporter = Reporter::new(core, plan.config.node.id, plan.shard, plan.config.stall_threshold());
-    let mut sampler = Sampler::new(plan.measurements.clone());
+    let mut sampler = Sampler::new(plan.measurements.clone(), plan.hazards);
     let (mut stop, mut phase) = (plan.stop.clone(), PhaseTracker::default());
     // Usable space in the page file, plus the shard's share of the space that the file can grow into.
     let room_bytes =

@@ -66,7 +66,22 @@ impl Store {
     /// Opens a node's drives, and adapts their layout to the configuration. Also returns the keyring of an encrypted node.
     pub fn open(config: &NodeConfig) -> Result<(Store, Option<Keyring>), StoreError> {
         config.shards_notice().iter().for_each(|notice| tracing::info!("the node {notice}"));
+        check_key_location(config)?;
         open(&Desired::of(config))
+    }
+}
+
+/// Keeps a new node from encrypting its disk with a key that lies on it. A node with data starts regardless, because
+/// stopping it would protect nothing.
+pub fn check_key_location(config: &NodeConfig) -> Result<(), StoreError> {
+    // Beside Vault, a key file protects no new data.
+    let uses_vault = config.encryption.as_ref().is_some_and(|section| section.vault_address.is_some());
+    let has_data = |path: &PathBuf| !label::shards_in(path).is_ok_and(|shards| shards.is_empty());
+    match crate::hazards::key_on_data_disk(config) {
+        Some((key, data)) if !uses_vault && !config.node.data.iter().any(has_data) => {
+            Err(StoreError::KeyOnDataDisk { key: key.to_owned(), data: data.to_owned() })
+        }
+        _ => Ok(()),
     }
 }
 
@@ -121,7 +136,8 @@ pub fn omitted_drives(paths: &[PathBuf]) -> BTreeSet<String> {
 pub fn check_drives(config: &NodeConfig) -> Vec<Finding> {
     let finding = |measured, fault| Finding { subject: "drives", measured, fault };
     let wanted = Desired::of(config);
-    match Plan::new(&wanted).and_then(|plan| plan.keyring(&wanted).map(|_| plan)) {
+    let plan = check_key_location(config).and_then(|()| Plan::new(&wanted));
+    match plan.and_then(|plan| plan.keyring(&wanted).map(|_| plan)) {
         Ok(plan) => {
             let notices = config.shards_notice().into_iter().chain(plan.notices);
             notices.map(|notice| finding(notice, None)).collect()

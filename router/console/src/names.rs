@@ -19,6 +19,10 @@ impl NodeNames {
         NodeNames(client.admin().node_names().await.unwrap_or_default())
     }
 
+    pub fn by_id(&self) -> &BTreeMap<NodeId, String> {
+        &self.0
+    }
+
     /// Turns "node 5" into "node 5 (db5)", and likewise each id in "nodes 5, 6".
     pub fn annotate(&self, text: &str) -> String {
         let (mut annotated, mut expects_id, mut is_list) = (String::new(), false, false);

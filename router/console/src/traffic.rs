@@ -2,7 +2,7 @@
 
 use evenkeel_client_core::health::recent_details;
 use evenkeel_client_core::{Client, ClusterState};
-use evenkeel_process::samples::{Detail, Rates, Sample, Source};
+use evenkeel_process::samples::{Detail, Hazards, Rates, Sample, Source};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Whose requests are counted together.
@@ -26,6 +26,8 @@ pub struct Traffic {
     pub routers_without_archive: BTreeSet<String>,
     /// Each router with an issuer of which it has no signing keys.
     pub missing_issuer_keys: BTreeSet<(String, String)>,
+    /// By node id.
+    pub hazards: BTreeMap<u32, Hazards>,
 }
 
 impl Traffic {
@@ -53,9 +55,13 @@ impl Traffic {
         let mut count = |subject, rates| self.requests.entry(subject).or_default().add(rates, seconds);
         detail.tables.into_iter().for_each(|(name, rates)| count(Subject::Table(name), rates));
         self.denied += detail.denied * seconds;
-        let Source::Router(router, _) = source else {
-            count(Subject::NativeClients, detail.others);
-            return;
+        let router = match source {
+            Source::Router(router, _) => router,
+            Source::Node(node, _) => {
+                count(Subject::NativeClients, detail.others);
+                self.hazards.insert(node, detail.hazards);
+                return;
+            }
         };
         count(Subject::UnknownTable, detail.others);
         self.router_silent_ms = Some(0);

@@ -10,6 +10,8 @@ pub use archive::ArchiveSection;
 use evenkeel_client_core::limits::CACHED_ROUTES_DEFAULT;
 use evenkeel_keys::{EncryptionSection, RootKey};
 use evenkeel_model::ClusterId;
+pub use evenkeel_policy::Network;
+use evenkeel_policy::Routers;
 use evenkeel_process::config::{cluster_id, fault, listen_address, number_or_auto};
 pub use evenkeel_process::https::HttpTlsSection;
 pub use evenkeel_process::origin::WebOrigin;
@@ -108,6 +110,9 @@ pub struct HttpSection {
     /// The web origins whose requests are accepted; by default all if signatures are enforced, else those on loopback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed_origins: Option<Vec<WebOrigin>>,
+    /// The proxies whose `X-Forwarded-For` names the client. `None` until the operator has said whether there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trusted_proxies: Option<Vec<Network>>,
     /// Whether it may serve without TLS beyond loopback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow_plain_http: Option<bool>,
@@ -117,6 +122,11 @@ pub struct HttpSection {
 }
 
 impl HttpSection {
+    /// What the policies that are stored through this router can rely on.
+    pub fn for_policies(&self) -> Routers {
+        Routers { regions: vec![self.region.clone()], declare_proxies: self.trusted_proxies.is_some() }
+    }
+
     /// The time from which a request is retained.
     pub fn slow_request(&self) -> Duration {
         let set = self.slow_request_milliseconds.map(|time| Duration::from_millis(time.into()));
@@ -198,7 +208,7 @@ impl std::str::FromStr for AuthenticationMode {
 }
 
 fn region_default() -> String {
-    "us-east-1".to_owned()
+    Routers::REGION_DEFAULT.to_owned()
 }
 
 fn throttle_default() -> bool {

@@ -15,14 +15,14 @@ use bytes::Bytes;
 use evenkeel_client_core::{Client, FailoverError};
 use evenkeel_dynamodb::operation::Class;
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
-use evenkeel_policy::Origin;
+use evenkeel_policy::{Origin, Routers};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
 /// The region in ARNs, if the cluster has none.
-const REGION: &str = "us-east-1";
+const REGION: &str = Routers::REGION_DEFAULT;
 
 thread_local! {
     /// Handlers need these counters, but nothing reads them here. They are kept to save their set-up per request.
@@ -35,6 +35,7 @@ pub struct Request {
     body: Bytes,
     consistent_index_reads: bool,
     accept_without_effect: bool,
+    router: Option<Routers>,
 }
 
 #[derive(Debug)]
@@ -46,13 +47,20 @@ pub struct Failure {
 impl Request {
     /// A request with a JSON body. With `consistent_index_reads`, a global index read waits for earlier writes.
     pub fn new(operation: Operation, body: Vec<u8>, consistent_index_reads: bool) -> Request {
-        Request { operation, body: body.into(), consistent_index_reads, accept_without_effect: false }
+        Request {
+            operation,
+            body: body.into(),
+            consistent_index_reads,
+            accept_without_effect: false,
+            router: None,
+        }
     }
 
-    /// Sets whether to accept data protection settings that have no effect, as a router can.
+    /// Accepts the data protection settings that a router with this configuration would.
     #[must_use]
-    pub fn accepting_without_effect(self, accept_without_effect: bool) -> Request {
-        Request { accept_without_effect, ..self }
+    pub fn with_settings_of(self, config: &RouterConfig) -> Request {
+        let router = Some(config.http.for_policies());
+        Request { accept_without_effect: config.http.accept_without_effect, router, ..self }
     }
 
     /// Executes the request, and returns the response's JSON, which may be empty.
@@ -100,6 +108,7 @@ impl Request {
             invocation: None,
             accept_without_effect: self.accept_without_effect,
             consistent_index_reads: self.consistent_index_reads,
+            router: self.router.as_ref(),
             is_embedded: true,
             subject: &RequestTarget::default(),
             archive,

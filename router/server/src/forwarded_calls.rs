@@ -93,6 +93,7 @@ async fn execute(front: &Frontend, region: &str, request: &ForwardCall) -> Resul
             invocation: Some(Invocation::forwarded(&invocation)),
             accept_without_effect: front.live.accepts_without_effect(),
             consistent_index_reads: false,
+            router: Some(&front.for_policies),
             is_embedded: false,
             subject: target,
             archive: front.archive.as_ref(),

@@ -15,6 +15,7 @@ use crate::injection::Injector;
 use crate::invocation::{Attempts, Invocation};
 use crate::latency::Latency;
 use crate::operations::{self, Call};
+use crate::proxies;
 use crate::readiness::Health;
 use crate::request_id::{RequestId, RequestIds};
 use crate::response::{AMZ_JSON, ApiResponse, JSON, Response, error_response, item_bytes_of, of_retry};
@@ -32,10 +33,11 @@ use evenkeel_authentication::key::SERVICE;
 use evenkeel_authentication::{RequestHead, claimed_region};
 use evenkeel_client_core::{Client, RequestTimes};
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
-use evenkeel_policy::Origin;
+use evenkeel_policy::{Network, Origin, Routers};
 use evenkeel_process::origin::{BrowserRule, ForeignPage, WebOrigin};
 use hyper::{Method, StatusCode, Version};
 use std::cell::RefCell;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -64,6 +66,8 @@ pub struct Frontend {
     pub issuers: Issuers,
     /// See [`BrowserRule::origins`].
     pub allowed_origins: Option<Vec<WebOrigin>>,
+    pub trusted_proxies: Vec<Network>,
+    pub for_policies: Routers,
     pub injector: Option<Arc<Injector>>,
     pub is_secure: bool,
 }
@@ -73,6 +77,7 @@ struct Request<'a> {
     id: RequestId,
     began: Instant,
     attempts: Attempts,
+    origin: Origin,
     traced: Option<TracedRequest>,
 }
 
@@ -87,7 +92,8 @@ impl Handler for Frontend {
         let began = Instant::now();
         let id = self.ids.borrow_mut().next();
         let traced = (head.method == Method::POST).then(|| self.tracer.begin(head, &id, began)).flatten();
-        let request = Request { head, id, began, attempts: Attempts::of(head), traced };
+        let origin = self.origin(head, peer);
+        let request = Request { head, id, began, attempts: Attempts::of(head), origin, traced };
         let has_host = has_one_host(head);
         let has_origin = head.has("origin");
         // Browsers send no POST without an origin.
@@ -168,7 +174,8 @@ impl Frontend {
             Ticket::new(&self.resources, received).with_body_wait(body_wait).with_account(&peer.account);
         let result = match operation {
             Ok(operation) => {
-                let (audit, address, progress) = (&self.audit, peer.address, Default::default());
+                let address = request.origin.address.map(|address| SocketAddr::new(address, 0));
+                let (audit, progress) = (&self.audit, Default::default());
                 let mut audited =
                     AuditedRequest { audit, operation, head, id, address, target: &subject, progress };
                 let result;
@@ -240,7 +247,7 @@ impl Frontend {
         let costly = self.admission.classify(operation, body, || self.admission.now_us())?;
         let caller = self
             .access
-            .check(&self.client, SERVICE, head, body, self.origin(peer), self.date.second(received))
+            .check(&self.client, SERVICE, head, body, request.origin, self.date.second(received))
             .await?;
         traced.into_iter().for_each(TracedRequest::pass);
         if let Some(fault) = self.injector.as_ref().and_then(|injector| injector.draw(operation)) {
@@ -272,6 +279,7 @@ impl Frontend {
                 invocation: Invocation::of(head, request.attempts),
                 accept_without_effect: self.live.accepts_without_effect(),
                 consistent_index_reads: self.live.consistent_index_reads(),
+                router: Some(&self.for_policies),
                 is_embedded: false,
                 subject,
                 archive: self.archive.as_ref(),
@@ -300,8 +308,11 @@ impl Frontend {
         read_body(head, body, &peer.account, &self.admission, &self.counts, &peer.received_bytes).await
     }
 
-    fn origin(&self, peer: &Peer) -> Origin {
-        Origin { address: peer.address.map(|address| address.ip()), is_secure: Some(self.is_secure) }
+    fn origin(&self, head: &Head<'_>, peer: &Peer) -> Origin {
+        let peer = peer.address.map(|address| address.ip());
+        let client = peer.and_then(|peer| proxies::client_address(&self.trusted_proxies, peer, head));
+        let hides_client = peer.is_some() && client.is_none();
+        Origin { address: client.or(peer), hides_client, is_secure: Some(self.is_secure) }
     }
 
     async fn sts(&self, request: &Request<'_>, content: Content, peer: &Peer) -> Response {
@@ -320,7 +331,7 @@ impl Frontend {
             front: self,
             head,
             id,
-            origin: self.origin(peer),
+            origin: request.origin,
             now_s: self.date.second(Instant::now()),
         };
         let Some(response) = call.respond(&body).await else { return self.unsupported(began, id) };

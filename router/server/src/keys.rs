@@ -142,6 +142,13 @@ const HTTP: &[Key] = &[
         "Web origins that may call the API. A request with another Origin header gets status 403. If \
          omitted, all may while signatures are enforced, and otherwise only those on loopback.",
     ),
+    Key::optional(
+        "trusted_proxies",
+        ValueKind::Texts,
+        "[\"10.0.0.0/24\"]",
+        "Addresses or CIDR ranges of the proxies whose X-Forwarded-For header names the client; [] if there are \
+         none. If omitted, new policies with `aws:SourceIp` are rejected.",
+    ),
     allow_plain_http(
         "Serve the API without `[http.tls]` on a non-loopback address, as behind a proxy that ends TLS.",
     ),

@@ -67,6 +67,8 @@ pub struct Call<'a> {
     pub accept_without_effect: bool,
     /// Whether global index reads wait for earlier writes.
     pub consistent_index_reads: bool,
+    /// The settings of the router that serves it, if one does.
+    pub router: Option<&'a evenkeel_policy::Routers>,
     /// Whether it runs [in an application](crate::embedded). Its certificate may not read the catalogue's replicas and
     /// security settings.
     pub is_embedded: bool,
@@ -284,7 +286,7 @@ fn local<'a>(call: &'a Call<'_>) -> Pin<Box<dyn Future<Output = Result<ApiRespon
         Operation::PutResourcePolicy => Box::pin(policies::put(call)),
         Operation::GetResourcePolicy => Box::pin(policies::get(call)),
         Operation::DeleteResourcePolicy => Box::pin(policies::delete(call)),
-        Operation::DescribeLimits => Box::pin(ready(Ok(respond(reply::write_limits)))),
+        Operation::DescribeLimits => Box::pin(encryption::describe_limits(call)),
         Operation::DescribeEndpoints => {
             Box::pin(ready(Ok(respond(|out| reply::write_endpoints(out, call.host)))))
         }

@@ -65,6 +65,9 @@ pub struct RouterHandle {
     is_https: bool,
     config: RouterConfig,
     live: Arc<LiveSettings>,
+    /// Holds what the router reports to the cluster.
+    trust: Arc<Trust>,
+    started_ms: u64,
     slots: ConnectionSlots,
     clients: Vec<Client>,
     health: Arc<Health>,
@@ -118,10 +121,15 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
     check_root_key_file(&config)?;
     let key = sealing_key(&config.authentication)?;
     let (tls, renewal) = identity(&config, key.clone())?;
+    let trust = Arc::clone(tls.trust());
     let client = client_config(&config, tls)?;
     let front = |section| Https::watch(section, https::PROTOCOLS);
     let (https, front_renewal) = config.http.tls.as_ref().map(front).transpose()?.unzip();
     let (http_address, listeners) = listen(&config.http)?;
+    let started_ms = evenkeel_process::system::now_ms();
+    trust.describe(|report| {
+        report.router = Some(crate::reports::settings_of(&config, http_address, started_ms))
+    });
     let (stop, stopped) = watch::channel(false);
     let health = Arc::<Health>::default();
     let renewals: Vec<Renewal> = [renewal].into_iter().chain(front_renewal).collect();
@@ -150,6 +158,8 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
         is_https: https.is_some(),
         config: config.clone(),
         live: live.clone(),
+        trust,
+        started_ms,
         slots: slots.clone(),
         clients: Vec::new(),
         health,
@@ -173,6 +183,8 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
             key: key.clone(),
             issuers: issuers.clone(),
             allowed_origins: config.http.allowed_origins.clone(),
+            trusted_proxies: config.http.trusted_proxies.clone().unwrap_or_default(),
+            for_policies: config.http.for_policies(),
             injector: config.injector.clone(),
             waits,
             name: format!("router {}", reporter.name).into(),
@@ -289,6 +301,8 @@ impl RouterHandle {
     pub fn reload(&mut self, new: &RouterConfig) -> Result<Changes, ConfigError> {
         let changes = self.config.apply_reload(new);
         self.live.set(&self.config);
+        let settings = crate::reports::settings_of(&self.config, self.http_address, self.started_ms);
+        self.trust.describe(|report| report.router = Some(settings));
         self.slots.set_max(self.config.connections_max());
         let routes_max = self.config.cluster.cached_routes;
         self.clients.iter().for_each(|client| client.cache_routes(routes_max));

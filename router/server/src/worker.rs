@@ -30,6 +30,7 @@ use crate::{forwarded_calls, offload};
 use evenkeel_authentication::SealingKey;
 use evenkeel_availability::{Reporter, Windows};
 use evenkeel_client_core::{Client, ClientConfig};
+use evenkeel_policy::{Network, Routers};
 use evenkeel_process::Liveness;
 use evenkeel_process::certificate::now_s;
 use metrics::Label;
@@ -86,6 +87,8 @@ pub struct Worker {
     /// The OIDC issuers. The first worker fetches their keys.
     pub issuers: Issuers,
     pub allowed_origins: Option<Vec<WebOrigin>>,
+    pub trusted_proxies: Vec<Network>,
+    pub for_policies: Routers,
     pub injector: Option<Arc<Injector>>,
     /// Whether it waits for an unreachable cluster.
     pub waits: bool,
@@ -198,6 +201,8 @@ impl Worker {
             audit: Audit::default(),
             issuers: self.issuers,
             allowed_origins: self.allowed_origins,
+            trusted_proxies: self.trusted_proxies,
+            for_policies: self.for_policies,
             injector: self.injector,
             is_secure: self.https.is_some(),
         });

@@ -103,7 +103,7 @@ class Cluster:
         directory, router = bed.data / region, f"{region[:2]}-router.test"
         hosts = {number: f"{region[:2]}-node{number}.test" for number in (1, 2, 3)}
         machines = [*(f"{host}=z{number}" for number, host in hosts.items()), f"--router={router}=z{FAULTY_NODE}"]
-        options = [f"--cores-per-node={shards}", *(["--encrypt"] if encrypt else [])]
+        options = [f"--cores-per-node={shards}", *(["--encrypt", "--allow-key-on-data-disk"] if encrypt else [])]
         run(BINARY, "init", *machines, "--dir", directory, *options)
         settings = {"node.pin": "false", "node.memory_bytes": MEMORY_MIB * MIB} | (settings or {})
         self.nodes = [Server(bed, "node", directory / host, settings) for host in hosts.values()]

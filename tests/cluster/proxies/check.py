@@ -65,7 +65,7 @@ class Cluster:
 
     def __init__(self, stack: ExitStack, binary: str, work: Path) -> None:
         self.binary, self.work, self.certs = binary, work, work / "certs/front"
-        options = ["--port", "0", "--nodes", "1", "--authentication", "enforce"]
+        options = ["--port", "0", "--nodes", "1", "--authentication", "enforce", "--trusted-proxy", "127.0.0.1"]
         dev = Process(stack, work / "dev.log", [binary, "dev", "--data", work / "data", *options])
         self.key = dev.printed(r"AWS_ACCESS_KEY_ID=(\S+) ")
         self.secret = dev.printed(r"AWS_SECRET_ACCESS_KEY=(\S+) ")
@@ -117,10 +117,11 @@ class Balancer:
 class Client(HTTPSConnection):
     """A keep-alive connection to a balancer, with Signature Version 4."""
 
-    def __init__(self, balancer: Balancer) -> None:
+    def __init__(self, balancer: Balancer, source: str = "127.0.0.1") -> None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_verify_locations(balancer.cluster.certs / "ca.pem")
-        super().__init__("127.0.0.1", balancer.port, timeout=TIMEOUT_SECONDS, context=context)
+        super().__init__("127.0.0.1", balancer.port, timeout=TIMEOUT_SECONDS, source_address=(source, 0), context=context)
+        self.unsigned_headers: dict[str, str] = {}
         self.key, self.secret = balancer.cluster.key, balancer.cluster.secret
         self.table = f"behind-{balancer.name}"
 
@@ -142,12 +143,15 @@ class Client(HTTPSConnection):
         fields = f"Credential={self.key}/{scope}, SignedHeaders={names}, Signature={digest.hex()}"
         return headers | {"authorization": f"AWS4-HMAC-SHA256 {fields}"}
 
-    def call(self, operation: str, status: int = 200, padded_to: int = 0, **fields: object) -> Any:
+    def send(self, operation: str, padded_to: int = 0, **fields: object) -> tuple[int, bytes]:
         body = json.dumps({"TableName": self.table, **fields}).encode().rjust(padded_to)
-        self.request("POST", "/", body, self.signed_headers(operation, body))
+        self.request("POST", "/", body, self.signed_headers(operation, body) | self.unsigned_headers)
         response = self.getresponse()
-        text = response.read()
-        assert response.status == status, f"{operation}: {response.status} {text!r}"
+        return response.status, response.read()
+
+    def call(self, operation: str, status: int = 200, padded_to: int = 0, **fields: object) -> Any:
+        found, text = self.send(operation, padded_to, **fields)
+        assert found == status, f"{operation}: {found} {text!r}"
         return json.loads(text)
 
 
@@ -170,6 +174,21 @@ def a_body_of_16_mib_is_accepted(balancer: Balancer) -> None:
     with closing(Client(balancer)) as client:
         client.call("PutItem", padded_to=16 << 20, Item=item)
         assert client.call("GetItem", Key=key, ConsistentRead=True)["Item"] == item
+
+
+def policies_see_the_address_of_the_client(balancer: Balancer) -> None:
+    denied, other = "127.0.0.2", "127.0.0.3"
+    condition = {"IpAddress": {"aws:SourceIp": denied}}
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "dynamodb:Scan", "Resource": "*", "Condition": condition}
+    with closing(Client(balancer, other)) as client:
+        arn = client.call("DescribeTable")["Table"]["TableArn"]
+        client.call("PutResourcePolicy", ResourceArn=arn, Policy=json.dumps({"Statement": deny}))
+    with closing(Client(balancer, denied)) as client:
+        client.unsigned_headers["x-forwarded-for"] = other
+        wait_until("the Deny", lambda: all(b"AccessDenied" in client.send("Scan")[1] for _ in balancer.routers))
+    with closing(Client(balancer, other)) as client:
+        for _ in balancer.routers:
+            client.call("Scan", Select="COUNT")
 
 
 def stopping_a_router_loses_and_repeats_no_write(balancer: Balancer) -> None:
@@ -220,6 +239,7 @@ def health_checks_need_no_signature(balancer: Balancer) -> None:
 CHECKS = [
     signatures_are_verified,
     a_body_of_16_mib_is_accepted,
+    policies_see_the_address_of_the_client,
     stopping_a_router_loses_and_repeats_no_write,
     health_checks_need_no_signature,
 ]

@@ -48,6 +48,7 @@ mod observability;
 mod output;
 mod pairing;
 mod permissions;
+mod policy_premises;
 mod quarantine;
 mod quotas;
 mod readiness;

@@ -1,10 +1,12 @@
 //! Encryption at rest, from outside: what files hold, key errors, rotation, restores and conversion.
 
+use crate::migration::{self, CUTOVER};
 use evenkeel_cluster_tests::binary::{self, printed};
 use evenkeel_cluster_tests::cluster::{change_file, cluster_id, node_file, read_toml, write_joining_node};
 use evenkeel_cluster_tests::http::{Http, create_table};
 use evenkeel_cluster_tests::processes::ChildGuard;
-use evenkeel_cluster_tests::{Dev, data_directory, until};
+use evenkeel_cluster_tests::regions::replica_update;
+use evenkeel_cluster_tests::{Dev, data_directory, pairing, until};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
@@ -173,7 +175,16 @@ fn encrypted_node(data: &Path, id: u32, key_file: &str) -> PathBuf {
     let config = next_node(data, id);
     let section = toml::Table::from_iter([("key_file".to_owned(), key_file.into())]);
     change_file(&config, |config| drop(config.insert("encryption".to_owned(), section.into())));
+    allow_key_on_data_disk(&config, true);
     config
+}
+
+fn allow_key_on_data_disk(config: &Path, is_allowed: bool) {
+    change_file(config, |config| {
+        let node = config["node"].as_table_mut().expect("a section");
+        node.remove("allow_key_on_data_disk");
+        node.extend(is_allowed.then(|| ("allow_key_on_data_disk".to_owned(), true.into())));
+    });
 }
 
 fn start_node(config: PathBuf) -> ChildGuard {
@@ -247,4 +258,60 @@ async fn another_root_key_cannot_join_and_a_lost_one_fails_the_health_check() {
     until!(logged = reasons(), logged.contains("a restart would fail: cannot read the root key file"));
     let router = text(&data.join("router.toml"));
     fails(&["router", "--config", &router], "encryption.key_file: cannot read the root key file").await;
+}
+
+#[tokio::test]
+async fn a_key_on_the_data_disk_stops_a_new_node_and_is_reported_for_one_with_data() {
+    let (directory, keys) = (data_directory(), data_directory());
+    let (data, dev) = (directory.path(), Dev::start_with(directory.path(), &["--encrypt"]));
+    // The paths have nothing in common but their disk.
+    let key = keys.path().join("root.key");
+    fs::copy(data.join("root.key"), &key).unwrap();
+    let config = encrypted_node(data, 4, &text(&key));
+    allow_key_on_data_disk(&config, false);
+    let before = files(&data.join("node-4"));
+    fails(&["node", "--config", &text(&config)], "is on the same disk as").await;
+    assert_eq!(files(&data.join("node-4")), before);
+
+    allow_key_on_data_disk(&config, true);
+    let mut node = start_node(config.clone());
+    node.signal("TERM");
+    assert!(node.until_exit().success());
+    let warnings = || dev.json_of(&["status"])["security"]["warnings"].to_string();
+    assert_eq!(warnings(), "[]");
+
+    allow_key_on_data_disk(&config, false);
+    let _node = start_node(config);
+    until!(shown = warnings(), shown.contains("the root key is on the same disk as the data of node 4,"));
+}
+
+#[tokio::test]
+async fn no_copy_leaves_an_encrypted_cluster_for_a_plain_one_without_consent() {
+    let directories = [(); 2].map(|()| data_directory());
+    let [encrypted, plain] = directories.each_ref().map(|directory| directory.path());
+    let source = Dev::start_with(encrypted, &["--nodes", "1", "--encrypt"]);
+    let target = Dev::start_with(plain, &["--nodes", "1"]);
+    let mut http = source.http().await;
+    for table in [TABLE, "replicated"] {
+        http.create_table(table, &[("k", "S")]).await;
+        http.put(table, &json!({ "k": { "S": SECRET } })).await;
+    }
+    let state = data_directory();
+    let migrate = |flags: &str| {
+        let (from, to) = (source.address(), target.address());
+        let line = format!("migrate --from http://{from} --to http://{to} --table {TABLE} {CUTOVER} {flags}");
+        migration::command(state.path(), &line)
+    };
+    migration::expect(migrate(""), 1, &["would store the items in plaintext", "--without encryption"]);
+    pairing::pair(&[("us", encrypted), ("eu", plain)]).await;
+    let create = replica_update("replicated", "Create", "eu");
+    let is_plain = |reason: &str| reason.contains("`evenkeel encryption allow-plaintext eu`");
+    until!(reason = http.refused("UpdateTable", create.clone()).await.1, is_plain(&reason));
+    assert_eq!(leaks(plain), Vec::<PathBuf>::new());
+
+    assert_eq!(source.json_of(&["encryption", "allow-plaintext", "eu"]), json!(["eu"]));
+    pairing::add_replica(&mut http, "replicated", "eu").await;
+    migration::expect(migrate("--without encryption"), 0, &[]);
+    let mut copies = target.http().await;
+    assert_eq!([copies.count(TABLE).await, copies.count("replicated").await], [1, 1]);
 }

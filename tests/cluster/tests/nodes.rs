@@ -148,10 +148,13 @@ async fn a_node_joins_through_any_peer_and_is_locked_out_once_it_is_removed() {
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let file = write_fourth(directory.path());
-    let start_fourth = || ChildGuard::server("node", &file, &[]);
+    // The chart sets this variable where nothing binds a pod to its zone.
+    let start_fourth = || ChildGuard::server("node", &file, &[("EVENKEEL_ZONE_IS_NOMINAL", "true")]);
     let mut fourth = start_fourth();
     assert_eq!(fourth.first_line(), "ready\n");
+    assert!(fourth.logged().contains("trusts_lease"), "{}", fourth.logged());
     until_status(&dev, |status| status["nodes"].as_array().is_some_and(|nodes| nodes.len() == 4));
+    until_status(&dev, |status| status["zones_warning"].to_string().contains("of node 4 are only names"));
 
     let drained = dev.json_of(&["node", "drain", "4", "--wait"]);
     assert_eq!((&drained["life"], &drained["copies"]), (&json!("draining"), &json!(0)));
@@ -175,7 +178,9 @@ async fn a_node_joins_through_any_peer_and_is_locked_out_once_it_is_removed() {
 
     signal("STOP", fourth.id());
     // The command does not find that directory, so the control plane revokes them.
-    assert_eq!(dev.json_of(&["node", "remove", "4"])["life"], "gone");
+    let removal = dev.run(&["node", "remove", "4"]);
+    let remaining = String::from_utf8_lossy(&removal.stderr);
+    assert!(removal.status.success() && remaining.contains("user rotate-key-file"), "{removal:?}");
     assert_eq!(revoked_names(&dev), ["metadata.evenkeel", "router.evenkeel"]);
     let is_denied =
         |error: &Option<Error>| error.as_ref().is_some_and(|error| error.cause() == Some(Cause::NodeRemoved));
@@ -190,6 +195,25 @@ async fn a_node_joins_through_any_peer_and_is_locked_out_once_it_is_removed() {
     let logged = removed.logged();
     assert_eq!(status, Some(3), "{logged}");
     assert!(logged.contains("node 4 was permanently removed from the cluster"), "{logged}");
+
+    assert!(reports_key_file(&dev));
+    assert_eq!(dev.json_of(&["node", "remove", "4", "--wiped"])["life"], "gone");
+    assert!(!reports_key_file(&dev));
+}
+
+fn reports_key_file(dev: &Dev) -> bool {
+    dev.json_of(&["status"])["security"]["warnings"].to_string().contains("may still have users.key")
+}
+
+#[test]
+fn the_key_file_of_a_removed_machine_is_reported_until_it_is_rotated() {
+    let dev = Dev::temporary(&["--nodes", "4", "--zones", "3", "--cores-per-node", "1"]);
+    dev.json_of(&["node", "drain", "4", "--wait"]);
+    assert!(!reports_key_file(&dev));
+    dev.json_of(&["node", "remove", "4"]);
+    assert!(dev.text_of(&["status"]).contains("user rotate-key-file"));
+    dev.text_of(&["user", "rotate-key-file"]);
+    assert!(!reports_key_file(&dev));
 }
 
 #[tokio::test]

@@ -205,7 +205,15 @@ fn only_the_users_and_roles_that_their_owner_no_longer_declares_are_pruned() {
     run("user delete dan");
     run("role delete dan");
     declare("dan", "");
-    for (keep, left) in [("--keep ann", "ann cid dan"), ("", "cid dan")] {
+    for kind in ["user", "role"] {
+        // A name that the owner does not have yet keeps nothing.
+        let output = dev.run(&[kind, "prune", "--owner", "x", "--keep", "new", "--unless-all"]);
+        let reason = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && reason.contains("s of x: ann bob"), "{output:?}");
+        assert_eq!(run(&format!("{kind} prune --owner x --dry-run")).as_array().map(Vec::len), Some(2));
+    }
+    assert_eq!([names("user", "UserName"), names("role", "RoleName")], ["ann bob cid dan"; 2]);
+    for (keep, left) in [("--keep ann --unless-all", "ann cid dan"), ("", "cid dan")] {
         run(&format!("user prune --owner x {keep}"));
         run(&format!("role prune --owner x {keep}"));
         assert_eq!([names("user", "UserName"), names("role", "RoleName")], [left; 2]);

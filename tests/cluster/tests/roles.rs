@@ -120,7 +120,7 @@ impl Assumed {
 #[tokio::test]
 async fn a_token_gets_its_tenants_items_until_the_role_is_deleted() {
     let (data, issuer, key) = (data_directory(), Issuer::start(), SigningKey::new("first"));
-    let dev = Dev::start_with(data.path(), &["--authentication", "enforce"]);
+    let dev = Dev::start_with(data.path(), &["--authentication", "enforce", "--trusted-proxy", "none"]);
     issuer.publish(200, &key);
     issuer.configure(data.path());
     let router = &Router::start(data.path());

@@ -1,7 +1,7 @@
 //! `evenkeel dev --seed` on real processes. How files are read is tested beside that code.
 
-use evenkeel_cluster_tests::http::create_table;
-use evenkeel_cluster_tests::{Dev, binary, data_directory};
+use evenkeel_cluster_tests::http::{access_key, create_table, now_s, signed};
+use evenkeel_cluster_tests::{Dev, binary, data_directory, until};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
@@ -125,6 +125,7 @@ async fn a_bad_seed_stops_dev_and_the_next_start_completes_it() {
 async fn a_template_is_seeded_with_its_later_settings_on_a_new_volume() {
     let (seed, data) = (data_directory(), data_directory());
     fs::create_dir(data.path().join("lost+found")).unwrap();
+    write(data.path(), ".gitkeep", "");
     let template = "
 Resources:
   Carts:
@@ -148,5 +149,54 @@ Resources:
     assert!(
         recovery["RecoveryPeriodInDays"] == 9 && recovery["LatestRestorableDateTime"].is_number(),
         "{backups}"
+    );
+}
+
+#[tokio::test]
+async fn the_policies_of_a_template_are_enforced_on_the_table_that_its_parameters_name() {
+    let seed = data_directory();
+    let template = "
+Parameters:
+  Stage: {Type: String, Default: dev}
+Resources:
+  Carts:
+    Type: AWS::DynamoDB::Table
+    Properties:
+      TableName: !Sub carts-${Stage}
+      BillingMode: PAY_PER_REQUEST
+      AttributeDefinitions: [{AttributeName: id, AttributeType: S}]
+      KeySchema: [{AttributeName: id, KeyType: HASH}]
+      ResourcePolicy:
+        PolicyDocument:
+          Statement: [{Effect: Deny, Principal: '*', Action: [dynamodb:Scan, dynamodb:PutItem], Resource: '*'}]
+      StreamSpecification:
+        StreamViewType: KEYS_ONLY
+        Tags: [{Key: team, Value: shop}]
+        ResourcePolicy:
+          PolicyDocument:
+            Statement: [{Effect: Deny, Principal: '*', Action: dynamodb:DescribeStream, Resource: '*'}]
+";
+    write(seed.path(), "template.yaml", template);
+    write(seed.path(), "Carts.json", key("a"));
+    let flags = ["--nodes", "1", "--authentication", "enforce", "--parameter", "Stage=test", "--seed"];
+    let dev = Dev::temporary(&[&flags[..], &[seed.path().to_str().unwrap()]].concat());
+    let (mut http, user) = (dev.http().await, dev.json_of(&["user", "create", "ann", "--allow", "all"]));
+    let mut send = async |operation: &str, body: Value| {
+        signed(&mut http, &access_key(&user), None, operation, &body, now_s()).await.json()
+    };
+    let table = json!({ "TableName": "carts-test" });
+    let described = until!(found = send("DescribeTable", table.clone()).await, found["Table"].is_object());
+    let stream = &described["Table"]["LatestStreamArn"];
+    for (operation, body) in [("Scan", table), ("DescribeStream", json!({ "StreamArn": stream }))] {
+        let response = send(operation, body).await;
+        assert!(response["__type"].to_string().contains("AccessDenied"), "{operation}: {response}");
+    }
+    assert_eq!(
+        send("GetItem", json!({ "TableName": "carts-test", "Key": key("a") })).await["Item"],
+        key("a")
+    );
+    assert_eq!(
+        send("ListTagsOfResource", json!({ "ResourceArn": stream })).await["Tags"][0]["Value"],
+        "shop"
     );
 }

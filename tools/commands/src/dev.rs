@@ -28,12 +28,13 @@ use evenkeel_local::{
     memory_mib_default,
 };
 use evenkeel_model::catalogue::Permissions;
+use evenkeel_policy::{Home, Routers};
 use evenkeel_process::MetricsRenderer;
 use evenkeel_router::config::AuthenticationMode;
 use evenkeel_router::injection::{InjectionRule, Injector};
 use listen::{ListenArguments, connectable};
 use regions::RegionArguments;
-use seed::{Seed, SeedOptions};
+use seed::{PolicyOptions, Seed, SeedOptions};
 use sidecars::{SidecarArguments, Sidecars};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -69,6 +70,12 @@ pub struct DevArguments {
     /// With --seed: keep the last of several items with the same key. Otherwise it is an error if they differ.
     #[arg(long, requires = "seed")]
     last_wins: bool,
+    /// With --seed: the value of a template's parameter, or of a serverless option such as stage; may be repeated.
+    #[arg(long, value_name = "NAME=VALUE", requires = "seed", value_parser = seed::parse_parameter)]
+    parameter: Vec<(String, String)>,
+    /// With --seed: read only this stack or stage of a cdk.out directory, such as Dev/Data or Dev; may be repeated.
+    #[arg(long, value_name = "NAME", requires = "seed")]
+    stack: Vec<String>,
     /// Fail a share of requests, as in throttle=10%,PutItem,seed=7; may be repeated. KIND is throttle, 500, conflict or
     /// unprocessed. Without operations, it applies to all on items. The same seed and requests give the same errors.
     #[arg(
@@ -190,6 +197,7 @@ impl DevArguments {
             authentication: self.authentication.unwrap_or(AuthenticationMode::Off),
             accept_without_effect: self.accept_without_effect,
             allowed_origins: self.addresses.allowed_origins(None),
+            trusted_proxies: self.addresses.trusted_proxies(),
             injector: (!self.inject.is_empty()).then(|| Arc::new(Injector::new(&self.inject))),
             memory_mib: self.memory_mib,
             replace_after_seconds: None,
@@ -208,6 +216,35 @@ impl DevArguments {
         })
     }
 
+    fn seed_options(&self, config: &LocalConfig) -> SeedOptions {
+        let regions = &self.regions.regions;
+        // The process that supervises regions checks the seed as the first of them reads it.
+        let region = if regions.contains(&config.region) {
+            &config.region
+        } else {
+            regions.first().unwrap_or(&config.region)
+        };
+        let is_named = !regions.is_empty() && !self.regions.stretched;
+        let served = if self.regions.stretched { regions.clone() } else { vec![region.clone()] };
+        SeedOptions {
+            last_wins: self.last_wins,
+            parameters: self.parameter.iter().cloned().collect(),
+            stacks: self.stack.clone(),
+            region: region.clone(),
+            accepts_encryption: config.accept_without_effect || config.encryption.is_some(),
+            policies: PolicyOptions {
+                home: Home {
+                    region: is_named.then(|| region.clone()),
+                    checks_region: is_named,
+                    ..Home::default()
+                },
+                routers: Routers { regions: served, declare_proxies: config.trusted_proxies.is_some() },
+                must_enforce: config.authentication != AuthenticationMode::Off
+                    && !config.accept_without_effect,
+            },
+        }
+    }
+
     /// Keeps the protections of an existing directory, where no flag says otherwise.
     fn keep_protections(&self, config: &mut LocalConfig) -> Result<(), CommandError> {
         if self.ephemeral {
@@ -223,6 +260,7 @@ impl DevArguments {
         config.authentication =
             self.authentication.or(stored.authentication).unwrap_or(AuthenticationMode::Off);
         config.allowed_origins = self.addresses.allowed_origins(stored.allowed_origins);
+        config.trusted_proxies = self.addresses.trusted_proxies().or(stored.trusted_proxies);
         match directories.iter().find(|directory| !directory.exists()) {
             Some(new) if stored.is_encrypted && config.encryption.is_none() => Err(failure!(
                 "{} would hold replicas of encrypted regions in plain text; pass --encrypt",
@@ -252,10 +290,7 @@ pub fn run(arguments: &DevArguments) -> Result<(), CommandError> {
     let seed = Seed::read(
         &arguments.seed,
         arguments.data.as_deref().unwrap_or(DATA_DEFAULT.as_ref()),
-        SeedOptions {
-            last_wins: arguments.last_wins,
-            accepts_protections: config.accept_without_effect || config.encryption.is_some(),
-        },
+        &arguments.seed_options(&config),
     )?;
     if !is_supervised {
         seed.notes().for_each(eprint);

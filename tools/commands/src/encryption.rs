@@ -13,6 +13,7 @@ use evenkeel_client_core::encryption::{ALIAS_PREFIX, ChangeKeys, NodeKeys, chang
 use evenkeel_console::encryption::{EncryptionReport, list, node_failures};
 use evenkeel_keys::KeyFile;
 use evenkeel_model::NodeId;
+use evenkeel_model::catalogue::pairing::{PLAINTEXT_REGION_PREFIX, check_region_name};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -64,6 +65,17 @@ enum Command {
         #[command(flatten)]
         cluster: ClusterArguments,
     },
+    /// List, add or remove the regions in which this cluster may create replicas that are not encrypted.
+    AllowPlaintext {
+        /// A paired region to add.
+        #[arg(value_parser = |text: &str| check_region_name(text).map(|()| text.to_owned()))]
+        region: Option<String>,
+        /// Remove the region instead. Its existing replicas are unaffected.
+        #[arg(long, requires = "region")]
+        remove: bool,
+        #[command(flatten)]
+        cluster: ClusterArguments,
+    },
 }
 
 pub fn run(arguments: &EncryptionArguments) -> Result<(), CommandError> {
@@ -76,7 +88,10 @@ pub fn run(arguments: &EncryptionArguments) -> Result<(), CommandError> {
             change(cluster, async |client, report| rotate_data_key(client, report, *wait).await)
         }
         Command::Alias { name, remove, cluster } => {
-            cluster.ask(async |client| alias(client, name.as_deref(), *remove, cluster.output).await)
+            edit_names(cluster, ALIAS_PREFIX, name.as_deref(), *remove)
+        }
+        Command::AllowPlaintext { region, remove, cluster } => {
+            edit_names(cluster, PLAINTEXT_REGION_PREFIX, region.as_deref(), *remove)
         }
     }
 }
@@ -179,21 +194,24 @@ async fn rotate_data_key(client: &Client, before: &EncryptionReport, wait: bool)
     Ok(())
 }
 
-async fn alias(
-    client: &Client,
+/// Adds or removes a name in the set that the settings with this prefix form, and lists the set.
+fn edit_names(
+    cluster: &ClusterArguments,
+    prefix: &str,
     name: Option<&str>,
     remove: bool,
-    output: Output,
 ) -> Result<(), CommandError> {
-    if let Some(name) = name {
-        client.change_security(&format!("{ALIAS_PREFIX}{name}"), (!remove).then(Vec::new), None).await?;
-    }
-    let rows = client.security_rows().await?;
-    let names = rows.with_prefix(ALIAS_PREFIX).map(|row| &row.name[ALIAS_PREFIX.len()..]);
-    match output {
-        Output::Table => Ok(print(&names.map(|name| format!("{name}\n")).collect::<String>())?),
-        Output::Json => Ok(print_json(&names.collect())?),
-    }
+    cluster.ask(async |client| {
+        if let Some(name) = name {
+            client.change_security(&format!("{prefix}{name}"), (!remove).then(Vec::new), None).await?;
+        }
+        let rows = client.security_rows().await?;
+        let names = rows.with_prefix(prefix).map(|row| &row.name[prefix.len()..]);
+        match cluster.output {
+            Output::Table => Ok(print(&names.map(|name| format!("{name}\n")).collect::<String>())?),
+            Output::Json => Ok(print_json(&names.collect())?),
+        }
+    })
 }
 
 /// Changes the keyrings of all nodes, and then the archive's. Returns the root key that they now use.

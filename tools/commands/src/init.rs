@@ -20,7 +20,7 @@ mod settings;
 mod single_replica;
 mod steps;
 
-pub use departures::{keep_router, stays_without, unlist};
+pub use departures::{keep_router, lacks_key_file, stays_without, unlist};
 
 use crate::certs::machines::{Machines, sync_if_reachable};
 use crate::encryption::RootKeyOptions;
@@ -107,10 +107,14 @@ pub struct InitArguments {
     archive: ArchiveArguments,
     /// Encrypt the nodes' data and the archive at rest.
     ///
-    /// The root key is generated as DIR/operator/root.key, unless --root-key or --vault-address gives one. With --add,
-    /// this starts the conversion of an existing cluster: see docs/encryption.md.
+    /// The root key is generated as DIR/operator/root.key, unless --root-key or --vault-address gives one. Machines with
+    /// one disk need Vault, because a new node does not start with the key file on a data disk. With --add, this starts the
+    /// conversion of an existing cluster: see docs/encryption.md.
     #[arg(long, conflicts_with = "canaries")]
     encrypt: bool,
+    /// Let nodes keep the root key file on a disk with their data. Whoever takes that disk can then read it.
+    #[arg(long, conflicts_with = "canaries")]
+    allow_key_on_data_disk: bool,
     #[command(flatten)]
     root_key: RootKeyOptions,
 }
@@ -198,6 +202,7 @@ fn generate(arguments: &InitArguments, removed: &[NodeId]) -> Result<(), Command
     if let Some(requested) = root_key {
         settings.encrypt(requested, directory, &before)?;
     }
+    settings.choose_key_location(arguments.allow_key_on_data_disk);
     if arguments.prometheus {
         prometheus::create(directory, &cluster.id)?;
     }

@@ -227,9 +227,11 @@ pub fn run() -> ExitCode {
             .map_or(error, help::with_bench_tip)
             .exit()
     });
-    telemetry::log_to_standard_error(match command {
+    let node_filter = format!("{},{}=info", telemetry::DEFAULT_FILTER, evenkeel_node::STARTUP_LOG_TARGET);
+    telemetry::log_to_standard_error(match &command {
         Command::Dev(_) => telemetry::DEV_FILTER,
         Command::Stream(_) => migrate::STREAM_FILTER,
+        Command::Node(arguments) if arguments.is_server() => &node_filter,
         _ => telemetry::DEFAULT_FILTER,
     });
     evenkeel_node::exit_on_core_panic();

@@ -100,6 +100,7 @@ fn status_of(config: &NodeConfig) -> Status {
     status.set("host", own.host.as_str());
     status.set("port", own.port);
     status.set("shards", own.shards);
+    status.set("trusts_lease", config.node.lease.trusts_lease());
     status.set("data", config.node.data.to_string());
     status
 }

@@ -4,6 +4,7 @@ use crate::certs::machines::{Machines, remove_node};
 use crate::cluster::ClusterArguments;
 use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, eprint, print, print_json, size, span};
+use crate::secrets::removed_machines::{self, KeyCopy};
 use crate::{replication, versions};
 use clap::Subcommand;
 use evenkeel_client_core::health::{self, WaitCause};
@@ -65,13 +66,16 @@ pub enum NodesCommand {
     /// Permanently remove a node. Its replicas are rebuilt elsewhere at once, and its id is never reused.
     ///
     /// A running node that still holds replicas must be drained first. The other certificates of its machine, such as
-    /// router.pem, are revoked.
+    /// router.pem, are revoked. Its copy of users.key stays valid until `evenkeel user rotate-key-file`.
     Remove {
         /// Node id or name.
         node: String,
         /// The machine stays as a router: keep its router.pem valid.
         #[arg(long)]
         keep_router: bool,
+        /// The machine has no copy of users.key, because its disks are wiped or it never had one.
+        #[arg(long, conflicts_with = "keep_router")]
+        wiped: bool,
         /// CA directory, with the machine's certificates [default: the one with the client's certificate, else
         /// ./evenkeel-cluster].
         #[arg(long = "dir", value_name = "DIR")]
@@ -120,12 +124,20 @@ pub fn run(command: &NodesCommand) -> Result<(), CommandError> {
                 if *wait { require_drained(&state, &ids) } else { Ok(()) }
             })
         }
-        NodesCommand::Remove { node, keep_router, directory, cluster } => cluster.ask(async |client| {
-            let node = resolve(client, node).await?;
-            let machines = Machines::of_cluster(cluster.file(), directory.as_deref())?;
-            remove_node(client, machines, node, *keep_router).await?;
-            print_changed(&client.admin().cluster_state().await?, &[node], cluster.output)
-        }),
+        NodesCommand::Remove { node, keep_router, wiped, directory, cluster } => {
+            cluster.ask(async |client| {
+                let node = resolve(client, node).await?;
+                let machines = Machines::of_cluster(cluster.file(), directory.as_deref())?;
+                let has_no_copy =
+                    *wiped || machines.as_ref().is_some_and(|machines| machines.lacks_key_file(node));
+                remove_node(client, machines, node, *keep_router).await?;
+                let copy = if has_no_copy || *keep_router { KeyCopy::Harmless } else { KeyCopy::Dangerous };
+                if removed_machines::record(client, node, copy).await? == KeyCopy::Dangerous {
+                    removed_machines::remaining_step(&[node]).into_iter().for_each(eprint);
+                }
+                print_changed(&client.admin().cluster_state().await?, &[node], cluster.output)
+            })
+        }
     }
 }
 

@@ -8,10 +8,12 @@ use crate::output::{Output, columns, eprint, print, print_json};
 use clap::{Args, Subcommand};
 use evenkeel_client_core::Client;
 use evenkeel_model::TableId;
-use evenkeel_model::catalogue::{Permissions, SecurityRow, is_hidden};
+use evenkeel_model::catalogue::{Permissions, SecurityRow, SecurityRows, is_hidden};
 use evenkeel_policy::{
-    Holder, Home, Policy, PolicyError, Resource, Scope, StoredPolicy, document_in_file, is_policy_name,
+    Holder, Home, Policy, PolicyError, Resource, Routers, Scope, StoredPolicy, document_in_file,
+    is_policy_name,
 };
+use evenkeel_router::RunningRouters;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, Read};
@@ -19,6 +21,10 @@ use std::path::{Path, PathBuf};
 
 /// Room for the largest document in any encoding.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
+/// The name of a user's policy without `--name`.
+const NAME_DEFAULT: &str = "default";
+/// The expected revision of a row that does not exist.
+const ABSENT: u64 = 0;
 
 #[derive(Args, Clone, Debug)]
 pub struct PolicyArguments {
@@ -28,7 +34,7 @@ pub struct PolicyArguments {
 
 #[derive(Subcommand, Clone, Debug)]
 enum PolicyCommand {
-    /// Attach a policy, or replace it.
+    /// Attach a policy, or replace it. Replacing one of a user requires --name.
     ///
     /// An Allow adds to a user's permissions. For a user that only policies govern, use `user create --allow nothing`.
     Put {
@@ -73,9 +79,9 @@ struct Target {
     /// A policy of this user.
     #[arg(long)]
     user: Option<String>,
-    /// Name of the user's policy; a user can have several.
-    #[arg(long, default_value = "default", conflicts_with_all = ["table", "stream"], value_parser = policy_name)]
-    name: String,
+    /// Name of the user's policy; a user can have several [default: default].
+    #[arg(long, conflicts_with_all = ["table", "stream"], value_parser = policy_name)]
+    name: Option<String>,
     /// The resource policy of this table and its indexes.
     #[arg(long)]
     table: Option<String>,
@@ -92,22 +98,24 @@ pub fn run(arguments: &PolicyArguments) -> Outcome {
     match &arguments.command {
         PolicyCommand::Put { file, target } => {
             let document = file.read()?;
-            connected(&target.cluster, async |client, home| put(client, home, target, file, document).await)
+            connected(&target.cluster, async |client, enforcement| {
+                put(client, enforcement, target, file, document).await
+            })
         }
-        PolicyCommand::Get(target) => connected(&target.cluster, async |client, home| {
+        PolicyCommand::Get(target) => connected(&target.cluster, async |client, enforcement| {
             let (row, stored) = target.read(client).await?;
-            report(target.cluster.output, &stored, home, row.revision, stored.document.trim_end())
+            report(target.cluster.output, &stored, enforcement, row.revision, stored.document.trim_end())
         }),
-        PolicyCommand::Delete(target) => connected(&target.cluster, async |client, home| {
+        PolicyCommand::Delete(target) => connected(&target.cluster, async |client, enforcement| {
             let (row, stored) = target.read(client).await?;
             client.change_security(&row.name, None, None).await?;
             Ok(match target.cluster.output {
-                Output::Json => print_json(&describe(&stored, home, row.revision)),
+                Output::Json => print_json(&describe(&stored, enforcement, row.revision)),
                 Output::Table => print(&format!("deleted {}\n", stored.holder)),
             }?)
         }),
         PolicyCommand::List(cluster) => {
-            connected(cluster, async |client, home| list(client, home, cluster.output).await)
+            connected(cluster, async |client, enforcement| list(client, enforcement, cluster.output).await)
         }
         PolicyCommand::EnforceArns(arguments) => arns::enforce(arguments),
         PolicyCommand::IgnoreArns(cluster) => arns::ignore(cluster),
@@ -120,20 +128,57 @@ pub fn run(arguments: &PolicyArguments) -> Outcome {
     }
 }
 
-pub fn connected(cluster: &ClusterArguments, work: impl AsyncFnOnce(&Client, &Home) -> Outcome) -> Outcome {
-    cluster.ask(async |client| work(client, &Home::from_rows(&client.security_rows().await?)).await)
+/// Where policies are enforced: the cluster's names, and the settings of its routers.
+pub struct Enforcement {
+    pub home: Home,
+    pub routers: Routers,
+    running: RunningRouters,
+}
+
+impl Enforcement {
+    /// Without an administrator's certificate, nothing is known about the routers.
+    pub async fn read(client: &Client, rows: &SecurityRows) -> Enforcement {
+        let running = RunningRouters::read(client).await.unwrap_or_default();
+        Enforcement { home: Home::from_rows(rows), routers: running.for_policies(), running }
+    }
+
+    /// Whether all routers enforce a policy; `None` if that is not known.
+    fn is_enforced(&self, stored: &StoredPolicy) -> Option<bool> {
+        if stored.is_enforced { self.running.enforce_policies() } else { Some(false) }
+    }
+
+    fn warn_of_routers(&self) {
+        for router in self.running.unenforcing() {
+            eprint(format_args!(
+                "warning: {router} does not enforce authentication, so policies restrict none of its requests"
+            ));
+        }
+    }
+}
+
+pub fn connected(
+    cluster: &ClusterArguments,
+    work: impl AsyncFnOnce(&Client, &Enforcement) -> Outcome,
+) -> Outcome {
+    cluster.ask(async |client| {
+        work(client, &Enforcement::read(client, &client.security_rows().await?).await).await
+    })
 }
 
 async fn put(
     client: &Client,
-    home: &Home,
+    enforcement: &Enforcement,
     target: &Target,
     file: &FileArgument,
     document: String,
 ) -> Outcome {
     let (holder, row_name) = target.resolve(client).await?;
     let stored = StoredPolicy { holder, is_enforced: true, document };
-    let policy = stored.validate(home).map_err(|error| file.invalid(error))?;
+    let present = client.security_row(&row_name).await?;
+    let is_stored = present.as_ref().and_then(StoredPolicy::from_row).as_ref() == Some(&stored);
+    let policy = stored
+        .validate(&enforcement.home, &enforcement.routers, is_stored)
+        .map_err(|error| file.invalid(error))?;
     if let Some(name) = &target.user {
         let user = client.admin().users().await?.into_iter().find(|user| user.name == *name);
         let rights = user.ok_or_else(|| failure!("user {name} does not exist"))?.rights;
@@ -145,13 +190,22 @@ async fn put(
             ));
         }
     }
-    let existed = client.security_row(&row_name).await?.is_some();
-    let revision = client.change_security(&row_name, Some(stored.encode()), None).await?.unwrap_or_default();
-    let line = format!("{} {}", if existed { "replaced" } else { "stored" }, stored.holder);
-    report(target.cluster.output, &stored, home, revision, &line)
+    // Whoever omits the name may mean to add a second policy, and would lose the Deny statements of the first.
+    let may_replace = target.user.is_none() || target.name.is_some() || is_stored;
+    let revision =
+        client.change_security(&row_name, Some(stored.encode()), (!may_replace).then_some(ABSENT)).await?;
+    let revision = revision.ok_or_else(|| {
+        failure!(
+            "{} exists already, and was not changed; add another with --name NAME, or replace it with --name {NAME_DEFAULT}",
+            stored.holder
+        )
+    })?;
+    enforcement.warn_of_routers();
+    let line = format!("{} {}", if present.is_some() { "replaced" } else { "stored" }, stored.holder);
+    report(target.cluster.output, &stored, enforcement, revision, &line)
 }
 
-async fn list(client: &Client, home: &Home, output: Output) -> Outcome {
+async fn list(client: &Client, enforcement: &Enforcement, output: Output) -> Outcome {
     let (rows, tables) = (client.security_rows().await?, client.tables().await?);
     let is_current = |stored: &StoredPolicy| match &stored.holder {
         Holder::Stream(name, made_ms) => tables.iter().any(|table| {
@@ -163,36 +217,49 @@ async fn list(client: &Client, home: &Home, output: Output) -> Outcome {
     let policies = rows.with_prefix("").filter_map(read);
     if output == Output::Json {
         return Ok(print_json(
-            &policies.map(|(stored, revision)| describe(&stored, home, revision)).collect(),
+            &policies.map(|(stored, revision)| describe(&stored, enforcement, revision)).collect(),
         )?);
     }
     let line = |(stored, revision): (StoredPolicy, u64)| {
-        warn(&stored, home);
+        warn(&stored, enforcement);
         let (kind, holder, name) = parts(&stored.holder);
-        let enforced = if stored.is_enforced { "yes" } else { "no" };
+        let enforced = match enforcement.is_enforced(&stored) {
+            Some(true) => "yes",
+            Some(false) => "no",
+            None => "unknown",
+        };
         [kind, holder, name.unwrap_or("-"), &revision.to_string(), enforced].map(str::to_owned)
     };
     let lines: Vec<_> = policies.map(line).collect();
+    if !lines.is_empty() {
+        enforcement.warn_of_routers();
+    }
     Ok(print(&columns(["TYPE", "ATTACHED TO", "NAME", "REVISION", "ENFORCED"], &lines))?)
 }
 
-fn report(output: Output, stored: &StoredPolicy, home: &Home, revision: u64, text: &str) -> Outcome {
-    warn(stored, home);
+fn report(
+    output: Output,
+    stored: &StoredPolicy,
+    enforcement: &Enforcement,
+    revision: u64,
+    text: &str,
+) -> Outcome {
+    warn(stored, enforcement);
     Ok(match output {
-        Output::Json => print_json(&describe(stored, home, revision)),
+        Output::Json => print_json(&describe(stored, enforcement, revision)),
         Output::Table => print(&format!("{text}\n")),
     }?)
 }
 
-fn describe(stored: &StoredPolicy, home: &Home, revision: u64) -> Value {
+fn describe(stored: &StoredPolicy, enforcement: &Enforcement, revision: u64) -> Value {
     let (kind, holder, name) = parts(&stored.holder);
     json!({
         "Type": kind,
         "AttachedTo": holder,
         "PolicyName": name,
         "RevisionId": revision.to_string(),
-        "Enforced": stored.is_enforced,
-        "Warnings": warnings(stored, home),
+        "Enforced": enforcement.is_enforced(stored),
+        "Warnings": warnings(stored, enforcement),
         "Policy": stored.document,
     })
 }
@@ -205,16 +272,16 @@ fn parts(holder: &Holder) -> (&str, &str, Option<&str>) {
     }
 }
 
-fn warnings(stored: &StoredPolicy, home: &Home) -> Vec<String> {
+fn warnings(stored: &StoredPolicy, Enforcement { home, routers, .. }: &Enforcement) -> Vec<String> {
     stored.compile(home).map_or_else(
         |error| vec![error.to_string()],
-        |policy| [policy.warnings(stored.holder.scope()), arns::doubts(&policy)].concat(),
+        |policy| [policy.warnings(stored.holder.scope()), arns::doubts(&policy, home, routers)].concat(),
     )
 }
 
-pub fn warn(stored: &StoredPolicy, home: &Home) {
+pub fn warn(stored: &StoredPolicy, enforcement: &Enforcement) {
     let effect = if stored.is_enforced { "" } else { " has no effect" };
-    warnings(stored, home)
+    warnings(stored, enforcement)
         .iter()
         .for_each(|warning| eprint(format_args!("warning: {}{effect}: {warning}", stored.holder)));
 }
@@ -251,7 +318,8 @@ impl Target {
     async fn resolve(&self, client: &Client) -> Outcome<(Holder, String)> {
         let (holder, table) = match self.table.as_ref().or(self.stream.as_ref()) {
             None => {
-                (Holder::User(self.user.clone().unwrap_or_default(), self.name.clone()), TableId::default())
+                let name = self.name.as_deref().unwrap_or(NAME_DEFAULT).to_owned();
+                (Holder::User(self.user.clone().unwrap_or_default(), name), TableId::default())
             }
             Some(name) if is_hidden(name) => {
                 return Err(failure!("table {name} does not exist"));

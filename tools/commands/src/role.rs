@@ -3,7 +3,7 @@
 use crate::cluster::ClusterArguments;
 use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, eprint, print, print_json};
-use crate::policy::{FileArgument, Outcome, connected, warn};
+use crate::policy::{Enforcement, FileArgument, Outcome, connected, warn};
 use crate::user::owner::PruneArguments;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -11,7 +11,8 @@ use evenkeel_authentication::AccessKey;
 use evenkeel_client_core::Client;
 use evenkeel_model::catalogue::{Permissions, is_user_name};
 use evenkeel_policy::{
-    ASSUME_ROLE, Holder, Home, ROLE_PREFIX, Role, StoredPolicy, TAG_SESSION, TrustPolicy, provider,
+    ASSUME_ROLE, Holder, ROLE_PREFIX, Role, StoredPolicy, TAG_SESSION, TrustPolicy, provider,
+    require_premises,
 };
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -100,8 +101,10 @@ fn tag_claim(text: &str) -> Result<(String, String), &'static str> {
 
 pub fn run(arguments: &RoleArguments) -> Result<(), CommandError> {
     match &arguments.command {
-        RoleCommand::Put(definition) => connected(&definition.target.cluster, async |client, home| {
-            put(client, &definition.target, definition.role(home)?).await
+        RoleCommand::Put(definition) => connected(&definition.target.cluster, async |client, enforcement| {
+            let present =
+                client.security_row(&definition.target.row).await?.as_ref().and_then(Role::from_row);
+            put(client, &definition.target, definition.role(enforcement, &present.unwrap_or_default())?).await
         }),
         RoleCommand::Show(target) => connected(&target.cluster, async |client, _| {
             Ok(print_json(&describe(&target.row, &target.read(client).await?))?)
@@ -137,21 +140,18 @@ async fn put(client: &Client, target: &Target, mut role: Role) -> Outcome {
 
 async fn prune(client: &Client, selection: &PruneArguments, output: Output) -> Outcome {
     let rows = client.security_rows_with_prefix(ROLE_PREFIX).await?;
-    let (mut deleted, mut unowned) = (Vec::new(), Vec::new());
-    for (row, role) in rows.iter().filter_map(|row| Some((&row.name, Role::from_row(row)?))) {
-        let name = &row[ROLE_PREFIX.len()..];
-        if selection.covers(name, role.owner.as_deref()) {
-            client.change_security(row, None, None).await?;
-            deleted.push((row, role));
-        } else if role.owner.is_none() {
-            unowned.push(name);
-        }
+    let mut deleted: Vec<_> = rows.iter().filter_map(|row| Some((&row.name, Role::from_row(row)?))).collect();
+    let owners = deleted.iter().map(|(row, role)| (row[ROLE_PREFIX.len()..].to_owned(), role.owner.clone()));
+    let names = selection.select("roles", owners.collect())?;
+    deleted.retain(|(row, _)| names.iter().any(|name| *name == row[ROLE_PREFIX.len()..]));
+    for (row, _) in deleted.iter().filter(|_| !selection.dry_run) {
+        client.change_security(row, None, None).await?;
     }
-    selection.report_unowned("roles", unowned.into_iter());
+    let verb = if selection.dry_run { "would delete" } else { "deleted" };
     Ok(match output {
         Output::Json => print_json(&deleted.iter().map(|(row, role)| describe(row, role)).collect()),
         Output::Table => {
-            print(&String::from_iter(deleted.iter().map(|(row, _)| format!("deleted {ARN_PREFIX}{row}\n"))))
+            print(&String::from_iter(deleted.iter().map(|(row, _)| format!("{verb} {ARN_PREFIX}{row}\n"))))
         }
     }?)
 }
@@ -201,8 +201,8 @@ impl Target {
 }
 
 impl Definition {
-    /// The validated role, without an id.
-    fn role(&self, home: &Home) -> Outcome<Role> {
+    /// The validated role, without an id. `present` is the one that it replaces.
+    fn role(&self, enforcement: &Enforcement, present: &Role) -> Outcome<Role> {
         let permissions = crate::user::permissions::parse(&self.allow)?;
         if !self.policy.is_empty() && permissions != Permissions::Only([].into()) {
             eprint("warning: an Allow in a policy does not restrict the permissions of --allow");
@@ -211,13 +211,16 @@ impl Definition {
             let file = FileArgument { file: path.clone() };
             let holder = Holder::User(self.target.row.clone(), path.display().to_string());
             let stored = StoredPolicy { holder, is_enforced: true, document: file.read()? };
-            stored.validate(home).map_err(|error| file.invalid(error))?;
-            warn(&stored, home);
+            let is_stored = present.policies.contains(&stored.document);
+            stored
+                .validate(&enforcement.home, &enforcement.routers, is_stored)
+                .map_err(|error| file.invalid(error))?;
+            warn(&stored, enforcement);
             Ok(stored.document)
         };
         Ok(Role {
             id: String::new(),
-            trust_policy: self.trust(home)?,
+            trust_policy: self.trust(enforcement, present)?,
             permissions: permissions.words(),
             policies: self.policy.iter().map(policy).collect::<Outcome<_>>()?,
             tag_claims: self.tag_from_claim.iter().cloned().collect(),
@@ -226,7 +229,7 @@ impl Definition {
         })
     }
 
-    fn trust(&self, home: &Home) -> Outcome<String> {
+    fn trust(&self, Enforcement { home, routers, .. }: &Enforcement, present: &Role) -> Outcome<String> {
         let file = FileArgument { file: self.trust_policy.clone().unwrap_or_else(|| "the arguments".into()) };
         let document = match self.issuer.as_deref().map(provider) {
             None => file.read()?,
@@ -245,7 +248,9 @@ impl Definition {
             .to_string(),
         };
         TrustPolicy::parse(&document, home)
-            .and_then(|policy| policy.check_accounts())
+            .and_then(|policy| {
+                require_premises(policy.unmet_premises(home, routers), document == present.trust_policy)
+            })
             .map_err(|error| file.invalid(error))?;
         Ok(document)
     }

@@ -8,6 +8,7 @@ mod executor;
 mod finish;
 mod health_check;
 mod kubernetes;
+mod notices;
 pub mod plain_http;
 mod shell;
 mod steps;
@@ -133,6 +134,7 @@ async fn upgrade(arguments: &RolloutArguments, packages: Packages) -> Result<(),
     let steps = Steps::new(fleet.machines(), from, at_once, arguments.watch);
     let steps =
         steps.ok_or_else(|| refused(format!("the cluster has no machine named {}", from.unwrap_or(""))))?;
+    notices::print(&client).await?;
     if arguments.dry_run {
         client.close().await;
         return Ok(print(&commands::of_all(&fleet, steps, &packages)?)?);

@@ -6,6 +6,7 @@
 
 mod authority;
 mod key_file;
+pub mod removed_machines;
 mod revocation;
 
 pub use key_file::rotate_key_file;

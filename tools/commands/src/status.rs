@@ -1,6 +1,7 @@
 //! `evenkeel status`: a short health summary. Whatever is healthy takes one line.
 
 mod check;
+mod hazards;
 mod outage;
 mod panics;
 
@@ -8,7 +9,7 @@ use crate::cluster::ClusterArguments;
 use crate::error::CommandError;
 use crate::nodes::node_status;
 use crate::output::{Output, columns, print, print_json, span, warning_lines};
-use crate::secrets::{CA_REPLACEMENT, CA_WARNING};
+use crate::secrets::{CA_REPLACEMENT, CA_WARNING, removed_machines};
 use crate::{policy, region, security, versions};
 use clap::Args;
 use evenkeel_client_core::health::{self, PanicReport, Problems};
@@ -45,7 +46,7 @@ pub struct Report {
     panics: Vec<(NodeId, PanicReport)>,
     is_enforced: bool,
     trusts_old_ca: bool,
-    /// Policies that grant more than in AWS, and pairings with retired CAs.
+    /// Policies that do not do what they say, exposed keys, and pairings with retired CAs.
     security_warnings: Vec<String>,
 }
 
@@ -57,12 +58,16 @@ impl Report {
             health::last_panics(client, &facts.state),
             region::status::retired_authorities(client, rows.pairings())
         );
+        let removed = removed_machines::dangerous(&facts.state, facts.names.by_id(), &rows);
+        let mut security_warnings = [policy::arns::warnings(client, &rows).await, retired].concat();
+        security_warnings.extend(hazards::key_on_data_disk(&facts));
+        security_warnings.extend(removed_machines::remaining_step(&removed));
         Ok(Report {
             facts,
             panics,
             is_enforced: rows.is_enforced(),
             trusts_old_ca: rows.get(CA_REPLACEMENT).is_some(),
-            security_warnings: [policy::arns::warnings(&rows), retired].concat(),
+            security_warnings,
         })
     }
 
@@ -78,6 +83,7 @@ impl Report {
         shown["security"] = security::as_json(self.is_enforced);
         shown["security"]["trusts_old_ca"] = self.trusts_old_ca.into();
         shown["security"]["warnings"] = self.security_warnings.clone().into();
+        shown["zones_warning"] = hazards::nominal_zones(facts).into();
         shown["encryption"] = facts.survey.encryption.as_json();
         shown["global_tables"] = regions::as_json(&facts.global_tables);
         shown["versions"] = facts.survey.versions.iter().map(versions::as_json).collect();
@@ -96,6 +102,7 @@ impl Report {
         let text = text(state, problems)
             + &panics::text(&self.panics, *now_ms)
             + &warning_lines(risk.as_slice())
+            + &warning_lines(hazards::nominal_zones(facts).as_slice())
             + &warning_lines(&lines)
             + &archive::text(&survey.archive, &facts.restorable, state, *now_ms)
             + &survey.encryption.summary()

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 
 /// The setting that holds the [`LocalRegion`].
 pub const LOCAL_REGION_SETTING: &str = "region/own";
+/// With a region's name appended, the setting that lets this cluster create replicas there although they are not encrypted.
+pub const PLAINTEXT_REGION_PREFIX: &str = "plaintext-region/";
 /// With a region's name appended, the setting that holds its [`PeerRegion`].
 pub const PEER_REGION_PREFIX: &str = "region/peer/";
 /// With a cluster id appended, the setting that holds the last [`PeerRegion`] of a region that an operator has removed.

@@ -84,7 +84,7 @@ fn queue_owner(disk: &str) -> &str {
     disk.rsplit_once('n').filter(|_| disk.starts_with("nvme")).map_or(disk, |(controller, _)| controller)
 }
 
-fn entries(directory: &Path) -> Vec<PathBuf> {
+pub(crate) fn entries(directory: &Path) -> Vec<PathBuf> {
     fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
 

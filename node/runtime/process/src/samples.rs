@@ -135,6 +135,17 @@ pub struct Detail {
     pub issuers_without_keys: Vec<String>,
     /// Whether a router has no `[archive]` section.
     pub lacks_archive: bool,
+    pub hazards: Hazards,
+}
+
+/// What weakens a node's protections without the operator having chosen it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Hazards {
+    /// Its root key file is on a disk that also holds its data.
+    pub has_key_on_data_disk: bool,
+    /// Its zone is only a name, which says nothing about where it runs.
+    pub has_nominal_zone: bool,
 }
 
 /// The bucket of a latency.

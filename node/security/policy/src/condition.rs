@@ -3,10 +3,10 @@
 use crate::date::unix_seconds;
 use crate::home::{API_ACCOUNT, ArnFilter};
 use crate::json::{Object, texts};
+use crate::network::Network;
 use crate::pattern::Pattern;
 use crate::principal::{Principal, Variable};
 use evenkeel_model::Number;
-use ipnet::IpNet;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -41,6 +41,8 @@ pub struct Context {
 pub struct Origin {
     /// `aws:SourceIp`.
     pub address: Option<IpAddr>,
+    /// Whether that is the address of a trusted proxy, which has not named its client.
+    pub hides_client: bool,
     /// `aws:SecureTransport`.
     pub is_secure: Option<bool>,
 }
@@ -95,6 +97,8 @@ pub(crate) struct Condition {
     pub if_absent: bool,
     /// The result for a key that depends only on the cluster.
     pub constant: Option<bool>,
+    /// Whether it is part of a Deny, which also applies if the value is hidden.
+    is_deny: bool,
     /// Whether every value of the key must pass, or just one.
     needs_all: bool,
     is_negated: bool,
@@ -108,7 +112,7 @@ enum Test {
     Lowercase(Pattern),
     Number(Comparison, Number),
     Constant(bool),
-    Network(IpNet),
+    Network(Network),
 }
 
 type Comparison = fn(Ordering) -> bool;
@@ -176,10 +180,7 @@ impl Operator {
             Operator::Date(holds) => Test::Number(holds, unix_seconds(value)?.into()),
             Operator::Bool => Test::Text(Pattern::wildcards(&flag()?.to_string())),
             Operator::Null => Test::Constant(!flag()?),
-            Operator::IpAddress => {
-                let network = value.parse().or_else(|_| value.parse::<IpAddr>().map(IpNet::from));
-                Test::Network(network.map_err(|_| format!("{value:?} is not an IP address or a CIDR range"))?)
-            }
+            Operator::IpAddress => Test::Network(value.parse()?),
         })
     }
 }
@@ -258,7 +259,9 @@ impl Condition {
         };
         // Without a set operator, a key with several values gets the reading that grants less.
         let needs_all = for_all.unwrap_or(!arns.is_deny);
-        let condition = Condition { key, if_absent, constant: None, needs_all, is_negated, tests };
+        arns.premises.tests_source_ip |= key == Key::SourceIp;
+        let is_deny = arns.is_deny;
+        let condition = Condition { key, if_absent, constant: None, is_deny, needs_all, is_negated, tests };
         let (own, flag) = match (&condition.key, arns.home) {
             (Key::Region, Some(home)) => (&home.region, "--region"),
             (Key::Account, Some(home)) => (&home.account, "--account"),
@@ -291,6 +294,7 @@ impl Condition {
             Key::FullTableScan => self.holds_for(user, context.full_table_scan.map(|flag| flag.to_string())),
             Key::Variable(variable) => self.holds_for(user, user.value(variable)),
             Key::PrincipalArn => self.holds_for(user, [user.path()]),
+            Key::SourceIp if context.origin.hides_client => self.is_deny,
             Key::SourceIp => {
                 self.holds_for(user, context.origin.address.map(|address| address.to_canonical().to_string()))
             }
@@ -322,7 +326,7 @@ impl Test {
             Test::Lowercase(pattern) => pattern.matches_with(value.to_lowercase().chars(), |variable| {
                 user.value(variable).map(str::to_lowercase)
             }),
-            Test::Network(network) => value.parse().is_ok_and(|address: IpAddr| network.contains(&address)),
+            Test::Network(network) => value.parse().is_ok_and(|address| network.contains(address)),
             Test::Number(holds, bound) => Number::parse(value).is_ok_and(|value| holds(value.cmp(bound))),
             Test::Constant(result) => *result,
         }

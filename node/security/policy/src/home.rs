@@ -4,6 +4,7 @@
 //! ARN may be meant for this cluster, so it still restricts.
 
 use crate::pattern::Pattern;
+use crate::premises::Premises;
 use evenkeel_model::catalogue::SecurityRows;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,12 @@ pub struct Home {
     /// Whether ARNs of other regions even grant. The setting says so by a region without `checks_region`.
     #[serde(skip)]
     pub ignores_region: bool,
+    /// Whether the operator has chosen to do without a region. The setting says so by being empty.
+    #[serde(skip)]
+    pub waives_region: bool,
+    /// The regions that a stretched cluster serves.
+    #[serde(skip)]
+    pub stretched_regions: Vec<String>,
     /// The account, once the operator has named it.
     pub account: Option<String>,
 }
@@ -47,9 +54,15 @@ impl Home {
     pub fn from_rows(rows: &SecurityRows) -> Home {
         let stored =
             rows.get(HOME_SETTING).and_then(|row| evenkeel_json::from_slice::<Home>(&row.value).ok());
+        let waives_region = stored == Some(Home::default());
         let stored = stored.unwrap_or_default();
-        let ignores_region = stored.region.is_some() && !stored.checks_region;
-        Home { region: rows.pairings().name().map(str::to_owned).or(stored.region), ignores_region, ..stored }
+        Home {
+            ignores_region: stored.region.is_some() && !stored.checks_region,
+            region: rows.pairings().name().map(str::to_owned).or(stored.region),
+            waives_region,
+            stretched_regions: rows.stretched_regions().to_vec(),
+            ..stored
+        }
     }
 
     /// The value of its setting.
@@ -75,11 +88,11 @@ impl Home {
     }
 }
 
-fn field(arn: &str, index: usize) -> &str {
+pub(crate) fn field(arn: &str, index: usize) -> &str {
     arn.split(':').nth(index).filter(|field| !field.is_empty()).unwrap_or("*")
 }
 
-fn covers(pattern: &str, own: &str) -> bool {
+pub(crate) fn covers(pattern: &str, own: &str) -> bool {
     Pattern::wildcards(pattern).matches(own.chars(), "")
 }
 
@@ -89,21 +102,24 @@ pub(crate) struct ArnFilter<'a> {
     pub home: Option<&'a Home>,
     pub is_deny: bool,
     pub foreign: Vec<Foreign>,
-    /// In an Allow, the first ARN of another account while the cluster has none of its own.
-    pub unknown_account: Option<String>,
+    pub premises: Premises,
 }
 
 impl<'a> ArnFilter<'a> {
     pub fn new(home: Option<&'a Home>, is_deny: bool) -> ArnFilter<'a> {
-        ArnFilter { home, is_deny, foreign: Vec::new(), unknown_account: None }
+        ArnFilter { home, is_deny, foreign: Vec::new(), premises: Premises::default() }
     }
 
     /// `list` has all ARNs of its element, which `is_negated` in NotResource, NotPrincipal and `Not` operators.
     pub fn admits(&mut self, arn: &str, list: &[String], is_negated: bool) -> bool {
         let Some(home) = self.home else { return true };
-        let Some(foreign) = home.compare(arn, self.is_deny == is_negated) else { return true };
+        let grants = self.is_deny == is_negated;
+        if grants && home.region.is_none() && !home.waives_region {
+            self.premises.granting_arns.push(arn.to_owned());
+        }
+        let Some(foreign) = home.compare(arn, grants) else { return true };
         if !self.is_deny && home.account.is_none() && !home.has_account_of(arn) {
-            self.unknown_account.get_or_insert_with(|| arn.to_owned());
+            self.premises.unknown_account.get_or_insert_with(|| arn.to_owned());
         }
         let is_admitted = foreign.matches;
         let is_local_twin = |other: &String| {

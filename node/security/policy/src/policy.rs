@@ -3,6 +3,7 @@
 use crate::condition::{Context, Key};
 use crate::home::{Foreign, Home};
 use crate::json::{Object, list};
+use crate::premises::{Premises, Routers};
 use crate::principal::Principal;
 use crate::resource::Resource;
 use crate::statement::{Decision, Scope, Statement};
@@ -27,6 +28,35 @@ pub enum PolicyError {
          account this cluster's with `evenkeel policy enforce-arns --account ID`"
     )]
     UnknownAccount(usize, String),
+    /// The statement with this number grants access by an ARN whose region may or may not be meant to be the cluster's.
+    #[error(
+        "statement {number}: {arn} is not in {served}, the routers' http.region, but applies to the local tables while \
+         this cluster has no region name; set one with `evenkeel policy enforce-arns --region NAME`"
+    )]
+    UnknownRegion { number: usize, arn: String, served: String },
+    /// The statement with this number tests an address that may be a load balancer's.
+    #[error(
+        "statement {0}: aws:SourceIp may be the address of a load balancer, because the routers have not declared \
+         their proxies; set http.trusted_proxies on every router, to [] if there are none, or pass --trusted-proxy to \
+         `evenkeel dev`"
+    )]
+    UndeclaredProxies(usize),
+}
+
+impl PolicyError {
+    /// Whether a policy with this unmet premise may be stored once more, unchanged. It is in force anyway, and a deployment
+    /// that declares it must keep working after an upgrade.
+    fn spares_stored(&self) -> bool {
+        matches!(self, PolicyError::UnknownRegion { .. } | PolicyError::UndeclaredProxies(_))
+    }
+}
+
+/// Fails with the first of a document's unmet premises that prevents storing it. `is_stored` if it would change nothing.
+///
+/// # Errors
+/// That premise.
+pub fn require_premises(unmet: Vec<PolicyError>, is_stored: bool) -> Result<(), PolicyError> {
+    unmet.into_iter().find(|premise| !(is_stored && premise.spares_stored())).map_or(Ok(()), Err)
 }
 
 /// A compiled policy.
@@ -96,12 +126,9 @@ impl Policy {
         self.statements.iter().zip(1..).flat_map(numbered).collect()
     }
 
-    /// Checks that no Allow names another account while the cluster has none of its own.
-    ///
-    /// # Errors
-    /// [`PolicyError::UnknownAccount`].
-    pub fn check_accounts(&self) -> Result<(), PolicyError> {
-        first_unknown_account(self.statements.iter().map(|statement| &statement.unknown_account))
+    /// Why it would not do what it says in the cluster for which it was compiled. A new policy must have no such reason.
+    pub fn unmet_premises(&self, home: &Home, routers: &Routers) -> Vec<PolicyError> {
+        Premises::unmet(self.statements.iter().map(|statement| &statement.premises), home, routers)
     }
 
     /// Where it may grant more than in AWS, because the operator has chosen to ignore regions.
@@ -138,13 +165,6 @@ impl Policy {
     pub(crate) fn needs_keys(&self) -> bool {
         self.statements.iter().any(|one| one.tests(Key::LeadingKeys) || one.tests(Key::FullTableScan))
     }
-}
-
-pub(crate) fn first_unknown_account<'a>(
-    by_statement: impl Iterator<Item = &'a Option<String>>,
-) -> Result<(), PolicyError> {
-    let found = by_statement.zip(1..).find_map(|(arn, number)| Some((number, arn.clone()?)));
-    found.map_or(Ok(()), |(number, arn)| Err(PolicyError::UnknownAccount(number, arn)))
 }
 
 pub(crate) fn statements(document: &str) -> Result<Vec<&str>, String> {

@@ -7,7 +7,8 @@ use crate::date::with_portable_dates;
 use crate::home::{ArnFilter, Home};
 use crate::json::{Object, texts};
 use crate::pattern::Pattern;
-use crate::policy::{DOCUMENT_BYTES_MAX, PolicyError, first_unknown_account, statements};
+use crate::policy::{DOCUMENT_BYTES_MAX, PolicyError, statements};
+use crate::premises::{Premises, Routers};
 use crate::principal::{Principal, Variable};
 use crate::row::{self, Documents};
 use evenkeel_model::catalogue::{Permissions, SecurityRow};
@@ -111,8 +112,7 @@ struct TrustStatement {
     is_deny: bool,
     /// `None` in an Allow for the provider of another account.
     provider: Option<String>,
-    /// See [`ArnFilter::unknown_account`].
-    unknown_account: Option<String>,
+    premises: Premises,
     actions: Vec<&'static str>,
     conditions: Vec<Condition>,
 }
@@ -133,12 +133,9 @@ impl TrustPolicy {
         statements.into_iter().zip(1..).map(parse).collect::<Result<_, _>>().map(TrustPolicy)
     }
 
-    /// Like [`crate::Policy::check_accounts`].
-    ///
-    /// # Errors
-    /// [`PolicyError::UnknownAccount`].
-    pub fn check_accounts(&self) -> Result<(), PolicyError> {
-        first_unknown_account(self.0.iter().map(|statement| &statement.unknown_account))
+    /// Like [`crate::Policy::unmet_premises`].
+    pub fn unmet_premises(&self, home: &Home, routers: &Routers) -> Vec<PolicyError> {
+        Premises::unmet(self.0.iter().map(|statement| &statement.premises), home, routers)
     }
 
     /// The first of a token's audiences for which all these actions are allowed. A Deny for any of them wins.
@@ -201,10 +198,10 @@ impl TrustStatement {
                  were issued for others"
             ));
         }
-        let mut arns = ArnFilter::new(Some(home), is_deny);
+        arns.home = Some(home);
         let is_own = is_deny || !principal.starts_with("arn:") || arns.admits(&principal, &[], false);
-        let (provider, unknown_account) = (is_own.then_some(provider), arns.unknown_account);
-        Ok(TrustStatement { is_deny, provider, unknown_account, actions, conditions })
+        let provider = is_own.then_some(provider);
+        Ok(TrustStatement { is_deny, provider, premises: arns.premises, actions, conditions })
     }
 
     fn applies(&self, identity: &WebIdentity, action: &str, context: &Context) -> bool {
@@ -294,7 +291,7 @@ mod tests {
             let identity = identity("https://id.example/A", "shop");
             let admitted = policy.admit(&identity, &["db".to_owned()], &[ASSUME_ROLE], &Context::default());
             assert_eq!(
-                (policy.check_accounts().is_ok(), admitted.is_some()),
+                (policy.unmet_premises(&home, &Routers::default()).is_empty(), admitted.is_some()),
                 (is_valid, is_trusted),
                 "{home:?}"
             );
@@ -326,7 +323,11 @@ mod tests {
             );
             let context = Context {
                 leading_keys: [leading_key.to_owned()].into(),
-                origin: crate::Origin { address: "::ffff:10.1.2.3".parse().ok(), is_secure: Some(false) },
+                origin: crate::Origin {
+                    address: "::ffff:10.1.2.3".parse().ok(),
+                    hides_client: false,
+                    is_secure: Some(false),
+                },
                 ..Context::default()
             };
             let decision = policy.unwrap().decide(principal, "GetItem", Resource::Table("t"), Some(&context));

@@ -5,6 +5,7 @@ use crate::condition::{Condition, Context, Key, principal_path};
 use crate::home::{ArnFilter, Foreign, Home, is_account};
 use crate::json::{Object, texts};
 use crate::pattern::Pattern;
+use crate::premises::Premises;
 use crate::principal::Principal;
 use crate::resource::{Resource, parse_arn};
 use evenkeel_model::catalogue::is_user_name;
@@ -18,8 +19,7 @@ pub(crate) struct Statement {
     is_not_resource: bool,
     conditions: Vec<Condition>,
     pub foreign: Vec<Foreign>,
-    /// See [`ArnFilter::unknown_account`].
-    pub unknown_account: Option<String>,
+    pub premises: Premises,
 }
 
 /// The value of `Principal` or `NotPrincipal`.
@@ -104,7 +104,7 @@ impl Statement {
         if let Some(json) = condition {
             statement.conditions = Condition::parse_all(json, &mut arns)?;
         }
-        Ok(Statement { foreign: arns.foreign, unknown_account: arns.unknown_account, ..statement })
+        Ok(Statement { foreign: arns.foreign, premises: arns.premises, ..statement })
     }
 
     fn add_resources(

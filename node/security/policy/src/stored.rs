@@ -12,7 +12,8 @@
 
 use crate::date::with_portable_dates;
 use crate::home::Home;
-use crate::policy::{Policy, PolicyError};
+use crate::policy::{Policy, PolicyError, require_premises};
+use crate::premises::Routers;
 use crate::resource::Resource;
 use crate::row::{self, Documents};
 use crate::statement::Scope;
@@ -132,12 +133,13 @@ impl StoredPolicy {
         Policy::parse_at(&self.document, self.holder.scope(), Some(home))
     }
 
-    /// Compiles a document that is about to be stored.
+    /// Compiles a document that is about to be stored. `is_stored` if its holder has the same one already.
     ///
     /// # Errors
-    /// Those of [`Policy::parse`] and [`Policy::check_accounts`].
-    pub fn validate(&self, home: &Home) -> Result<Policy, PolicyError> {
+    /// Those of [`Policy::parse`] and [`require_premises`].
+    pub fn validate(&self, home: &Home, routers: &Routers, is_stored: bool) -> Result<Policy, PolicyError> {
         let policy = self.compile(home)?;
-        policy.check_accounts().map(|()| policy)
+        require_premises(policy.unmet_premises(home, routers), is_stored)?;
+        Ok(policy)
     }
 }

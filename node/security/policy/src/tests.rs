@@ -381,7 +381,11 @@ fn other_regions_and_accounts_grant_nothing_and_restrict_until_the_switch() {
             let (decision, home) =
                 (policies.decide("ann", "Scan", ORDERS, Some(&Context::default())), Home::from_rows(&rows));
             assert_eq!(decision, expected, "{changes} {home:?}");
-            assert_eq!(stored.validate(&home).is_ok(), is_storable || home.account.is_some(), "{changes}");
+            assert_eq!(
+                stored.validate(&home, &Routers::default(), false).is_ok(),
+                is_storable || home.account.is_some(),
+                "{changes}"
+            );
             let is_excessive = home.ignores_region && decisions[0] != decisions[1];
             assert_eq!(
                 stored.compile(&home).unwrap().excess_grants().len(),
@@ -423,4 +427,60 @@ fn keys_of_the_cluster_need_a_value_but_no_context() {
     };
     assert_eq!(decide(home.clone()), Ok(Allow));
     assert!(decide(Home { region: None, ..home }).unwrap_err().to_string().contains("--region"));
+}
+
+fn stored(changes: Value) -> StoredPolicy {
+    StoredPolicy {
+        holder: Holder::User("ann".into(), "p".into()),
+        is_enforced: true,
+        document: document(changes),
+    }
+}
+
+#[test]
+fn a_new_grant_for_another_region_needs_a_region_name() {
+    let arn = |region: &str| format!("arn:aws:dynamodb:{region}:000000000000:table/*");
+    let row = |value: Home| SecurityRow { name: HOME_SETTING.into(), revision: 1, value: value.encode() };
+    let named = Home { region: Some("us-east-1".into()), checks_region: true, ..Home::default() };
+    let chosen = [named, Home::default()].map(|value| Home::from_rows(&[row(value)].into_iter().collect()));
+    for (changes, needs_name) in [
+        (json!({ "Resource": arn("eu-west-1") }), true),
+        (json!({ "Resource": [arn("us-east-1"), arn("eu-*")] }), true),
+        (json!({ "Effect": "Deny", "Resource": null, "NotResource": arn("eu-west-1") }), true),
+        (json!({ "Resource": [arn("us-east-1"), arn("us-*"), arn("*"), arn("")] }), false),
+        (json!({ "Effect": "Deny", "Resource": arn("eu-west-1") }), false),
+        (json!({ "Resource": null, "NotResource": arn("eu-west-1") }), false),
+    ] {
+        let policy = stored(changes.clone());
+        let error = policy.validate(&Home::default(), &Routers::default(), false).err();
+        assert_eq!(error.is_some(), needs_name, "{changes}");
+        assert!(error.is_none_or(|error| error.to_string().contains("policy enforce-arns --region")));
+        assert!(policy.validate(&Home::default(), &Routers::default(), true).is_ok(), "{changes}");
+        assert!(
+            chosen.iter().all(|home| policy.validate(home, &Routers::default(), false).is_ok()),
+            "{changes}"
+        );
+    }
+}
+
+#[test]
+fn a_client_that_a_proxy_hides_meets_every_deny_and_no_allow() {
+    let origin = Origin { address: "10.0.0.1".parse().ok(), hides_client: true, is_secure: None };
+    let context = Context { origin, ..Context::default() };
+    for (effect, expected) in [("Allow", Unspecified), ("Deny", Deny)] {
+        for operator in ["IpAddress", "NotIpAddress", "IpAddressIfExists", "ForAllValues:IpAddress"] {
+            let policy = stored(
+                json!({ "Effect": effect, "Condition": { operator: { "aws:SourceIp": "10.0.0.1" } } }),
+            );
+            let undeclared = policy.validate(&Home::default(), &Routers::default(), false).err();
+            assert_eq!(undeclared, Some(PolicyError::UndeclaredProxies(1)));
+            let routers = Routers { declare_proxies: true, ..Routers::default() };
+            let compiled = policy.validate(&Home::default(), &routers, false).unwrap();
+            assert_eq!(
+                compiled.decide("ann", "Scan", ORDERS, Some(&context)),
+                expected,
+                "{effect} {operator}"
+            );
+        }
+    }
 }

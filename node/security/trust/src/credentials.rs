@@ -36,11 +36,27 @@ pub struct Credentials {
     pub authorities: Vec<Fingerprint>,
     /// The ids of the keys in its `users.key`.
     pub sealing_keys: Vec<u32>,
+    /// Present for a router, from release 0.6.0 on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub router: Option<RouterSettings>,
     /// On a node: the certificates that it has served only because enforcement is off.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unenforced: Vec<UnenforcedUse>,
     #[serde(skip)]
     pub(crate) authority_keys: Vec<Fingerprint>,
+}
+
+/// The settings of a router that decide how it enforces policies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RouterSettings {
+    /// The address that it has bound, which tells the routers of one host apart.
+    pub listen: String,
+    /// When it started, in Unix milliseconds.
+    pub started_ms: u64,
+    pub region: String,
+    pub declares_proxies: bool,
+    pub enforces_signatures: bool,
 }
 
 /// The use of a certificate from one address.
@@ -53,6 +69,11 @@ pub struct UnenforcedUse {
 }
 
 impl Credentials {
+    /// Whether it is a router's. One of release 0.5.0 says so only in its name.
+    pub fn is_router(&self) -> bool {
+        self.router.is_some() || self.is_server && self.process.starts_with("the router at ")
+    }
+
     /// The report, in JSON.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("plain data")

@@ -12,7 +12,7 @@ mod file;
 mod fingerprint;
 pub mod plain_http;
 
-pub use credentials::{Credentials, Registry, UnenforcedUse};
+pub use credentials::{Credentials, Registry, RouterSettings, UnenforcedUse};
 pub use departures::{DEPARTURES_PREFIX, Departures, MACHINE_PREFIX, machine_setting, split_machine_setting};
 pub use file::default_path;
 pub use fingerprint::Fingerprint;

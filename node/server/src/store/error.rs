@@ -70,6 +70,12 @@ pub enum StoreError {
     Exhausted { shard: usize },
     #[error("cannot open {data}: {source}. Nothing was changed")]
     Key { data: PathBuf, source: KeyError },
+    #[error(
+        "the root key {key} is on the same disk as {data}, so whoever takes that disk could read the data; nothing was \
+         changed. Keep the key in Vault or on another disk, or accept that with node.allow_key_on_data_disk = true: see \
+         docs/encryption.md#a-key-file"
+    )]
+    KeyOnDataDisk { key: PathBuf, data: PathBuf },
     #[error(transparent)]
     SaveKeyring(KeyError),
     #[error(

@@ -1,18 +1,40 @@
 //! SSESpecification. A cluster encrypts all tables or none, so a request only asserts that it does. The key that it
 //! names is kept in a security row of the table, for SSEDescription.
 
-use super::Call;
-use crate::response::api_error;
+use super::{Call, respond};
+use crate::response::{ApiResponse, api_error};
 use evenkeel_client_core::Error;
 use evenkeel_client_core::encryption::{self, ALIAS_PREFIX, EncryptionState, SSE_ROW};
-use evenkeel_dynamodb::reply::root_key_arn;
+use evenkeel_dynamodb::reply::{root_key_arn, write_limits};
 use evenkeel_dynamodb::request::SseSpecification;
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::catalogue::{TableRow, table_security_name};
+use serde_json::Value;
 
 /// The response of a cluster without encryption. It begins as in earlier releases.
 const NOT_ENCRYPTED: &str = "The parameter SSESpecification is not supported yet: this cluster is not encrypted \
      (see docs/encryption.md). Set accept_without_effect = true in the router's configuration to accept it anyway";
+
+/// The member of a DescribeLimits request and response that only Evenkeel knows.
+const AT_REST_MEMBER: &str = "EncryptionAtRest";
+
+/// DescribeLimits. On request it also says which nodes are encrypted: `ALL`, `SOME` or `NONE`. `evenkeel migrate` sees only the
+/// API, where a table without an SSESpecification does not show that.
+pub async fn describe_limits(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
+    let limits = respond(write_limits);
+    if !evenkeel_json::from_slice::<Value>(call.body).is_ok_and(|request| request[AT_REST_MEMBER] == true) {
+        return Ok(limits);
+    }
+    let state = encryption::describe(call.client).await.map_err(api_error)?;
+    let mut response: Value = evenkeel_json::from_slice(&limits.body).expect("the limits are JSON");
+    response[AT_REST_MEMBER] = match (state.nodes(true).is_empty(), state.nodes(false).is_empty()) {
+        (true, _) => "NONE",
+        (false, false) => "SOME",
+        (false, true) => "ALL",
+    }
+    .into();
+    Ok(ApiResponse::done(response.to_string().into_bytes()))
+}
 
 /// Rejects a specification that would not take effect, unless the router accepts such settings.
 pub async fn check(call: &Call<'_>, requested: Option<&SseSpecification>) -> Result<(), ApiError> {

@@ -4,12 +4,15 @@ use super::Call;
 use super::control_retries::changed_revision;
 use super::tables::{change_error, named_row};
 use crate::permissions::missing;
+use crate::reports::RunningRouters;
 use crate::response::{ApiResponse, api_error};
 use evenkeel_dynamodb::request::PolicyRequest;
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation, Rule, resource_not_found};
 use evenkeel_model::catalogue::Permission;
 use evenkeel_model::catalogue::streams::stream_security_name;
-use evenkeel_policy::{Decision, Holder, Home, Policy, PolicyError, RETIRED_POLICY, Scope, StoredPolicy};
+use evenkeel_policy::{
+    Decision, Holder, Home, Policy, PolicyError, RETIRED_POLICY, Scope, StoredPolicy, require_premises,
+};
 use serde_json::json;
 
 /// The actions on items that are not operations, and their permissions.
@@ -26,7 +29,7 @@ struct Attachment {
     row_name: String,
     /// The row's revision, or 0. The row may still hold the policy of an earlier stream.
     revision: u64,
-    document: Option<String>,
+    stored: Option<StoredPolicy>,
 }
 
 impl Attachment {
@@ -49,13 +52,12 @@ impl Attachment {
         };
         let row = call.client.security_row(&row_name).await.map_err(api_error)?;
         let stored = row.as_ref().and_then(StoredPolicy::from_row).filter(|stored| stored.holder == holder);
-        let (revision, document) = (row.map_or(0, |row| row.revision), stored.map(|stored| stored.document));
-        Ok(Attachment { holder, row_name, revision, document })
+        Ok(Attachment { holder, row_name, revision: row.map_or(0, |row| row.revision), stored })
     }
 
     /// The revision that the row must still have when it is changed.
     fn precondition(&self, request: &PolicyRequest) -> Result<Option<u64>, ApiError> {
-        let shown = if self.document.is_some() { self.revision } else { 0 };
+        let shown = if self.stored.is_some() { self.revision } else { 0 };
         match request.expected_revision {
             Some(expected) if expected != shown => Err(not_found(request)),
             expected => Ok(expected.map(|_| self.revision)),
@@ -70,7 +72,9 @@ pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     }
     let current = Attachment::read(call, &request).await?;
     let stored =
-        validate(call, current.holder.clone(), request.policy.clone(), request.confirms_lockout).await?;
+        StoredPolicy { holder: current.holder.clone(), is_enforced: true, document: request.policy.clone() };
+    let is_stored = current.stored.as_ref() == Some(&stored);
+    let stored = validate(call, stored, is_stored, request.confirms_lockout).await?;
     let expected = current.precondition(&request)?;
     let revision = match call.client.change_security(&current.row_name, Some(stored.encode()), expected).await
     {
@@ -82,8 +86,8 @@ pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 
 pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(PolicyRequest::parse).await?;
-    let Attachment { document, revision, .. } = Attachment::read(call, &request).await?;
-    let document = document.ok_or_else(|| not_found(&request))?;
+    let Attachment { stored, revision, .. } = Attachment::read(call, &request).await?;
+    let document = stored.ok_or_else(|| not_found(&request))?.document;
     Ok(respond(json!({ "Policy": document, "RevisionId": revision.to_string() })))
 }
 
@@ -95,7 +99,7 @@ pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     }
     let current = Attachment::read(call, &request).await?;
     let expected = current.precondition(&request)?;
-    if current.document.is_none() {
+    if current.stored.is_none() {
         return if expected.is_some() { Err(not_found(&request)) } else { Ok(respond(json!({}))) };
     }
     let deleted = call.client.change_security(&current.row_name, None, expected).await;
@@ -103,29 +107,42 @@ pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     Ok(respond_revision(current.revision))
 }
 
-/// Checks a document that the caller wants to attach.
+/// Checks a policy that the caller wants to attach. `is_stored` if it is attached already.
 pub(super) async fn validate(
     call: &Call<'_>,
-    holder: Holder,
-    document: String,
+    stored: StoredPolicy,
+    is_stored: bool,
     confirms_lockout: bool,
 ) -> Result<StoredPolicy, ApiError> {
-    let stored = StoredPolicy { holder, is_enforced: true, document };
+    let invalid =
+        |error: PolicyError| ApiError::invalid_values(format_args!("Invalid policy document: {error}"));
     let mut home = Home::from_rows(&call.client.known_security());
-    if matches!(stored.validate(&home), Err(PolicyError::UnknownAccount(..))) {
-        // The account may have just been set, and an application's client caches no settings.
+    let mut routers = call.router.cloned().unwrap_or_default();
+    if stored.compile(&home).is_ok_and(|policy| !policy.unmet_premises(&home, &routers).is_empty()) {
+        // The account or region may have just been set, and an application's client caches no settings.
         home = Home::from_rows(&call.client.scope_rows().await.map_err(api_error)?);
+        if call.router.is_none() {
+            routers = match RunningRouters::read(call.client).await {
+                Ok(running) => running.for_policies(),
+                // Only an administrator can list them.
+                Err(_) => routers,
+            };
+        }
     }
-    // Such an Allow has no effect by itself, so the other statements stay enforced.
-    let compiled = if call.accept_without_effect { stored.compile(&home) } else { stored.validate(&home) };
-    let policy = match compiled {
+    let policy = match stored.compile(&home) {
         Ok(policy) => policy,
         Err(error) if call.accept_without_effect && !matches!(error, PolicyError::TooLarge(_)) => {
             tracing::warn!(reason = error.to_string(), "{} is accepted without effect", stored.holder);
             return Ok(StoredPolicy { is_enforced: false, ..stored });
         }
-        Err(error) => return Err(ApiError::invalid_values(format_args!("Invalid policy document: {error}"))),
+        Err(error) => return Err(invalid(error)),
     };
+    let mut unmet = policy.unmet_premises(&home, &routers);
+    if call.accept_without_effect {
+        // An Allow for another account has no effect by itself, so the other statements stay enforced.
+        unmet.retain(|premise| !matches!(premise, PolicyError::UnknownAccount(..)));
+    }
+    require_premises(unmet, is_stored).map_err(invalid)?;
     check_own_access(call, &stored.holder, &policy, confirms_lockout)?;
     for warning in policy.warnings(stored.holder.scope()).into_iter().chain(policy.excess_grants()) {
         tracing::warn!(warning, "{} may not do what is intended", stored.holder);

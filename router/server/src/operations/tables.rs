@@ -16,7 +16,7 @@ use evenkeel_dynamodb::{ApiError, ErrorKind, resource_not_found};
 use evenkeel_model::catalogue::features::index_table;
 use evenkeel_model::catalogue::{LEADER_ZONE_TAG, TableRow, TableStatus};
 use evenkeel_model::limits::{LOCAL_INDEXES_MAX, TAGS_MAX};
-use evenkeel_policy::Holder;
+use evenkeel_policy::{Holder, StoredPolicy};
 use std::time::Duration;
 
 /// Names read per page when filtering tables by permission.
@@ -72,7 +72,8 @@ pub(super) async fn create_row(
     };
     let policy = match request.policy {
         Some(document) => {
-            policies::validate(call, Holder::Table(name.clone()), document, true).await?.encode()
+            let stored = StoredPolicy { holder: Holder::Table(name.clone()), is_enforced: true, document };
+            policies::validate(call, stored, false, true).await?.encode()
         }
         None => Vec::new(),
     };

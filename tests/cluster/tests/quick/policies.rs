@@ -6,7 +6,7 @@ use evenkeel_cluster_tests::{Dev, Http, data_directory, until};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
-const ORDERS: &str = "arn:aws:dynamodb:us-west-2:000000000000:table/orders";
+const ORDERS: &str = "arn:aws:dynamodb:us-east-1:000000000000:table/orders";
 const OK: &str = "";
 const DENIED: &str = "AccessDeniedException";
 const NO_POLICY: &str = "PolicyNotFoundException";
@@ -178,7 +178,14 @@ async fn a_user_policy_limits_keys_and_attributes_in_every_operation() {
         allow(&["PutItem"], "-other"),
     ];
     std::fs::write(&file, document(json!(restores)).to_string()).unwrap();
-    dev.json_of(&["policy", "put", "--user", "ann", file.to_str().unwrap()]);
+    let put = ["policy", "put", "--user", "ann", file.to_str().unwrap()];
+    let unnamed = dev.run(&put);
+    let reason = String::from_utf8_lossy(&unnamed.stderr);
+    assert!(!unnamed.status.success() && reason.contains("replace it with --name default"), "{unnamed:?}");
+    assert_eq!(dev.json_of(&["policy", "get", "--user", "ann"]), stored);
+    dev.json_of(&[&put[..], &["--name", "default"]].concat());
+    // A script that is run twice replaces nothing.
+    dev.json_of(&put);
     let restore = |target| json!({ "SourceTableName": "orders", "TargetTableName": target, "UseLatestRestorableTime": true });
     ann.until(
         "PointInTimeRecoveryUnavailableException",

@@ -42,7 +42,8 @@ impl Site {
         let mut site =
             Site { launcher: Launcher::logging_to(directory.path()), directory, port, _reserved: reserved };
         site.run(&format!(
-            r#"evenkeel init db1 db2 db3 --router db1 --metadata db1 --cores-per-node 1 --encrypt \
+            r#"evenkeel init db1 db2 db3 --router db1 --metadata db1 --cores-per-node 1 \
+                --encrypt --allow-key-on-data-disk \
                 --archive s3://archive/a --archive-option endpoint=http://{bucket} --archive-option allow_http=true \
                 --archive-option access_key_id=OLD --archive-option secret_access_key=old
             ln -s evenkeel-cluster/operator evenkeel-data

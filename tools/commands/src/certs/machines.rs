@@ -10,6 +10,7 @@
 use crate::cluster::{OPTIONAL_TIMEOUT, ask_if_reachable, file_of_ca};
 use crate::error::{CommandError, Context, failure};
 use crate::output::eprint;
+use crate::secrets::removed_machines::{self, KeyCopy};
 use evenkeel_client_core::{Client, ClientFile, NodeChange};
 use evenkeel_local::bundles::{find, has_role, named_node};
 use evenkeel_local::ca::Owner;
@@ -144,6 +145,12 @@ impl Machines {
         self.issued.iter().find(|issued| issued.key == key).map(|issued| issued.path.as_path())
     }
 
+    /// Whether `evenkeel init` has made this node's machine, and gave it no `users.key`.
+    pub fn lacks_key_file(&self, node: NodeId) -> bool {
+        let own = self.issued.iter().find(|issued| issued.node == Some(node));
+        own.is_some_and(|issued| crate::init::lacks_key_file(&self.directory, &issued.path))
+    }
+
     /// Whether a certificate ends, or has ended, with a node.
     pub fn has_departed(&self, certificate: &Certificate) -> bool {
         self.lists(Fingerprint::of(&certificate.public_key))
@@ -209,6 +216,9 @@ impl Machines {
         self.find_departures(client, &known).await?;
         self.save()?;
         self.store(client, &known).await?;
+        for &node in known.removed.iter().filter(|node| self.lacks_key_file(**node)) {
+            removed_machines::record(client, node, KeyCopy::Harmless).await?;
+        }
         let left: Vec<NodeId> = known.removed.iter().copied().filter(|node| self.has_left(*node)).collect();
         crate::init::unlist(&self.directory, &left)
     }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use clap::error::ErrorKind;
+use evenkeel_router::config::Network;
 use evenkeel_router::config::{AuthenticationMode, WebOrigin};
 use evenkeel_trust::plain_http::{PlainHttpError, PlainUse};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -31,6 +32,10 @@ pub struct ListenArguments {
     /// enforced].
     #[arg(long, value_name = "ORIGIN")]
     allow_origin: Vec<AllowedOrigin>,
+    /// Take the client's address from the X-Forwarded-For header of this proxy or CIDR range, or declare that there is
+    /// `none`; may be repeated. Policies with aws:SourceIp need it. The directory stores the list.
+    #[arg(long, value_name = "ADDRESS")]
+    trusted_proxy: Vec<TrustedProxy>,
     /// Let the console and the admin port take passwords on a non-loopback address, although `dev` has no TLS.
     #[arg(long)]
     allow_plain_http: bool,
@@ -53,6 +58,18 @@ impl FromStr for AllowedOrigin {
             "default" => Ok(AllowedOrigin::Default),
             _ => text.parse().map(AllowedOrigin::One),
         }
+    }
+}
+
+/// The value of `--trusted-proxy`.
+#[derive(Clone)]
+struct TrustedProxy(Option<Network>);
+
+impl FromStr for TrustedProxy {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        (text != "none").then(|| text.parse()).transpose().map(TrustedProxy)
     }
 }
 
@@ -121,6 +138,12 @@ impl ListenArguments {
         SocketAddr::new(if self.admin_port == 0 { LOOPBACK } else { self.listen.ip }, self.admin_port)
     }
 
+    /// The list of trusted proxies, if the flags declare one.
+    pub fn trusted_proxies(&self) -> Option<Vec<Network>> {
+        (!self.trusted_proxy.is_empty())
+            .then(|| self.trusted_proxy.iter().filter_map(|proxy| proxy.0).collect())
+    }
+
     /// The web origins that may call the API; `None` for the router's default.
     pub fn allowed_origins(&self, stored: Option<Vec<WebOrigin>>) -> Option<Vec<WebOrigin>> {
         let listed = |origin: &AllowedOrigin| match origin {
@@ -165,6 +188,7 @@ mod tests {
             port,
             admin_port: 0,
             allow_origin: Vec::new(),
+            trusted_proxy: Vec::new(),
             allow_plain_http: false,
         }
     }

@@ -3,15 +3,21 @@
 //! All files are read and checked before the cluster starts, so a bad file leaves nothing behind. Items are not kept in
 //! memory: [`load`] reads them again.
 
+mod assembly;
 mod definitions;
+mod evaluate;
 mod files;
 mod formats;
 mod load;
+mod policies;
 mod spelling;
 mod template;
 mod workbench;
 
+pub use policies::PolicyOptions;
+
 use crate::error::{CommandError, Context, SETUP, failure};
+use assembly::Stacks;
 use definitions::Definition;
 use evenkeel_dynamodb::key::check_index_keys;
 use evenkeel_local::LocalConfig;
@@ -24,6 +30,7 @@ use evenkeel_transfer::{Feed, Origin, READER_STACK_BYTES, Sink};
 use files::{Folder, SeedFile};
 use flate2::Crc;
 use formats::{Options, unread_format};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -64,11 +71,24 @@ impl Table {
 }
 
 /// The options of `dev` that concern a seed.
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 pub struct SeedOptions {
     pub last_wins: bool,
+    /// The values of `--parameter`.
+    pub parameters: BTreeMap<String, String>,
+    /// The values of `--stack`.
+    pub stacks: Vec<String>,
+    pub region: String,
     /// Whether the cluster takes encryption settings.
-    pub accepts_protections: bool,
+    pub accepts_encryption: bool,
+    pub policies: PolicyOptions,
+}
+
+/// Parses the value of `--parameter`.
+pub fn parse_parameter(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) =
+        text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 impl Seed {
@@ -76,7 +96,7 @@ impl Seed {
     ///
     /// # Errors
     /// The first bad file, with the line and the reason.
-    pub fn read(arguments: &[PathBuf], data: &Path, options: SeedOptions) -> Result<Seed, CommandError> {
+    pub fn read(arguments: &[PathBuf], data: &Path, options: &SeedOptions) -> Result<Seed, CommandError> {
         if arguments.is_empty() {
             return Ok(Seed::default());
         }
@@ -90,7 +110,7 @@ impl Seed {
 
     /// The names that the tables of templates have got.
     pub fn notes(&self) -> impl Iterator<Item = &str> {
-        self.tables.values().filter_map(|table| table.definition.note.as_deref())
+        self.tables.values().filter_map(|table| Some(table.definition.template.as_ref()?.note.as_str()))
     }
 
     /// Loads the seed during the cluster's startup. The routers open their ports afterwards, so no client or health check
@@ -101,20 +121,29 @@ impl Seed {
         config.before_routers = Arc::new(move || earlier().and_then(|()| load::run(&self, &cluster)));
     }
 
-    fn read_files(arguments: &[PathBuf], data: &Path, options: SeedOptions) -> Result<Seed, CommandError> {
+    fn read_files(arguments: &[PathBuf], data: &Path, options: &SeedOptions) -> Result<Seed, CommandError> {
         let mut seed = Seed::default();
         let mut item_files = Vec::new();
-        let (files, doubts) = files::list(arguments, data, &mut seed.warnings)?;
+        let mut stacks = Stacks::new(&options.stacks);
+        let (files, doubts) = files::list(arguments, data, &mut stacks, &mut seed.warnings)?;
+        let used_parameters = RefCell::default();
         for file in files {
-            let given_table = file.given_table.as_deref();
-            let of_file = Options { given_table, accepts_protections: options.accepts_protections };
+            let of_file = Options {
+                given_table: file.given_table.as_deref(),
+                seed: options,
+                used_parameters: &used_parameters,
+            };
             match formats::read(&file.source, of_file, &mut seed.warnings)? {
-                Some(definitions) => definitions.into_iter().try_for_each(|one| seed.define(one))?,
+                Some(definitions) => definitions.into_iter().try_for_each(|one| seed.define(one, &stacks))?,
                 None => item_files.push(file),
             }
         }
+        let used_parameters = used_parameters.into_inner();
+        for name in options.parameters.keys().filter(|name| !used_parameters.contains(*name)) {
+            seed.warnings.push(format!("--parameter {name}: no table depends on it"));
+        }
         for doubt in doubts {
-            doubt.check(|name| seed.tables.contains_key(name))?;
+            doubt.check(|name| seed.item_file_names().contains_key(name))?;
         }
         for file in item_files {
             seed.assign(&file).map_err(|error| unread_format(&file.source).unwrap_or(error))?;
@@ -128,16 +157,39 @@ impl Seed {
         Ok(seed)
     }
 
-    fn define(&mut self, definition: Definition) -> Result<(), CommandError> {
+    fn define(&mut self, definition: Definition, stacks: &Stacks<'_>) -> Result<(), CommandError> {
         let name = definition.row.name.clone();
-        if let Some(first) = self.tables.get(&name) {
-            let first = &first.definition.place;
-            return Err(failure!("{}: table {name} is already defined at {first}", definition.place));
+        if let Some(Table { definition: first, .. }) = self.tables.get(&name) {
+            let are_templates = first.template.is_some() && definition.template.is_some();
+            let advice = match &stacks.found[..] {
+                // Stages deploy the same stack several times.
+                _ if are_templates && first.settings() == definition.settings() => return Ok(()),
+                _ if !are_templates => String::new(),
+                [] => ", with other settings; pass only one template, or decide their conditions with --parameter".to_owned(),
+                found => format!(", with other settings; choose a stack with --stack: {}", found.join(", ")),
+            };
+            return Err(failure!(
+                "{}: table {name} is already defined at {}{advice}",
+                definition.place,
+                first.place
+            ));
         }
         let embedded = |source: &Source| ItemFile { source: source.clone(), is_batch: false, folder: None };
         let files = definition.items.iter().map(embedded).collect();
         self.tables.insert(name, Table { definition, files, checksum: 0 });
         Ok(())
+    }
+
+    /// The names that item files may have, with their tables. A logical id stays the same in every stage.
+    fn item_file_names(&self) -> BTreeMap<&str, &str> {
+        let mut names: BTreeMap<&str, Option<&str>> = BTreeMap::new();
+        for (name, table) in &self.tables {
+            if let Some(template) = &table.definition.template {
+                names.entry(&template.logical_id).and_modify(|shared| *shared = None).or_insert(Some(name));
+            }
+        }
+        names.extend(self.tables.keys().map(|name| (name.as_str(), Some(name.as_str()))));
+        names.into_iter().filter_map(|(name, table)| Some((name, table?))).collect()
     }
 
     /// Adds an item file to the tables that it is for.
@@ -147,12 +199,14 @@ impl Seed {
         // `TABLE=PATH` loads a batch into a table of another name, as `import` does.
         let is_batch = !names.is_empty() && file.given_table.is_none();
         if !is_batch {
-            let defined: Vec<&str> = self.tables.keys().map(String::as_str).collect();
+            let tables = self.item_file_names();
+            let defined: Vec<&str> = tables.keys().copied().collect();
             let table = match file.table(&defined) {
                 Err(_) if file.source.bytes() == Some(0) => Err("the file is empty".to_owned()),
                 table => table,
             };
-            names = [table.context(&path)?.to_owned()].into();
+            let table = table.context(&path)?;
+            names = [tables.get(table).copied().unwrap_or(table).to_owned()].into();
         }
         for name in names {
             let undefined = || failure!("{path}: its items are for table {name}, which no file defines");
@@ -178,9 +232,7 @@ impl Seed {
 fn check_items(table: &Table, last_wins: bool, warnings: &mut Vec<String>) -> Result<u32, CommandError> {
     let row = &table.definition.row;
     let mut checksum = Crc::new();
-    checksum.update(&table.definition.request);
-    checksum.update(table.definition.recovery.as_deref().unwrap_or_default());
-    checksum.update(row.features.expiry.as_ref().map_or(&[], |expiry| expiry.attribute.as_bytes()));
+    checksum.update(&table.definition.settings());
     let feed = table.feed(row, last_wins);
     let mut check = ItemCheck {
         row,

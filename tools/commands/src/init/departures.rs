@@ -1,7 +1,7 @@
 //! What becomes of a machine whose node is removed or replaced.
 
 use super::cluster::{Cluster, Machine};
-use super::{CLUSTER_FILE, InitArguments, canaries, file_error, malformed, read};
+use super::{CLUSTER_FILE, InitArguments, KEY_FILE, canaries, file_error, malformed, read};
 use crate::certs::machines::Machines;
 use crate::error::CommandError;
 use evenkeel_local::ca::Owner;
@@ -39,6 +39,11 @@ pub fn stays_without(directory: &Path, certificate: &Path, node: NodeId) -> bool
             && machine.node.is_none_or(|own| own.id != node.0)
     };
     read(&directory.join(CLUSTER_FILE)).is_ok_and(|cluster| cluster.machines.iter().any(stays))
+}
+
+/// Whether this is a directory of `init`, in which the machine with this certificate file has no `users.key`.
+pub fn lacks_key_file(directory: &Path, certificate: &Path) -> bool {
+    directory.join(CLUSTER_FILE).exists() && !certificate.with_file_name(KEY_FILE).exists()
 }
 
 /// Lists the machine of a removed node as a router, so that later commands do not leave it out.

@@ -157,6 +157,35 @@ impl Settings {
         self.settings.push(Setting { file: "node.toml", name, value, source: PathBuf::new() });
     }
 
+    /// Lets the nodes keep a root key file on a data disk if `is_allowed`, and otherwise notes that they will not.
+    pub fn choose_key_location(&mut self, is_allowed: bool) {
+        const KEY: &str = "allow_key_on_data_disk";
+        let of_nodes = |name: &str| {
+            let found =
+                self.settings.iter().find(|setting| setting.file == "node.toml" && setting.name == name);
+            found.map_or(&Value::Null, |setting| &setting.value)
+        };
+        let encryption = of_nodes(encryption::SECTION);
+        if encryption["key_file"].is_null()
+            || !encryption["vault_address"].is_null()
+            || of_nodes("node")[KEY] == true
+        {
+            return;
+        }
+        if is_allowed {
+            let value = json!({ KEY: true });
+            self.settings.push(Setting {
+                file: "node.toml",
+                name: "node".to_owned(),
+                value,
+                source: PathBuf::new(),
+            });
+        } else {
+            self.notes += "# The data must be on another disk than the root key in /etc/evenkeel, or the check below fails: see\n\
+                # docs/encryption.md#a-key-file.\n";
+        }
+    }
+
     /// Whether any admin endpoint uses TLS.
     pub fn has_admin_tls(&self) -> bool {
         self.settings.iter().any(|setting| setting.name == "admin" && !setting.value["tls"].is_null())

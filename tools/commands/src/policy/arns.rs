@@ -1,5 +1,6 @@
 //! `evenkeel policy enforce-arns`: sets the region and account with which ARNs are compared.
 
+use super::Enforcement;
 use crate::cluster::ClusterArguments;
 use crate::error::CommandError;
 use crate::output::{Output, eprint, print, print_json};
@@ -7,7 +8,9 @@ use clap::Args;
 use evenkeel_client_core::{Client, Error};
 use evenkeel_model::catalogue::SecurityRows;
 use evenkeel_model::catalogue::pairing::{LocalRegion, check_region_name};
-use evenkeel_policy::{HOME_SETTING, Holder, Home, Policy, Role, StoredPolicy, TrustPolicy, is_account};
+use evenkeel_policy::{
+    HOME_SETTING, Holder, Home, Policy, PolicyError, Role, Routers, StoredPolicy, TrustPolicy, is_account,
+};
 use serde_json::json;
 
 #[derive(Args, Clone, Debug)]
@@ -42,7 +45,7 @@ pub(super) fn enforce(
         }
         let before = Home::from_rows(&rows);
         let (region, account) = (region.clone().or(before.region), account.clone().or(before.account));
-        let home = Home { checks_region: region.is_some(), ignores_region: false, region, account };
+        let home = Home { checks_region: region.is_some(), region, account, ..Home::default() };
         if home == Home::default() {
             return invalid(
                 "this cluster has no region name or account yet; add --region, --account or both".to_owned(),
@@ -51,7 +54,9 @@ pub(super) fn enforce(
         if !dry_run {
             client.change_security(HOME_SETTING, Some(home.encode()), None).await?;
         }
-        report(cluster.output, &home, &findings(&rows, &home, Policy::unmatched_arns), *dry_run)
+        let routers = Enforcement::read(client, &rows).await.routers;
+        let lines = [findings(&rows, &home, &Policy::unmatched_arns), trust_findings(&rows, &home, &routers)];
+        report(cluster.output, &home, &lines.concat(), *dry_run)
     })
 }
 
@@ -59,9 +64,12 @@ pub(super) fn ignore(cluster: &ClusterArguments) -> Result<(), CommandError> {
     cluster.ask(async |client| {
         let rows = client.security_rows().await?;
         // The name stays for aws:RequestedRegion.
-        let home = Home { region: Home::from_rows(&rows).region, ignores_region: true, ..Home::default() };
+        let region = Home::from_rows(&rows).region;
+        let home = Home { region, ignores_region: true, waives_region: true, ..Home::default() };
         client.change_security(HOME_SETTING, Some(home.encode()), None).await?;
-        report(cluster.output, &home, &findings(&rows, &home, doubts), false)
+        let routers = Enforcement::read(client, &rows).await.routers;
+        let lines = findings(&rows, &home, &|policy| doubts(policy, &home, &routers));
+        report(cluster.output, &home, &[lines, trust_findings(&rows, &home, &routers)].concat(), false)
     })
 }
 
@@ -88,21 +96,38 @@ pub async fn name_region(client: &Client, own: &LocalRegion) -> Result<(), Error
             .await?;
     }
     client.set_local_region(own).await?;
-    let before = findings(&rows, &home, Policy::unmatched_arns);
-    for line in findings(&rows, &named, Policy::unmatched_arns).iter().filter(|line| !before.contains(line)) {
+    let before = findings(&rows, &home, &Policy::unmatched_arns);
+    for line in findings(&rows, &named, &Policy::unmatched_arns).iter().filter(|line| !before.contains(line))
+    {
         eprint(format_args!("warning: this cluster is now region {}: {line}", own.name));
     }
     Ok(())
 }
 
-/// Where a policy grants more or less than it would in AWS, because of its ARNs.
-pub fn doubts(policy: &Policy) -> Vec<String> {
-    policy.check_accounts().err().iter().map(ToString::to_string).chain(policy.excess_grants()).collect()
+/// Where a policy grants more or less than it would in AWS, because of its ARNs or addresses.
+pub fn doubts(policy: &Policy, home: &Home, routers: &Routers) -> Vec<String> {
+    policy
+        .unmet_premises(home, routers)
+        .iter()
+        .map(ToString::to_string)
+        .chain(policy.excess_grants())
+        .collect()
 }
 
 /// One line per policy with such a doubt.
-pub fn warnings(rows: &SecurityRows) -> Vec<String> {
-    findings(rows, &Home::from_rows(rows), |policy| doubts(policy).into_iter().take(1).collect())
+pub async fn warnings(client: &Client, rows: &SecurityRows) -> Vec<String> {
+    if enforced(rows).next().is_none() && roles(rows).next().is_none() {
+        return Vec::new();
+    }
+    let Enforcement { mut home, mut routers, running } = Enforcement::read(client, rows).await;
+    if running.is_empty() {
+        // The routers' settings are unknown, and a guess would blame sound policies.
+        home.waives_region = true;
+        routers.declare_proxies = true;
+    }
+    let lines =
+        findings(rows, &home, &|policy| doubts(policy, &home, &routers).into_iter().take(1).collect());
+    [lines, trust_findings(rows, &home, &routers)].concat()
 }
 
 fn roles(rows: &SecurityRows) -> impl Iterator<Item = (&String, Role)> {
@@ -123,16 +148,21 @@ fn enforced(rows: &SecurityRows) -> impl Iterator<Item = StoredPolicy> {
         .chain(of_roles)
 }
 
-fn findings(rows: &SecurityRows, home: &Home, find: fn(&Policy) -> Vec<String>) -> Vec<String> {
+fn findings(rows: &SecurityRows, home: &Home, find: &dyn Fn(&Policy) -> Vec<String>) -> Vec<String> {
     let of_policy = |stored: StoredPolicy| {
         let lines = stored
             .compile(home)
             .map_or_else(|error| vec![format!("it denies everything: {error}")], |policy| find(&policy));
         lines.into_iter().map(move |line| format!("{}: {line}", stored.holder))
     };
-    let of_trust = roles(rows).filter_map(|(name, role)| {
-        let error = TrustPolicy::parse(&role.trust_policy, home).ok()?.check_accounts().err()?;
-        Some(format!("the trust policy of {name}: {error}"))
-    });
-    enforced(rows).flat_map(of_policy).chain(of_trust).collect()
+    enforced(rows).flat_map(of_policy).collect()
+}
+
+fn trust_findings(rows: &SecurityRows, home: &Home, routers: &Routers) -> Vec<String> {
+    let line = |(name, role): (&String, Role)| {
+        let unmet: Vec<PolicyError> =
+            TrustPolicy::parse(&role.trust_policy, home).ok()?.unmet_premises(home, routers);
+        Some(format!("the trust policy of {name}: {}", unmet.first()?))
+    };
+    roles(rows).filter_map(line).collect()
 }

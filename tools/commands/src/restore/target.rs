@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 /// A node's configuration in the directory of `evenkeel dev`.
 const DEV_NODE_FILE: &str = "node-1/node.toml";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const PLAINTEXT_TARGET: &str = "the data is encrypted, but the target cluster is not; use an encrypted cluster, or give \
+const PLAINTEXT_TARGET: &str = "the data is encrypted, but the target cluster is not, or not on all nodes; use an encrypted cluster, or give \
     --allow-plaintext";
 
 /// Where the target cluster keeps its archive.
@@ -48,7 +48,7 @@ pub struct Target<'a> {
 impl TargetArguments {
     /// Rejects a target cluster that would store encrypted data in plaintext.
     pub async fn require_encryption(&self, client: &Client) -> Result<(), CommandError> {
-        if self.allow_plaintext || !encryption::describe(client).await?.nodes(true).is_empty() {
+        if self.allow_plaintext || encryption::describe(client).await?.nodes(false).is_empty() {
             return Ok(());
         }
         Err(PLAINTEXT_TARGET.into())

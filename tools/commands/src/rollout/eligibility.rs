@@ -19,6 +19,9 @@ pub async fn connect(cluster: &Path) -> Result<Client, CommandError> {
 pub async fn run(cluster: &Path) -> Result<(), CommandError> {
     match inspect(cluster).await? {
         Ok(client) => {
+            if let Err(error) = super::notices::print(&client).await {
+                announce(format_args!("the policies and keys were not checked: {error}"));
+            }
             client.close().await;
             announce("the cluster can be upgraded node by node");
         }

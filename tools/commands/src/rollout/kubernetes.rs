@@ -16,8 +16,9 @@ use super::{RolloutArguments, eligibility, execute, refused};
 use crate::error::{CommandError, failure};
 use crate::output::announce;
 use api::{Api, Kind};
-use evenkeel_client_core::ClientFile;
+use evenkeel_client_core::{Client, ClientFile, Error};
 use evenkeel_machines::Machine;
+use evenkeel_model::{NodeId, NodeStatus};
 use objects::{Pod, StatefulSet};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -41,7 +42,7 @@ pub async fn run(
     if arguments.prune {
         prune::run(&api, &client).await?;
     }
-    let plan = until(arguments.timeout, async || Plan::read(&api).await).await;
+    let plan = until(arguments.timeout, async || Plan::read(&api, &client).await).await;
     let plan = plan.map_err(refused)?;
     if plan.outdated.is_empty() {
         announce("all pods are up to date");
@@ -71,14 +72,16 @@ struct Plan {
 }
 
 impl Plan {
-    /// Fails until all pods exist and are ready.
-    async fn read(api: &Api) -> Result<Plan, String> {
+    /// Fails until all pods exist and are ready. If none is outdated, it suffices that a node has joined: one that was added
+    /// can take hours to receive its share.
+    async fn read(api: &Api, client: &Client) -> Result<Plan, String> {
         let mut plan = Plan::default();
+        let mut unready = Vec::new();
         for set in api.list(Kind::StatefulSet).await?.into_iter().map(StatefulSet) {
             let wanted = set.revision()?;
             for name in set.pod_names() {
                 let pod = Pod(api.get(Kind::Pod, &name).await?);
-                pod.check_ready()?;
+                unready.extend(pod.check_ready().err().map(|reason| (name, reason)));
                 plan.machines.push(pod.machine());
                 if pod.revision() != wanted {
                     plan.outdated.push(pod.machine());
@@ -88,8 +91,26 @@ impl Plan {
                 }
             }
         }
-        Ok(plan)
+        let may_be_unready = if plan.outdated.is_empty() && !unready.is_empty() {
+            joined_nodes(client).await.map_err(|error| error.to_string())?
+        } else {
+            Vec::new()
+        };
+        match unready.into_iter().find(|(name, _)| !may_be_unready.contains(name)) {
+            Some((_, reason)) => Err(reason),
+            None => Ok(plan),
+        }
     }
+}
+
+/// The names of the nodes that are up, unless a partition lacks a replica.
+async fn joined_nodes(client: &Client) -> Result<Vec<String>, Error> {
+    let state = client.admin().cluster_state().await?;
+    let mut names = client.admin().node_names().await?;
+    let is_up =
+        |id: NodeId| state.nodes.iter().any(|node| node.address.id == id && node.life == NodeStatus::Up);
+    names.retain(|&id, _| state.endangered.is_empty() && is_up(id));
+    Ok(names.into_values().collect())
 }
 
 struct Kubernetes {

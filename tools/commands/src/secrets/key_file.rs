@@ -1,6 +1,7 @@
 //! `evenkeel user rotate-key-file`. The file has two keys while the secrets are re-encrypted.
 
 use super::Delivery;
+use super::removed_machines::{self, KeyCopy};
 use crate::error::CommandError;
 use crate::output::eprint;
 use evenkeel_authentication::access_key::open_secret;
@@ -30,6 +31,8 @@ pub async fn rotate_key_file(
             ))?;
         }
     }
+    // A machine that leaves from now on may get the new key.
+    let removed = removed_machines::read_dangerous(client).await?;
     let (both, new) = old.rotation();
     let (old_id, new_id) = (old.ids()[0], new.ids()[0]);
     let instruction = format!("copy {} to all routers, canaries and administrators", file.display());
@@ -56,6 +59,9 @@ pub async fn rotate_key_file(
     delivery.wait(client, &[], "the final key file", has_old).await.inspect_err(|_| {
         eprint("all secrets are re-encrypted: copying the file completes the rotation, and repeating starts another");
     })?;
+    for node in removed {
+        removed_machines::record(client, node, KeyCopy::Harmless).await?;
+    }
     eprint(format_args!(
         "access keys stay valid, and all sessions have ended. Keep {} to restore users from earlier backups",
         retired.display()

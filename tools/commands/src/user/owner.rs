@@ -2,7 +2,7 @@
 //!
 //! The record is a setting of the user. It is thus deleted and restored with the user, and earlier releases keep it.
 
-use crate::error::CommandError;
+use crate::error::{CommandError, failure};
 use crate::output::eprint;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -29,20 +29,44 @@ pub struct PruneArguments {
     /// A name that the owner still declares; may be repeated.
     #[arg(long, value_name = "NAME")]
     keep: Vec<String>,
+    /// Fail, and delete nothing, if none of the owner's would be left.
+    #[arg(long)]
+    unless_all: bool,
+    /// Only list what would be deleted.
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 impl PruneArguments {
-    /// Whether a user or role with this name and owner must go.
-    pub fn covers(&self, name: &str, owner: Option<&str>) -> bool {
-        owner == Some(&self.owner) && !self.keep.iter().any(|kept| kept == name)
-    }
-
-    /// Names those without an owner, since a declaration of an earlier release may have left them behind.
-    pub fn report_unowned<'a>(&self, kind: &str, names: impl Iterator<Item = &'a str>) {
-        let names = Vec::from_iter(names.filter(|name| !self.keep.iter().any(|kept| kept == name)));
-        if !names.is_empty() {
-            eprint(format_args!("these {kind} have no owner, and keep their access: {}", names.join(" ")));
+    /// The names that must go, among all users or roles with their owners.
+    pub fn select(
+        &self,
+        kind: &str,
+        all: Vec<(String, Option<String>)>,
+    ) -> Result<Vec<String>, CommandError> {
+        let (mut pruned, mut unowned, mut keeps_any) = (Vec::new(), Vec::new(), false);
+        for (name, owner) in all {
+            let is_kept = self.keep.contains(&name);
+            match owner {
+                Some(owner) if owner != self.owner => {}
+                Some(_) if is_kept => keeps_any = true,
+                Some(_) => pruned.push(name),
+                None if is_kept => {}
+                None => unowned.push(name),
+            }
         }
+        if self.unless_all && !keeps_any && !pruned.is_empty() {
+            return Err(failure!(
+                "nothing was deleted, because these are all {kind} of {}: {}",
+                self.owner,
+                pruned.join(" ")
+            ));
+        }
+        // A declaration of an earlier release may have left them behind.
+        if !unowned.is_empty() {
+            eprint(format_args!("these {kind} have no owner, and keep their access: {}", unowned.join(" ")));
+        }
+        Ok(pruned)
     }
 }
 
@@ -68,16 +92,13 @@ impl Ownership {
 pub async fn prune(client: &Client, arguments: &PruneArguments) -> Result<Vec<Value>, CommandError> {
     let (users, rows) = (client.admin().users().await?, client.security_rows().await?);
     let owner = |user: &str| Some(Ownership::from_row(rows.get(&user_security_name(user, SETTING))?)?.owner);
-    let names = users.iter().map(|user| user.name.as_str());
-    let mut deleted = Vec::new();
-    for name in names.clone().filter(|name| arguments.covers(name, owner(name).as_deref())) {
+    let owners = users.iter().map(|user| (user.name.clone(), owner(&user.name)));
+    let names = arguments.select("users", owners.collect())?;
+    for name in names.iter().filter(|_| !arguments.dry_run) {
         match client.admin().change_user(name, UserAction::Delete).await {
-            Ok(()) | Err(Error::UserNotFound { .. }) => {
-                deleted.push(json!({ "UserName": name, "Deleted": true }))
-            }
+            Ok(()) | Err(Error::UserNotFound { .. }) => {}
             Err(error) => return Err(error.into()),
         }
     }
-    arguments.report_unowned("users", names.filter(|name| owner(name).is_none()));
-    Ok(deleted)
+    Ok(names.iter().map(|name| json!({ "UserName": name, "Deleted": !arguments.dry_run })).collect())
 }

@@ -118,8 +118,9 @@ impl ReplicaController<'_> {
         }
         if next.has_sse && !self.is_encrypted().await? {
             return Err(ControlError::Invalid(format!(
-                "the SSESpecification of table {name} requires that region {region} is encrypted; see `evenkeel \
-                 encryption status` there"
+                "table {name} is encrypted at rest, which requires that region {region} is encrypted too; see `evenkeel \
+                 encryption status` there. For a table without an SSESpecification, you can accept a plaintext replica \
+                 by running `evenkeel encryption allow-plaintext {region}` in the encrypted region"
             )));
         }
         let Some(table) = table.filter(|_| local.state == MemberState::Joining) else { return Ok(()) };

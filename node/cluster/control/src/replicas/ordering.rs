@@ -9,7 +9,10 @@ use super::{ReplicaController, capacity, template};
 use crate::error::ControlError;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
-use evenkeel_model::catalogue::global::{Descriptor, Fault, FaultKind, GlobalTableRow, HISTORY_MAX, Member};
+use evenkeel_model::catalogue::global::{
+    Descriptor, Fault, FaultKind, GlobalTableRow, HISTORY_MAX, Member, MemberState,
+};
+use evenkeel_model::catalogue::pairing::PLAINTEXT_REGION_PREFIX;
 use evenkeel_wire::message::{RegionError, ReplicaReply, ReplicaRequest};
 use evenkeel_wire::{Cause, phrase};
 use std::time::Duration;
@@ -117,9 +120,25 @@ impl ReplicaController<'_> {
                 self.replicas.authorized.borrow_mut().remove(table);
                 return self.check_descriptor(&next).await;
             }
-            self.check_region(&member.region, table, self.encode_check(&next, false), deadline).await
+            let has_sse = next.has_sse || self.must_encrypt(member).await?;
+            let check = self.encode_check(&Descriptor { has_sse, ..next.clone() }, false);
+            self.check_region(&member.region, table, check, deadline).await
         };
         all(next.members.iter().filter(|member| includes(member)).map(check)).await.into_iter().collect()
+    }
+
+    /// Whether a member is a new copy of data that this region encrypts, and the operator has not accepted plaintext there.
+    async fn must_encrypt(self, member: &Member) -> Result<bool, ControlError> {
+        if member.state != MemberState::Joining {
+            return Ok(false);
+        }
+        let nodes = self.control.registry().node_encryption().await?;
+        Ok(nodes.iter().any(|(_, is_encrypted)| *is_encrypted)
+            && self
+                .catalogue
+                .security(&format!("{PLAINTEXT_REGION_PREFIX}{}", member.region))
+                .await?
+                .is_none())
     }
 
     pub(super) async fn check_region(

@@ -6,6 +6,7 @@ use crate::config::ArchiveSection;
 use crate::throughput::Throughput;
 use evenkeel_archive_format::format::PartBuilder;
 use evenkeel_archive_format::names::{Folder, backups};
+use evenkeel_client_core::limits::TIMEOUT_DEFAULT;
 use evenkeel_client_core::testing::Cluster;
 use evenkeel_client_core::{Client, CreateTable, KeyType, TableStatus};
 use evenkeel_dynamodb::Operation;
@@ -21,7 +22,7 @@ use evenkeel_process::system::now_ms;
 use evenkeel_wire::message::{DeleteTable, Recovery, TableRestorePoint};
 use evenkeel_wire::{Cause, Kind, Refusal};
 use serde_json::{Value, json};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tempfile::TempDir;
@@ -36,6 +37,8 @@ struct Fixture {
     cluster: Cluster,
     /// The time of the archived table, in Unix milliseconds.
     at_ms: u64,
+    /// While this is set, writes get no response.
+    loses_writes: Arc<AtomicBool>,
     _stop: watch::Sender<bool>,
     _directory: TempDir,
 }
@@ -81,8 +84,11 @@ impl Fixture {
         let recovery = Recovery { table: row.id, days, earliest_ms, latest_ms };
         let calls = AtomicU32::new(0);
         let is_busy = move || calls.fetch_add(1, Ordering::Relaxed) < refusals;
+        let loses_writes = Arc::new(AtomicBool::new(false));
+        let is_lost = loses_writes.clone();
         cluster.intercept(move |request| {
             let answer = match request.kind() {
+                Some(Kind::Put | Kind::WriteBatch) if is_lost.load(Ordering::Relaxed) => return None,
                 Some(Kind::ChangeRecovery) => request.reply(&recovery),
                 Some(Kind::CutTable) if is_busy() => {
                     request.reply(&Refusal::new(Cause::Overloaded, "it is being sent"))
@@ -94,7 +100,16 @@ impl Fixture {
             None
         });
         let throughput = throughput();
-        Fixture { client, archive, throughput, cluster, at_ms, _stop: stop, _directory: directory }
+        Fixture {
+            client,
+            archive,
+            throughput,
+            cluster,
+            at_ms,
+            loses_writes,
+            _stop: stop,
+            _directory: directory,
+        }
     }
 
     async fn send(&self, operation: Operation, body: Value) -> Value {
@@ -291,7 +306,7 @@ async fn a_transfer_is_rejected_if_its_store_cannot_give_the_requested_protectio
 }
 
 #[tokio::test]
-async fn exports_can_be_imported() {
+async fn exports_can_be_imported_across_an_outage() {
     let world = Fixture::start().await;
     let arn = "arn:aws:dynamodb:eu-west-1:000000000000:table/ships";
     let order = json!({ "TableArn": arn, "S3Bucket": "files", "S3Prefix": "daily", "ClientToken": "one" });
@@ -320,8 +335,11 @@ async fn exports_can_be_imported() {
             "BillingMode": "PAY_PER_REQUEST",
         },
     });
+    world.loses_writes.store(true, Ordering::Relaxed);
     let begun = world.send(Operation::ImportTable, order).await;
     let import = json!({ "ImportArn": begun["ImportTableDescription"]["ImportArn"] });
+    tokio::time::sleep(TIMEOUT_DEFAULT + Duration::from_secs(1)).await;
+    world.loses_writes.store(false, Ordering::Relaxed);
     let described = ["ImportTableDescription", "ImportStatus"];
     let done = world.until_done(Operation::DescribeImport, &import, described).await;
     let counts = (&done["ImportedItemCount"], &done["ErrorCount"]);

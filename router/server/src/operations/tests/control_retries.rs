@@ -45,6 +45,7 @@ async fn retry(client: &Client, operation: Operation, body: &Value) -> Result<St
         invocation: Some(Invocation::forwarded(b"id")),
         accept_without_effect: false,
         consistent_index_reads: false,
+        router: Some(&Default::default()),
         is_embedded: false,
         subject: &RequestTarget::default(),
         archive: None,

@@ -48,6 +48,7 @@ pub(super) async fn send_attempt(
         invocation: attempt.map(invocation),
         accept_without_effect: false,
         consistent_index_reads: false,
+        router: Some(&Default::default()),
         is_embedded: false,
         subject: &RequestTarget::default(),
         archive: None,

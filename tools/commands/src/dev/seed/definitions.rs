@@ -2,9 +2,10 @@
 //! The other formats are converted to those.
 //!
 //! The API ignores unknown members. In a file, such a member is a mistake that would silently lose an index or a stream,
-//! so it is an error in a request. In a description it gets a warning, because DynamoDB keeps adding members.
+//! so it is an error in a request. In a description or a template it gets a warning, because AWS keeps adding members.
 
 use crate::error::{CommandError, failure};
+use evenkeel_dynamodb::Operation;
 use evenkeel_dynamodb::request::{CreateTable, UpdateContinuousBackups};
 use evenkeel_json::Raw;
 use evenkeel_model::TableId;
@@ -13,7 +14,7 @@ use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_transfer::input::Source;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Every definition has both. One is enough to recognize a definition that lacks the other.
 pub const REQUIRED: [&str; 2] = ["KeySchema", "AttributeDefinitions"];
@@ -38,8 +39,35 @@ pub struct Definition {
     pub recovery: Option<Vec<u8>>,
     /// The lists of items in the definition's own file.
     pub items: Vec<Source>,
-    /// Which name a template's resource has got.
-    pub note: Option<String>,
+    /// The requests that give its stream tags and a policy, without the stream's ARN.
+    pub stream_requests: Vec<(Operation, Value)>,
+    pub template: Option<TemplateOrigin>,
+}
+
+/// The resource of a template that a definition comes from.
+pub struct TemplateOrigin {
+    pub logical_id: String,
+    /// Says which name its table has got.
+    pub note: String,
+}
+
+/// What becomes of a member that CreateTable does not have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum UnknownMembers {
+    Reject,
+    /// Only where it would change which keys or attributes the table has. Elsewhere it gets a warning.
+    RejectInSchema,
+    Warn,
+}
+
+impl Definition {
+    /// All that decides which table it creates.
+    pub fn settings(&self) -> Vec<u8> {
+        let expiry = self.row.features.expiry.as_ref().map_or("", |expiry| &expiry.attribute);
+        let of_stream: String = self.stream_requests.iter().map(|(_, request)| request.to_string()).collect();
+        let recovery = self.recovery.as_deref().unwrap_or_default();
+        [&self.request[..], recovery, expiry.as_bytes(), of_stream.as_bytes()].concat()
+    }
 }
 
 /// CreateTable cannot enable TTL, so a definition may have this member of UpdateTimeToLive, as in CloudFormation.
@@ -118,11 +146,15 @@ impl File<'_> {
         Ok((!items.is_empty()).then(source))
     }
 
-    /// Fails if two resources of a JSON template have the same logical id. Parsing keeps only the last of them.
+    /// Fails if a table of a JSON template shares its logical id. Parsing keeps only the last resource of each.
     pub fn check_logical_ids(&self, template: &str) -> Result<(), CommandError> {
         let resources = members(template).get("Resources").and_then(|resources| resources.members().ok());
-        let mut ids = BTreeSet::new();
-        let repeated = resources.into_iter().flatten().find(|(id, _)| !ids.insert(id.clone()));
+        let mut is_table_by_id = BTreeMap::new();
+        let repeated = resources.into_iter().flatten().find(|(id, resource)| {
+            let parsed = evenkeel_json::with_items::<Value>(resource.get().as_bytes());
+            let is_table = parsed.is_ok_and(|resource| super::template::table_type(&resource).is_some());
+            is_table_by_id.insert(id.clone(), is_table).is_some_and(|was_table| was_table || is_table)
+        });
         let Some((id, resource)) = repeated else { return Ok(()) };
         Err(failure!(
             "{}: another resource has the logical id {id}; rename one of them",
@@ -183,7 +215,8 @@ impl File<'_> {
         if is_description {
             convert_description(&mut table);
         }
-        self.define(part, table, is_description, warnings)
+        let unknown_members = if is_description { UnknownMembers::Warn } else { UnknownMembers::Reject };
+        self.define(part, table, unknown_members, warnings)
     }
 
     /// Checks an object with the members of a request, which the file has at the beginning of `part`.
@@ -191,7 +224,7 @@ impl File<'_> {
         &self,
         part: &str,
         mut table: Value,
-        tolerates_unknown: bool,
+        unknown_members: UnknownMembers,
         warnings: &mut Vec<String>,
     ) -> Result<Definition, CommandError> {
         let invalid =
@@ -208,9 +241,14 @@ impl File<'_> {
         };
         let mut unknown = Vec::new();
         remove_unknown(&mut table, "", &mut unknown);
-        for member in unknown {
+        for (parent, member) in unknown {
             let place = self.place_of(part, &member);
-            if !tolerates_unknown {
+            let is_rejected = match unknown_members {
+                UnknownMembers::Reject => true,
+                UnknownMembers::RejectInSchema => ["KeySchema", "Projection"].contains(&parent.as_str()),
+                UnknownMembers::Warn => false,
+            };
+            if is_rejected {
                 return Err(failure!("{place}: {member} is not a supported member of CreateTable here"));
             }
             warnings.push(format!("{place}: {member} is not applied to the seeded table"));
@@ -229,7 +267,15 @@ impl File<'_> {
             UpdateContinuousBackups::parse(request)
                 .map_err(|error| invalid(RECOVERY_MEMBER, &error.message))?;
         }
-        Ok(Definition { place, request, row, recovery, items: Vec::new(), note: None })
+        Ok(Definition {
+            place,
+            request,
+            row,
+            recovery,
+            items: Vec::new(),
+            stream_requests: Vec::new(),
+            template: None,
+        })
     }
 }
 
@@ -272,8 +318,8 @@ fn members_of(parent: &str) -> &'static str {
     }
 }
 
-/// Removes what CreateTable does not take, and lists those members that may be settings.
-fn remove_unknown(value: &mut Value, parent: &str, unknown: &mut Vec<String>) {
+/// Removes what CreateTable does not take, and lists those members that may be settings, each after its parent.
+fn remove_unknown(value: &mut Value, parent: &str, unknown: &mut Vec<(String, String)>) {
     match value {
         Value::Array(elements) => elements.iter_mut().for_each(|one| remove_unknown(one, parent, unknown)),
         Value::Object(members) => members.retain(|name, value| {
@@ -285,7 +331,7 @@ fn remove_unknown(value: &mut Value, parent: &str, unknown: &mut Vec<String>) {
             if is_known {
                 remove_unknown(value, name, unknown);
             } else {
-                unknown.push(name.clone());
+                unknown.push((parent.to_owned(), name.clone()));
             }
             is_known
         }),

@@ -4,6 +4,7 @@
 //! Kubernetes ConfigMap, whose files are reached through their links. Unlike an import, a seed has subfolders for its
 //! tables, but the files of one table must share a folder too.
 
+use super::assembly::{Stacks, is_assembly};
 use super::formats::{DEFINITION_BYTES_MAX, unread_format};
 use crate::error::{CommandError, Context, failure};
 use evenkeel_transfer::input::Source;
@@ -44,7 +45,8 @@ impl Folder {
 }
 
 /// The search of one value of `--seed`.
-struct Walk<'a> {
+struct Walk<'a, 'b> {
+    stacks: &'a mut Stacks<'b>,
     root: &'a Path,
     data: Option<&'a Path>,
     found: Vec<(PathBuf, Source)>,
@@ -66,6 +68,7 @@ pub struct SeedFile {
 pub fn list(
     arguments: &[PathBuf],
     data: &Path,
+    stacks: &mut Stacks<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<(Vec<SeedFile>, Vec<Doubt>), CommandError> {
     let data = data.canonicalize().ok();
@@ -77,10 +80,12 @@ pub fn list(
             }
             _ => (None, argument.as_path()),
         };
-        let mut walk = Walk { root, data: data.as_deref(), found: Vec::new(), doubts: &mut doubts, warnings };
+        let mut walk =
+            Walk { stacks, root, data: data.as_deref(), found: Vec::new(), doubts: &mut doubts, warnings };
         walk.visit(root)?;
         let found = walk.found;
-        if found.is_empty() {
+        // A choice of stacks may leave nothing of one assembly.
+        if found.is_empty() && stacks.found.is_empty() {
             return Err(failure!("{}: it holds no files with tables or items", root.display()));
         }
         files.extend(found.into_iter().map(|(path, source)| SeedFile {
@@ -90,10 +95,11 @@ pub fn list(
             path,
         }));
     }
+    stacks.check()?;
     Ok((files, doubts))
 }
 
-impl Walk<'_> {
+impl Walk<'_, '_> {
     fn visit(&mut self, path: &Path) -> Result<(), CommandError> {
         // This follows links, and fails in a cycle of them.
         let metadata = path.metadata().context(path.display())?;
@@ -124,13 +130,11 @@ impl Walk<'_> {
             self.found.extend(sources.into_iter().map(|source| (path.to_owned(), source)));
             return Ok(());
         }
-        // The output of `cdk synth` also has manifests and assets.
-        let is_assembly = path.join("cdk.out").is_file();
+        if is_assembly(path) {
+            return self.stacks.templates(path)?.iter().try_for_each(|template| self.visit(template));
+        }
         for entry in entries {
             let name = entry.to_string_lossy();
-            if is_assembly && !name.ends_with(".template.json") {
-                continue;
-            }
             let entry = path.join(&entry);
             if self.data.is_some_and(|data| entry.canonicalize().is_ok_and(|entry| entry == data)) {
                 continue;

@@ -1,6 +1,6 @@
 //! Tests of models, templates and the formats that are not read.
 
-use super::tests::{directory, read, request};
+use super::tests::{directory, read, read_with, request};
 use super::*;
 use serde_json::{Value, json};
 use std::fs;
@@ -102,7 +102,8 @@ fn a_template_gives_its_tables_with_their_settings_however_it_is_saved() {
         assert!(seed.notes().any(|note| note.ends_with(":26: Sessions is table Sessions")));
         let warnings = &seed.warnings[..];
         assert!(
-            matches!(warnings, [tag, sse] if tag.contains("\"stage\"") && sse.contains("--encrypt")),
+            matches!(warnings, [tag, sse, name] if tag.contains("\"stage\"") && sse.contains("--encrypt")
+                && name.contains("Sessions: TableName is computed from Stage, which the file does not define")),
             "{warnings:?}"
         );
     }
@@ -114,7 +115,7 @@ fn the_command_line_names_the_one_table_whose_name_is_computed() {
         Type: AWS::Serverless::SimpleTable\n        Properties:\n          TableName: ${self:service}-carts\n          \
         SSESpecification: {SSEEnabled: true}\n";
     let root = directory(&[("serverless.yml", serverless), ("template.yaml", TEMPLATE)]);
-    let options = SeedOptions { accepts_protections: true, last_wins: false };
+    let options = &SeedOptions { accepts_encryption: true, ..SeedOptions::default() };
     let named = |file| {
         Seed::read(&[format!("mine={}", root.path().join(file).display()).into()], Path::new("none"), options)
     };
@@ -125,13 +126,13 @@ fn the_command_line_names_the_one_table_whose_name_is_computed() {
         "{:?}",
         seed.warnings
     );
-    assert!(
-        named("template.yaml")
-            .err()
-            .unwrap()
-            .to_string()
-            .contains("which of its tables (Carts, Prices, Sessions)")
+    assert_eq!(
+        Vec::from_iter(named("template.yaml").unwrap().tables.into_keys()),
+        ["carts", "mine", "prices"]
     );
+    fs::write(root.path().join("template.yaml"), TEMPLATE.replace("!Ref Name", "!Ref Stage")).unwrap();
+    let error = named("template.yaml").err().unwrap().to_string();
+    assert!(error.contains("which of its tables (Carts, Prices, Sessions)"), "{error}");
 }
 
 #[test]
@@ -165,7 +166,7 @@ fn a_json_template_may_have_the_long_forms_of_functions() {
     let template =
         json!({ "Resources": { "Carts": { "Type": "AWS::DynamoDB::Table", "Properties": properties } } });
     let seed = read(&directory(&[("Shop.template.json", &template.to_string())])).unwrap();
-    assert_eq!(request_of(&seed, "Carts"), request("Carts"));
+    assert_eq!(request_of(&seed, "a-b"), request("a-b"));
 }
 
 #[test]
@@ -194,8 +195,8 @@ fn a_repeated_logical_id_is_an_error() {
     let carts = r#""Carts": {"Type": "AWS::Serverless::SimpleTable"}"#;
     let error = error_of("t.json", &format!("{{\"Resources\": {{\n{carts},\n{carts}\n}}}}"));
     assert!(error.contains("t.json:3: another resource has the logical id Carts"), "{error}");
-    let error = error_of("t.yaml", &format!("Resources:\n  {carts}\n  {carts}\n"));
-    assert!(error.contains("cannot read this YAML"), "{error}");
+    let error = error_of("t.yaml", &format!("Resources:\n  {carts}\n  Carts: {{Type: 'AWS::SQS::Queue'}}\n"));
+    assert!(error.contains("t.yaml:3: cannot read this YAML"), "{error}");
 }
 
 fn model(facet_item: &Value) -> String {
@@ -245,7 +246,14 @@ fn what_is_not_read_is_named() {
             "t.yaml:11: Carts: KeySchema[0].AttributeName is computed",
         ),
         ("t.yaml", changed("NEW_IMAGE", "'${self:view}'"), "StreamSpecification.StreamViewType is computed"),
-        ("t.yaml", changed("StreamSpecification", "Stream"), "t.yaml:20: Stream is not a supported member"),
+        (
+            "t.yaml",
+            changed("y, KeyType", "y, Order: 1, KeyType"),
+            "t.yaml:18: Order is not a supported member",
+        ),
+        ("t.yaml", changed("ALL}", "ALL, NonKey: [a]}"), "NonKey is not a supported member"),
+        ("t.yaml", changed("until,", "until, After: 1,"), "TimeToLiveSpecification: unknown field `After`"),
+        ("t.yaml", changed("\"5\",", "5, ReadCapacityUnits: 6,"), "repeated key changes a table"),
         ("t.yaml", changed("      TableClass", "\tTableClass"), "t.yaml:24: cannot read this YAML"),
         ("t.yaml", changed("\"9\"", "99"), "t.yaml:22: PointInTimeRecoverySpecification: "),
         ("t.yaml", changed("      Tags: [", "    Tags: ["), "t.yaml:25: Carts: Tags belongs in Properties"),
@@ -270,4 +278,161 @@ fn definitions_and_aliases_are_bounded() {
         let error = error_of("t.yaml", &format!("{text}Resources: {{}}\n"));
         assert!(error.contains("cannot read this YAML"), "{error}");
     }
+}
+
+/// The properties of a table, in YAML's flow style.
+const KEYS: &str = "BillingMode: PAY_PER_REQUEST, AttributeDefinitions: [{AttributeName: id, AttributeType: S}], \
+    KeySchema: [{AttributeName: id, KeyType: HASH}]";
+
+fn read_template(text: &str, options: &SeedOptions) -> Result<Seed, String> {
+    read_with(&directory(&[("t.yaml", &text.replace("KEYS", KEYS))]), options)
+}
+
+fn with_parameter(text: &str) -> SeedOptions {
+    SeedOptions { parameters: parse_parameter(text).into_iter().collect(), ..SeedOptions::default() }
+}
+
+#[test]
+fn conditions_and_parameters_select_tables_and_their_names() {
+    let template = "
+Parameters: {Stage: {Type: String, Default: dev}}
+Conditions: {IsProd: !Equals [!Ref Stage, prod], IsDev: !Not [!Condition IsProd]}
+Resources:
+  Kept: {Type: 'AWS::DynamoDB::Table', Condition: IsProd, Properties: {KEYS, TableName: carts, DeletionProtectionEnabled: true}}
+  Trial: {Type: 'AWS::DynamoDB::Table', Condition: IsDev, Properties: {KEYS, TableName: carts}}
+  Prices: {Type: 'AWS::DynamoDB::Table', Properties: {KEYS, TableName: !Sub 'prices-${Stage}'}}
+"
+    .replace("KEYS", KEYS);
+    let root = directory(&[("t.yaml", &template), ("Prices.json", r#"{"id": "a"}"#)]);
+    for (parameter, prices, is_protected) in [("", "prices-dev", false), ("Stage=prod", "prices-prod", true)]
+    {
+        let seed = read_with(&root, &with_parameter(parameter)).unwrap();
+        assert_eq!(seed.tables["carts"].definition.row.deletion_protection, is_protected);
+        assert_eq!(seed.tables[prices].files.len(), 1, "an item file may have the logical id");
+        assert!(matches!(&seed.warnings[..], [one] if one.contains("is false")), "{:?}", seed.warnings);
+    }
+    let warnings = read_with(&root, &with_parameter("stage=prod")).unwrap().warnings;
+    assert!(warnings.contains(&"--parameter stage: no table depends on it".to_owned()), "{warnings:?}");
+    let undecided = read_template(&template.replace(", Default: dev", ""), &SeedOptions::default());
+    assert!(undecided.err().unwrap().contains("decide their conditions with --parameter"));
+}
+
+#[test]
+fn newer_properties_and_repeats_in_other_resources_are_accepted() {
+    let template = "
+Resources:
+  Queue: {Type: 'AWS::SQS::Queue', Properties: {DelaySeconds: 1, DelaySeconds: 2}}
+  Carts:
+    Type: AWS::DynamoDB::Table
+    Properties: {KEYS, TableType: STANDARD, GlobalTableSettingsReplicationMode: ENABLED, Novelty: !ImportValue a,
+      Tags: [{Key: release, Value: 1.10}], StreamSpecification: {StreamViewType: KEYS_ONLY, Tags: [{Key: a, Value: b}]}}
+"
+    .replace("KEYS_ONLY", "NEW_IMAGE");
+    let seed = read_template(&template, &SeedOptions::default()).unwrap();
+    assert!(
+        matches!(&seed.warnings[..], [one] if one.contains("Novelty is not applied")),
+        "{:?}",
+        seed.warnings
+    );
+    assert_eq!(request_of(&seed, "Carts")["Tags"][0]["Value"], "1.10");
+    assert_eq!(
+        seed.tables["Carts"].definition.stream_requests[0].1,
+        json!({ "Tags": [{ "Key": "a", "Value": "b" }] })
+    );
+}
+
+#[test]
+fn a_global_table_gets_the_replica_of_the_region_or_else_the_last() {
+    let template = "
+Resources:
+  Carts:
+    Type: AWS::DynamoDB::GlobalTable
+    Properties: {KEYS, Replicas: [{Region: us-west-2, Tags: {at: remote}}, {Region: HOME, Tags: {at: home}}]}
+";
+    for (home, region, expected) in [
+        ("eu-west-1", "us-east-1", "home"),
+        ("eu-west-1", "us-west-2", "remote"),
+        ("!Ref 'AWS::Region'", "us-west-2", "home"),
+    ] {
+        let options = SeedOptions { region: region.to_owned(), ..SeedOptions::default() };
+        let seed = read_template(&template.replace("HOME", home), &options).unwrap();
+        assert_eq!(request_of(&seed, "Carts")["Tags"][0]["Value"], expected, "{home} in {region}");
+    }
+}
+
+#[test]
+fn a_deny_is_applied_or_ends_a_start_that_enforces_policies() {
+    let template = "
+Resources:
+  Carts:
+    Type: AWS::DynamoDB::Table
+    Properties: {KEYS, ResourcePolicy: {PolicyDocument: {Version: '2012-10-17', Statement: [
+      {Effect: Allow, Principal: {AWS: !GetAtt Role.Arn}, Action: 'dynamodb:*', Resource: '*'},
+      {Effect: Deny, Principal: '*', Action: 'dynamodb:Scan', Resource: !Sub 'arn:aws:dynamodb:*:${AWS::AccountId}:table/Carts'}
+    ]}}}
+";
+    let read = |text: &str, must_enforce| {
+        let policies = PolicyOptions { must_enforce, ..PolicyOptions::default() };
+        read_template(text, &SeedOptions { policies, ..SeedOptions::default() })
+    };
+    for must_enforce in [false, true] {
+        let seed = read(template, must_enforce).unwrap();
+        let policy = request_of(&seed, "Carts")["ResourcePolicy"].to_string();
+        assert!(policy.contains("Deny") && !policy.contains("Allow"), "{policy}");
+        assert!(matches!(&seed.warnings[..], [one] if one.contains("statement 1 of")), "{:?}", seed.warnings);
+        let misspelled = read(&template.replace("Allow,", "Allow, Conditions: {},"), must_enforce);
+        assert!(misspelled.err().unwrap().contains("Conditions is not a supported member"));
+    }
+    let computed = template.replace("AWS::AccountId", "Account");
+    assert!(
+        read(&computed, true).err().unwrap().contains("statement 2 of ResourcePolicy cannot be enforced")
+    );
+    assert_eq!(request_of(&read(&computed, false).unwrap(), "Carts")["ResourcePolicy"], Value::Null);
+}
+
+#[test]
+fn the_stages_of_cdk_synth_are_read_and_a_stack_decides_between_different_tables() {
+    let template = |name: &str, is_protected: bool| {
+        let mut properties = request(name);
+        properties["DeletionProtectionEnabled"] = is_protected.into();
+        json!({ "Resources": { "Table": { "Type": "AWS::DynamoDB::Table", "Properties": properties } } })
+            .to_string()
+    };
+    let stage = |name: &str| json!({ "type": "cdk:cloud-assembly", "properties": { "directoryName": name } });
+    let stack = |path: &str| {
+        let properties = json!({ "templateFile": "Data.template.json" });
+        let stack =
+            json!({ "type": "aws:cloudformation:stack", "displayName": path, "properties": properties });
+        json!({ "artifacts": { "Data": stack, "Tree": { "type": "cdk:tree" } } }).to_string()
+    };
+    let read = |is_different: bool, stacks: &[&str]| {
+        let root = directory(&[
+            ("cdk.out/cdk.out", "{}"),
+            (
+                "cdk.out/manifest.json",
+                &json!({ "artifacts": { "a": stage("dev"), "b": stage("prod") } }).to_string(),
+            ),
+            ("cdk.out/Removed.template.json", &template("stale", false)),
+            ("cdk.out/dev/manifest.json", &stack("Dev/Data")),
+            ("cdk.out/dev/Data.template.json", &template("carts", false)),
+            ("cdk.out/prod/manifest.json", &stack("Prod/Data")),
+            ("cdk.out/prod/Data.template.json", &template("carts", is_different)),
+            ("cdk.out/prod/ProdDataInner1A.nested.template.json", &template("inner", false)),
+        ]);
+        let options = SeedOptions {
+            stacks: stacks.iter().map(ToString::to_string).collect(),
+            ..SeedOptions::default()
+        };
+        let seed = read_with(&root, &options)?;
+        assert!(!seed.tables.contains_key("stale"));
+        Ok::<_, String>((
+            seed.tables["carts"].definition.row.deletion_protection,
+            seed.tables.contains_key("inner"),
+        ))
+    };
+    assert_eq!(read(false, &[]), Ok((false, true)));
+    assert_eq!(read(true, &["Dev"]), Ok((false, false)));
+    assert_eq!(read(true, &["Prod/Data"]), Ok((true, true)));
+    assert!(read(true, &[]).unwrap_err().contains("choose a stack with --stack: Dev/Data, Prod/Data"));
+    assert!(read(true, &["De"]).unwrap_err().contains("the stacks are: Dev/Data, Prod/Data"));
 }

@@ -1,11 +1,14 @@
 //! Tells by its content whether a file defines tables, and in which format.
 
 use super::definitions::{Definition, File, REQUIRED, list_in};
-use super::{spelling, template, with_advice, workbench};
+use super::{SeedOptions, spelling, template, with_advice, workbench};
 use crate::error::{CommandError, failure};
 use evenkeel_json::Raw;
 use evenkeel_transfer::input::Source;
 use serde_json::Value;
+use serde_saphyr::options::DuplicateKeyPolicy;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io;
 
 /// Definitions are parsed in memory, so a longer file can only hold items.
@@ -21,8 +24,9 @@ const YAML_KEYS: [&str; 6] = ["Resources", "resources", "Properties", "service",
 pub struct Options<'a> {
     /// The table in `TABLE=PATH`.
     pub given_table: Option<&'a str>,
-    /// Whether the cluster takes encryption settings.
-    pub accepts_protections: bool,
+    pub seed: &'a SeedOptions,
+    /// Gets the names of the parameters that tables depend on.
+    pub used_parameters: &'a RefCell<BTreeSet<String>>,
 }
 
 /// The definitions in a file; `None` if it holds something else.
@@ -118,7 +122,7 @@ fn not_a_definition(file: &File<'_>, part: &str) -> CommandError {
     failure!("{}: this is not a table definition; items need a file of their own", file.place(part, 1))
 }
 
-fn yaml_options() -> serde_saphyr::Options {
+pub fn yaml_options() -> serde_saphyr::Options {
     serde_saphyr::options! {
         // `!Ref x` becomes `{"Ref": "x"}`.
         local_tags_as_maps: true,
@@ -133,24 +137,54 @@ fn yaml_options() -> serde_saphyr::Options {
     }
 }
 
+fn yaml_options_keeping(duplicate_keys: DuplicateKeyPolicy) -> serde_saphyr::Options {
+    let mut options = yaml_options();
+    options.duplicate_keys = duplicate_keys;
+    options
+}
+
+fn parse_yaml(file: &File<'_>, duplicate_keys: DuplicateKeyPolicy) -> Result<Value, CommandError> {
+    let parsed =
+        serde_saphyr::from_str_multiple_with_options(file.text, yaml_options_keeping(duplicate_keys));
+    let documents: Vec<Value> = parsed.map_err(|error| {
+        let line = error.location().map_or(1, |location| location.line());
+        let reason = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
+        failure!("{}:{line}: cannot read this YAML: {reason}", file.name)
+    })?;
+    let [root] = documents.try_into().map_err(|documents: Vec<Value>| {
+        failure!("{}: it has {} YAML documents; a file must have one", file.name, documents.len())
+    })?;
+    Ok(root)
+}
+
+/// CloudFormation accepts a repeated key. So does this, if the tables are the same whichever of its values counts.
+fn parse_with_repeats(
+    file: &File<'_>,
+    options: Options<'_>,
+    strict_error: CommandError,
+) -> Result<Value, CommandError> {
+    let first = parse_yaml(file, DuplicateKeyPolicy::FirstWins)?;
+    let last = parse_yaml(file, DuplicateKeyPolicy::LastWins)?;
+    let tables_of = |root| {
+        let tables = template::read(file, root, options, &mut Vec::new()).map_err(|error| error.to_string());
+        tables.map(|tables| tables.map(|tables| Vec::from_iter(tables.iter().map(Definition::settings))))
+    };
+    let tables = tables_of(&first);
+    if tables == Ok(None) || tables != tables_of(&last) {
+        return Err(failure!(
+            "{strict_error}; this or a later repeated key changes a table, so remove one of its values"
+        ));
+    }
+    Ok(first)
+}
+
 fn read_yaml(
     file: &File<'_>,
     options: Options<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<Option<Vec<Definition>>, CommandError> {
-    let documents: Vec<Value> = serde_saphyr::from_str_multiple_with_options(file.text, yaml_options())
-        .map_err(|error| {
-            let line = error.location().map_or(1, |location| location.line());
-            let reason = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
-            failure!("{}:{line}: cannot read this YAML: {reason}", file.name)
-        })?;
-    let [root] = &documents[..] else {
-        return Err(failure!(
-            "{}: it has {} YAML documents; a file must have one",
-            file.name,
-            documents.len()
-        ));
-    };
+    let root = &parse_yaml(file, DuplicateKeyPolicy::Error)
+        .or_else(|error| parse_with_repeats(file, options, error))?;
     // What `aws --cli-input-yaml` reads, or `aws --output yaml` prints.
     let wrapped = root.get("Table").or(root.get("TableDescription"));
     let table = wrapped.unwrap_or(root);
@@ -162,7 +196,12 @@ fn read_yaml(
             warnings,
         )?]));
     }
-    template::read(file, &spelling::restore(root.clone(), file.text, yaml_options()), options, warnings)
+    template::read(
+        file,
+        &spelling::restore(root.clone(), file.text, yaml_options_keeping(DuplicateKeyPolicy::FirstWins)),
+        options,
+        warnings,
+    )
 }
 
 /// If a file that cannot be used is a program that defines tables: how to obtain a definition from it.

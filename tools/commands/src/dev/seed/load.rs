@@ -4,6 +4,7 @@
 //! lists a table as `loading` from before it is created until all tables are complete. No API client can have used such a
 //! table, so the next start deletes it and begins again. That also holds if the files have changed meanwhile.
 
+use super::evaluate::ACCOUNT;
 use super::{Seed, Table};
 use crate::error::{CommandError, Context, SETUP, failure};
 use crate::import::lanes::{self, Event};
@@ -14,6 +15,7 @@ use evenkeel_dynamodb::{ErrorKind, Operation};
 use evenkeel_local::{LocalConfig, LocalError, router_file};
 use evenkeel_model::catalogue::features::IndexStatus;
 use evenkeel_model::catalogue::{SettingsChange, TableRow, TableStatus};
+use evenkeel_policy::Resource;
 use evenkeel_process::Pem;
 use evenkeel_router::{RouterConfig, embedded};
 use evenkeel_transfer::check_complete;
@@ -107,10 +109,10 @@ async fn load(pending: Vec<&Table>, mut journal: Journal, cluster: &LocalConfig)
     journal.write(&cluster.data)?;
     // The cluster then sets them up concurrently.
     for table in &tables {
-        create(&client, table, cluster.accept_without_effect).await.context(&table.definition.place)?;
+        create(&client, table, &router).await.context(&table.definition.place)?;
     }
     for table in &tables {
-        fill(&client, table).await?;
+        fill(&client, table, &router).await?;
         journal.loaded.insert(table.definition.row.name.clone(), table.checksum);
     }
     // Each waits for its table's first upload.
@@ -177,17 +179,15 @@ async fn delete(client: &Client, name: &str) -> Result<(), CommandError> {
 }
 
 /// Runs the router's own CreateTable.
-async fn create(client: &Client, table: &Table, accept_without_effect: bool) -> Result<(), CommandError> {
+async fn create(client: &Client, table: &Table, router: &RouterConfig) -> Result<(), CommandError> {
     let request = embedded::Request::new(Operation::CreateTable, table.definition.request.clone(), false)
-        .accepting_without_effect(accept_without_effect);
-    let step = async || match request.run(client.clone()).await.map_err(|failure| failure.error) {
-        Ok(_) => Ok(Some(Ok(()))),
-        Err(error) if error.status() >= 500 => Err(Error::unavailable(error.message)),
+        .with_settings_of(router);
+    let step = async || match request.run(client.clone()).await {
         // The table did not exist before, so an attempt with an unknown outcome may have created it.
-        Err(error) if error.kind == ErrorKind::ResourceInUse => {
+        Err(failure) if failure.error.kind == ErrorKind::ResourceInUse => {
             Ok(describe(client, &table.definition.row.name).await?.map(|_| Ok(())))
         }
-        Err(error) => Ok(Some(Err(error.message))),
+        response => outcome(response),
     };
     Ok(poll("the table to be created", step).await??)
 }
@@ -196,20 +196,41 @@ async fn create(client: &Client, table: &Table, accept_without_effect: bool) -> 
 async fn enable_recovery(client: &Client, table: &Table, router: &RouterConfig) -> Result<(), CommandError> {
     let Some(body) = &table.definition.recovery else { return Ok(()) };
     let request = embedded::Request::new(Operation::UpdateContinuousBackups, body.clone(), false);
-    let step = async || match request
-        .run_with_archive(client.clone(), router)
-        .await
-        .map_err(|failure| failure.error)
-    {
-        Ok(_) => Ok(Some(Ok(()))),
-        Err(error) if error.status() >= 500 => Err(Error::unavailable(error.message)),
-        Err(error) => Ok(Some(Err(error.message))),
-    };
+    let step = async || outcome(request.run_with_archive(client.clone(), router).await);
     poll("point-in-time recovery", step).await?.context(&table.definition.place)
 }
 
-/// Enables a table's TTL, writes its items, and waits until its indexes have them.
-async fn fill(client: &Client, table: &Table) -> Result<(), CommandError> {
+/// Runs the router's own operations that give a table's stream its tags and policy.
+async fn set_up_stream(
+    client: &Client,
+    row: &TableRow,
+    table: &Table,
+    router: &RouterConfig,
+) -> Result<(), CommandError> {
+    let Some(stream) = row.features.stream else { return Ok(()) };
+    let path = Resource::Stream(&row.name, stream.made_ms).path();
+    for (operation, body) in &table.definition.stream_requests {
+        let mut body = body.clone();
+        body["ResourceArn"] = format!("arn:aws:dynamodb:{}:{ACCOUNT}:{path}", router.http.region).into();
+        let request =
+            embedded::Request::new(*operation, body.to_string().into_bytes(), false).with_settings_of(router);
+        let step = async || outcome(request.run(client.clone()).await);
+        poll("the stream's settings", step).await?.context(&table.definition.place)?;
+    }
+    Ok(())
+}
+
+/// The result of an operation, for [`poll`], which repeats it after a failure of the cluster.
+fn outcome<T>(response: Result<T, embedded::Failure>) -> Result<Option<Result<(), String>>, Error> {
+    match response.map_err(|failure| failure.error) {
+        Ok(_) => Ok(Some(Ok(()))),
+        Err(error) if error.status() >= 500 => Err(Error::unavailable(error.message)),
+        Err(error) => Ok(Some(Err(error.message))),
+    }
+}
+
+/// Enables a table's TTL, sets up its stream, writes its items, and waits until its indexes have them.
+async fn fill(client: &Client, table: &Table, router: &RouterConfig) -> Result<(), CommandError> {
     let place = &table.definition.place;
     let TableRow { name, features, .. } = &table.definition.row;
     let usable = async || {
@@ -225,6 +246,7 @@ async fn fill(client: &Client, table: &Table) -> Result<(), CommandError> {
         Ok(None)
     };
     let row = poll("the table to become ACTIVE", usable).await.context(place)?;
+    set_up_stream(client, &row, table, router).await?;
     write_items(client, &row, table).await?;
     for index in &row.features.global {
         retry(async || client.wait_for_index(&row, &index.name).await).await.context(place)?;

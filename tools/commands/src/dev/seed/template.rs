@@ -1,29 +1,31 @@
 //! Reads the tables of CloudFormation, SAM and Serverless Framework templates.
-//!
-//! Nothing is evaluated but a reference to a parameter with a default. A guess at any other computed property would give
-//! the application another table than the one that it is deployed with.
 
-use super::definitions::{Definition, File, elements, from_key, is_setting};
+use super::definitions::{Definition, File, TemplateOrigin, UnknownMembers, elements, from_key, is_setting};
+use super::evaluate::{BUDGET_BYTES, Evaluator, is_function, is_serverless, sections};
 use super::formats::Options;
+use super::{SeedOptions, policies};
 use crate::error::{CommandError, Context, failure};
+use evenkeel_dynamodb::Operation;
+use evenkeel_policy::Holder;
 use serde_json::{Map, Value, json};
+use std::borrow::Cow;
 use std::ffi::OsStr;
 use std::path::Path;
 
 const TABLE: &str = "AWS::DynamoDB::Table";
 const GLOBAL_TABLE: &str = "AWS::DynamoDB::GlobalTable";
 const SIMPLE_TABLE: &str = "AWS::Serverless::SimpleTable";
-/// The intrinsic functions, as their short tags are parsed.
-const FUNCTIONS: &str = "And Base64 Cidr Condition Equals FindInMap GetAZs GetAtt If ImportValue Join Not Or Ref \
-    Select Split Sub Transform";
 /// Properties without a counterpart here.
 const UNSUPPORTED: &str = "ContributorInsightsSpecification GlobalTableWitnesses ImportSourceSpecification \
-    KinesisStreamSpecification MultiRegionConsistency ReplicaStreamSpecification";
-/// Properties that a cluster rejects if they would have no effect.
-const PROTECTIONS: &str = "ResourcePolicy SSESpecification";
+    KinesisStreamSpecification MultiRegionConsistency";
+/// Properties that mean nothing for a table in a single cluster.
+const IGNORED: [&str; 2] = ["GlobalTableSettingsReplicationMode", "TableType"];
+/// Properties that a request has in another form.
+const CONVERTED: &str = "PrimaryKey ReadOnDemandThroughputSettings ReadProvisionedThroughputSettings \
+    WriteOnDemandThroughputSettings WriteProvisionedThroughputSettings";
 /// Properties that reads and writes do not depend on. They are left out if they are computed.
-const OPTIONAL: &str = "DeletionProtectionEnabled PointInTimeRecoverySpecification ResourcePolicy \
-    SSESpecification TableClass Tags WarmThroughput";
+const OPTIONAL: &str = "DeletionProtectionEnabled PointInTimeRecoverySpecification SSESpecification TableClass Tags \
+    WarmThroughput";
 
 fn is_in(list: &str, name: &str) -> bool {
     list.split(' ').any(|listed| listed == name)
@@ -43,16 +45,22 @@ pub fn read(
     let has_aws_type = |(_, resource): &(&str, &Value)| {
         resource["Type"].as_str().is_some_and(|name| name.starts_with("AWS::"))
     };
-    let is_serverless =
-        root.get("service").is_some() && root.get("provider").or(root.get("resources")).is_some();
-    if !is_serverless && root.get("AWSTemplateFormatVersion").is_none() && !resources.iter().any(has_aws_type)
+    if !is_serverless(root)
+        && root.get("AWSTemplateFormatVersion").is_none()
+        && !resources.iter().any(has_aws_type)
     {
         return Ok(None);
     }
+    let mut evaluator = Evaluator::new(root, options.seed);
     let mut tables = Vec::new();
     for (id, resource) in resources {
         let part = from_key(from_key(file.text, "Resources"), id);
-        if id.starts_with("Fn::") || resource.get("Type").is_none() && computed_part(resource).is_some() {
+        let resource = if resource.is_string() {
+            Cow::Owned(evaluator.evaluate(resource))
+        } else {
+            Cow::Borrowed(resource)
+        };
+        if id.starts_with("Fn::") || resource.get("Type").is_none() && computed_part(&resource).is_some() {
             let warning = format!(
                 "{}: {id} is computed, so its tables are not created; pass an included file as a --seed of its own",
                 file.place(part, 1)
@@ -61,36 +69,23 @@ pub fn read(
             if !warnings.contains(&warning) {
                 warnings.push(warning);
             }
-        } else if let Some(kind) = table_type(resource) {
-            if let Some(member) =
-                resource.as_object().into_iter().flatten().map(|(name, _)| name).find(|name| is_setting(name))
-            {
+        } else if let Some(kind) = table_type(&resource) {
+            let mut members = resource.as_object().into_iter().flat_map(Map::keys);
+            if let Some(member) = members.find(|name| is_setting(name)) {
                 return Err(failure!(
                     "{}: {id}: {member} belongs in Properties",
                     file.place(from_key(part, member), 1)
                 ));
             }
-            let globals = root["Globals"]["SimpleTable"].as_object().filter(|_| kind == SIMPLE_TABLE);
-            let own = resource["Properties"].as_object();
-            let extended = sections(root)
-                .iter()
-                .filter_map(|section| section["extensions"][id]["Properties"].as_object());
-            let mut properties = Value::from_iter(
-                globals
-                    .into_iter()
-                    .chain(own)
-                    .chain(extended)
-                    .flatten()
-                    .map(|(name, value)| (name, value.clone())),
-            );
-            if resource["Properties"].is_string() || is_function(&resource["Properties"]) {
-                return Err(failure!("{}: {id}: {}", file.place(part, 1), is_computed("Properties")));
+            let place = format!("{}: {id}", file.place(part, 1));
+            if is_created(&resource, &mut evaluator, &place, warnings) {
+                let layers = property_layers(root, id, kind, &resource);
+                tables.push(Resource::evaluate(id, kind, part, &layers, &mut evaluator).context(&place)?);
             }
-            let has_literal_name =
-                properties["TableName"].is_string() && !is_function(&properties["TableName"]);
-            resolve(&mut properties, "", &root["Parameters"]);
-            tables.push(Resource { id, kind, part, properties, has_literal_name, left_out: Vec::new() });
         }
+    }
+    if evaluator.is_exhausted() {
+        return Err(failure!("{}: its references expand to more than {} MiB", file.name, BUDGET_BYTES >> 20));
     }
     if tables.is_empty() {
         warnings.push(format!("{}: this template defines no table", file.name));
@@ -98,17 +93,42 @@ pub fn read(
     if let Some(given) = options.given_table {
         rename(&mut tables, given).context(&file.name)?;
     }
-    tables.into_iter().map(|table| table.define(file, options, warnings).map(Some)).collect()
+    let region = evaluator.region();
+    options.used_parameters.borrow_mut().extend(evaluator.used_parameters);
+    tables.into_iter().map(|table| table.define(file, options.seed, &region, warnings).map(Some)).collect()
 }
 
-fn table_type(resource: &Value) -> Option<&'static str> {
+/// Whether a resource's condition holds. One that cannot be decided counts as true.
+fn is_created(
+    resource: &Value,
+    evaluator: &mut Evaluator<'_>,
+    place: &str,
+    warnings: &mut Vec<String>,
+) -> bool {
+    let Some(condition) = resource.get("Condition") else { return true };
+    evaluator.take_missing();
+    let holds = evaluator.condition(condition);
+    let consequence = match holds {
+        Some(true) => return true,
+        Some(false) => {
+            "is false, so the table is not created; --parameter NAME=VALUE can change that".to_owned()
+        }
+        None => format!("{}, so it counts as true", computed_from(&evaluator.take_missing())),
+    };
+    warnings.push(format!("{place}: its condition {condition} {consequence}"));
+    holds.is_none()
+}
+
+/// The objects that hold a resource's properties. Later ones override earlier ones.
+fn property_layers<'a>(root: &'a Value, id: &str, kind: &str, resource: &'a Value) -> Vec<&'a Value> {
+    let globals = Some(&root["Globals"]["SimpleTable"]).filter(|_| kind == SIMPLE_TABLE);
+    let extensions = sections(root).iter().map(|section| &section["extensions"][id]["Properties"]);
+    globals.into_iter().chain([&resource["Properties"]]).chain(extensions).collect()
+}
+
+pub fn table_type(resource: &Value) -> Option<&'static str> {
     let name = resource["Type"].as_str()?;
     [TABLE, GLOBAL_TABLE, SIMPLE_TABLE].into_iter().find(|known| known.eq_ignore_ascii_case(name))
-}
-
-/// `serverless.yml` may list several sections with resources.
-fn sections(root: &Value) -> &[Value] {
-    root.get("resources").map_or(std::slice::from_ref(root), elements)
 }
 
 /// The resources by logical id. An included file may have them without `Resources` around them.
@@ -129,11 +149,15 @@ fn resources(root: &Value) -> Vec<(&str, &Value)> {
 
 /// Applies `--seed NAME=PATH` to the only table, or to the only one whose name the template leaves open.
 fn rename(tables: &mut [Resource<'_>], given: &str) -> Result<(), String> {
-    if tables.iter().any(|table| table.has_literal_name && table.name() == given) {
+    if tables.iter().any(|table| table.own_name() == Some(given)) {
         return Ok(());
     }
     let is_only = tables.len() == 1;
-    match &mut Vec::from_iter(tables.iter_mut().filter(|table| is_only || !table.has_literal_name))[..] {
+    let has_unnamed = tables.iter().any(|table| table.own_name().is_none());
+    let is_open = |table: &&mut Resource<'_>| {
+        if has_unnamed { table.own_name().is_none() } else { is_only || !table.has_literal_name }
+    };
+    match &mut Vec::from_iter(tables.iter_mut().filter(is_open))[..] {
         [table] => table.properties["TableName"] = given.into(),
         several if several.iter().any(|table| table.name() == given) => {}
         _ => {
@@ -146,29 +170,17 @@ fn rename(tables: &mut [Resource<'_>], given: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Substitutes parameters' defaults, and gives scalars the types that the API expects for the `member`.
-pub fn resolve(value: &mut Value, member: &str, parameters: &Value) {
-    if let Some(name) = value["Ref"].as_str() {
-        // Other types of parameters have defaults that must be looked up or split.
-        let is_plain = matches!(parameters[name]["Type"].as_str(), Some("String" | "Number"));
-        match parameters[name].get("Default") {
-            Some(default) if is_plain => *value = default.clone(),
-            _ if name == "AWS::NoValue" => *value = Value::Null,
-            _ => {}
-        }
-    }
+/// Gives scalars the types that the API expects for the `member`.
+pub fn convert_scalars(value: &mut Value, member: &str) {
     match value {
         Value::Null => {}
         // IAM has its own notation.
         _ if member == "PolicyDocument" => {}
-        Value::Array(list) => {
-            list.iter_mut().for_each(|element| resolve(element, member, parameters));
-            list.retain(|element| !element.is_null());
-        }
+        Value::Array(list) => list.iter_mut().for_each(|element| convert_scalars(element, member)),
         // The names in a map of tags say nothing about types.
         Value::Object(members) => members
             .iter_mut()
-            .for_each(|(name, value)| resolve(value, if member == "Tags" { "" } else { name }, parameters)),
+            .for_each(|(name, value)| convert_scalars(value, if member == "Tags" { "" } else { name })),
         scalar => {
             let text = scalar.as_str().map_or_else(|| scalar.to_string(), str::to_owned);
             let is_number = ["Units", "Capacity", "PerSecond", "Days", "Dimensions"]
@@ -186,18 +198,6 @@ pub fn resolve(value: &mut Value, member: &str, parameters: &Value) {
     }
 }
 
-/// Whether this is a call of an intrinsic function, or has a dynamic reference or a variable of the Serverless Framework.
-fn is_function(value: &Value) -> bool {
-    match value {
-        Value::String(text) => text.contains("${") || text.contains("{{resolve:"),
-        Value::Object(members) => {
-            members.len() == 1
-                && members.keys().any(|name| name.starts_with("Fn::") || is_in(FUNCTIONS, name))
-        }
-        _ => false,
-    }
-}
-
 /// The path to the first computed part of a value, as in `[0].AttributeName`.
 fn computed_part(value: &Value) -> Option<String> {
     match value {
@@ -212,10 +212,28 @@ fn computed_part(value: &Value) -> Option<String> {
     }
 }
 
-fn is_computed(path: &str) -> String {
-    format!(
-        "{path} is computed, and only a Ref to a parameter with a default is evaluated; write its value instead"
-    )
+/// Says that something has no value, for lack of these names.
+fn computed_from(missing: &[String]) -> String {
+    match missing {
+        [] => "is computed from what the file does not define".to_owned(),
+        names => format!("is computed from {}, which the file does not define", names.join(" and ")),
+    }
+}
+
+fn is_computed(path: &str, missing: &[String]) -> String {
+    format!("{path} {}; pass --parameter NAME=VALUE, or write its value instead", computed_from(missing))
+}
+
+/// Rewrites a map of tags as a list, and removes those that are computed.
+fn clean_tags(tags: &mut Value, left_out: &mut Vec<String>) {
+    if let Some(map) = tags.as_object().filter(|_| !is_function(tags)) {
+        *tags = map.iter().map(|(key, value)| json!({ "Key": key, "Value": value })).collect();
+    }
+    if let Some(list) = tags.as_array_mut() {
+        let computed = list.extract_if(.., |tag| computed_part(tag).is_some());
+        left_out
+            .extend(computed.map(|tag| format!("the tag {} is computed, so it is not applied", tag["Key"])));
+    }
 }
 
 /// Removes a member, if there is one.
@@ -236,42 +254,145 @@ struct Resource<'a> {
     /// An object.
     properties: Value,
     has_literal_name: bool,
+    /// The names that its properties need, and that have no value.
+    missing: Vec<String>,
+    /// Those that its table's name needs.
+    missing_in_name: Vec<String>,
     /// What is not applied, and why.
     left_out: Vec<String>,
 }
 
-impl Resource<'_> {
-    fn name(&self) -> &str {
+impl<'a> Resource<'a> {
+    fn evaluate(
+        id: &'a str,
+        kind: &'a str,
+        part: &'a str,
+        layers: &[&Value],
+        evaluator: &mut Evaluator<'_>,
+    ) -> Result<Resource<'a>, String> {
+        let written_name = layers.iter().rev().find_map(|layer| layer.get("TableName")).unwrap_or_default();
+        evaluator.take_missing();
+        evaluator.evaluate(written_name);
+        let missing_in_name = evaluator.take_missing();
+        let mut members = Map::new();
+        for layer in layers {
+            match evaluator.evaluate(layer) {
+                Value::Null => {}
+                computed if is_function(&computed) => {
+                    return Err(is_computed("Properties", &evaluator.take_missing()));
+                }
+                Value::Object(own) => members.extend(own),
+                _ => return Err("Properties must be an object".to_owned()),
+            }
+        }
+        let mut properties = Value::Object(members);
+        convert_scalars(&mut properties, "");
+        let has_literal_name = written_name.is_string() && !is_function(written_name);
+        let missing = evaluator.take_missing();
+        Ok(Resource {
+            id,
+            kind,
+            part,
+            properties,
+            has_literal_name,
+            missing,
+            missing_in_name,
+            left_out: Vec::new(),
+        })
+    }
+
+    /// The name that the template gives the table, if it has one that can be computed.
+    fn own_name(&self) -> Option<&str> {
         let name = &self.properties["TableName"];
-        name.as_str().filter(|text| !text.is_empty() && !is_function(name)).unwrap_or(self.id)
+        name.as_str().filter(|text| !text.is_empty() && !is_function(name))
+    }
+
+    fn name(&self) -> &str {
+        self.own_name().unwrap_or(self.id)
     }
 
     fn define(
         mut self,
         file: &File<'_>,
-        options: Options<'_>,
+        options: &SeedOptions,
+        region: &str,
         warnings: &mut Vec<String>,
     ) -> Result<Definition, CommandError> {
-        let (place, name) = (format!("{}: {}", file.place(self.part, 1), self.id), self.name().to_owned());
+        let place = format!("{}: {}", file.place(self.part, 1), self.id);
+        let name = self.name().to_owned();
+        if is_function(&self.properties["TableName"]) {
+            self.left_out.push(format!(
+                "TableName {}, so the table is called {name}; pass --parameter NAME=VALUE, or --seed TABLE={}",
+                computed_from(&self.missing_in_name),
+                file.name
+            ));
+        }
         self.properties["TableName"] = name.as_str().into();
         if self.kind == GLOBAL_TABLE {
-            self.merge_replica().context(&place)?;
+            self.merge_replica(region).context(&place)?;
         }
+        let property = take(&mut self.properties, "ResourcePolicy");
+        let policy = policies::document(
+            &property,
+            &Holder::Table(name.clone()),
+            &options.policies,
+            &mut self.left_out,
+        )
+        .context(&place)?;
+        let stream_requests = self.take_stream_requests(options).context(&place)?;
         self.remove_inapplicable(options).context(&place)?;
         self.convert().context(&place)?;
+        self.properties["ResourcePolicy"] = policy.into();
         warnings.extend(self.left_out.iter().map(|text| format!("{place}: {text}")));
-        let definition = file.define(self.part, self.properties, false, warnings)?;
-        Ok(Definition { note: Some(format!("{place} is table {name}")), ..definition })
+        let definition = file.define(self.part, self.properties, UnknownMembers::RejectInSchema, warnings)?;
+        let origin =
+            TemplateOrigin { logical_id: self.id.to_owned(), note: format!("{place} is table {name}") };
+        Ok(Definition { stream_requests, template: Some(origin), ..definition })
     }
 
-    /// Moves the settings of a global table's first replica to the table and its indexes.
-    fn merge_replica(&mut self) -> Result<(), String> {
+    /// Removes the stream's tags and policy, which CreateTable does not take, and returns the requests that apply them.
+    fn take_stream_requests(&mut self, options: &SeedOptions) -> Result<Vec<(Operation, Value)>, String> {
+        let mut of_replica = take(&mut self.properties, "ReplicaStreamSpecification");
+        let holder = Holder::Stream(self.name().to_owned(), 0);
+        let stream = &mut self.properties["StreamSpecification"];
+        if is_function(&of_replica) {
+            return Err(is_computed("ReplicaStreamSpecification", &self.missing));
+        }
+        let [mut tags, policy] = ["Tags", "ResourcePolicy"].map(|member| {
+            let own = take(stream, member);
+            if own.is_null() { take(&mut of_replica, member) } else { own }
+        });
+        if stream.is_null() {
+            return Ok(Vec::new());
+        }
+        let mut requests = Vec::new();
+        clean_tags(&mut tags, &mut self.left_out);
+        if is_function(&tags) {
+            self.left_out.push("the stream's Tags are computed, so they are not applied".to_owned());
+        } else if !elements(&tags).is_empty() {
+            requests.push((Operation::TagResource, json!({ "Tags": tags })));
+        }
+        if let Some(document) = policies::document(&policy, &holder, &options.policies, &mut self.left_out)? {
+            let request = json!({ "Policy": document, "ConfirmRemoveSelfResourceAccess": true });
+            requests.push((Operation::PutResourcePolicy, request));
+        }
+        Ok(requests)
+    }
+
+    /// Moves the settings of one replica to the table and its indexes: that of this region, or else the last, which is where
+    /// CDK lists the stack's own.
+    fn merge_replica(&mut self, region: &str) -> Result<(), String> {
         let replicas = take(&mut self.properties, "Replicas");
-        let Some(first) = elements(&replicas).iter().find(|replica| !is_function(replica)) else {
-            return if is_function(&replicas) { Err(is_computed("Replicas")) } else { Ok(()) };
+        let mut known = elements(&replicas).iter().filter(|replica| !is_function(replica));
+        let local = known.clone().rfind(|replica| replica["Region"] == region);
+        let Some(chosen) = local.or(known.next_back()) else {
+            return if replicas.is_null() { Ok(()) } else { Err(is_computed("Replicas", &self.missing)) };
         };
         if elements(&replicas).len() > 1 {
-            self.left_out.push("only the first of its Replicas is created".to_owned());
+            self.left_out.push(format!(
+                "only one of its Replicas is created, with the settings for {}",
+                chosen["Region"]
+            ));
         }
         let merge = |target: &mut Value, source: &Value| {
             let is_merged = |name: &str| !is_in("Region GlobalSecondaryIndexes SSESpecification", name);
@@ -280,9 +401,9 @@ impl Resource<'_> {
                 target[name] = value.clone();
             }
         };
-        merge(&mut self.properties, first);
+        merge(&mut self.properties, chosen);
         for index in global_indexes(&mut self.properties) {
-            let own = elements(&first["GlobalSecondaryIndexes"])
+            let own = elements(&chosen["GlobalSecondaryIndexes"])
                 .iter()
                 .find(|own| own["IndexName"] == index["IndexName"]);
             merge(index, own.unwrap_or_default());
@@ -291,18 +412,12 @@ impl Resource<'_> {
     }
 
     /// Removes what cannot be applied, or fails if the table depends on it.
-    fn remove_inapplicable(&mut self, options: Options<'_>) -> Result<(), String> {
-        let Resource { properties, left_out, .. } = self;
-        if let Some(tags) = properties["Tags"].as_object().filter(|_| !is_function(&properties["Tags"])) {
-            properties["Tags"] =
-                tags.iter().map(|(key, value)| json!({ "Key": key, "Value": value })).collect();
+    fn remove_inapplicable(&mut self, options: &SeedOptions) -> Result<(), String> {
+        let Resource { properties, left_out, missing, .. } = self;
+        for name in IGNORED {
+            take(properties, name);
         }
-        if let Some(tags) = properties["Tags"].as_array_mut() {
-            let computed = tags.extract_if(.., |tag| computed_part(tag).is_some());
-            left_out.extend(
-                computed.map(|tag| format!("the tag {} is computed, so it is not applied", tag["Key"])),
-            );
-        }
+        clean_tags(&mut properties["Tags"], left_out);
         // All tables share the cluster's key.
         if is_function(&properties["SSESpecification"]["KMSMasterKeyId"]) {
             take(&mut properties["SSESpecification"], "KMSMasterKeyId");
@@ -310,26 +425,24 @@ impl Resource<'_> {
         if properties["SSESpecification"]["SSEEnabled"] == false {
             properties["SSESpecification"] = Value::Null;
         }
-        let mut unsupported = Vec::from_iter(
+        let insights = Vec::from_iter(
             global_indexes(properties).map(|index| take(index, "ContributorInsightsSpecification")),
         );
-        unsupported.push(take(&mut properties["StreamSpecification"], "ResourcePolicy"));
-        if unsupported.iter().any(|setting| !setting.is_null()) {
-            left_out.push(
-                "a stream's ResourcePolicy and an index's ContributorInsightsSpecification are not supported"
-                    .to_owned(),
-            );
+        if insights.iter().any(|setting| !setting.is_null()) {
+            left_out.push("an index's ContributorInsightsSpecification is not supported".to_owned());
         }
         for (name, value) in
             properties.as_object_mut().into_iter().flatten().filter(|(_, value)| !value.is_null())
         {
             let reason = match computed_part(value) {
                 _ if is_in(UNSUPPORTED, name) => "is not supported",
-                _ if is_in(PROTECTIONS, name) && !options.accepts_protections => {
+                // Its definition warns of a member that it does not know.
+                _ if !is_setting(name) && !is_in(CONVERTED, name) => continue,
+                _ if name == "SSESpecification" && !options.accepts_encryption => {
                     "needs --encrypt or --accept-without-effect"
                 }
                 Some(_) if is_in(OPTIONAL, name) => "is computed",
-                Some(path) => return Err(is_computed(&format!("{name}{path}"))),
+                Some(path) => return Err(is_computed(&format!("{name}{path}"), missing)),
                 None => continue,
             };
             left_out.push(format!("{name} {reason}, so it is not applied"));
@@ -365,10 +478,6 @@ impl Resource<'_> {
             && let Some(is_enabled) = encryption.remove("SSEEnabled")
         {
             encryption.insert("Enabled".to_owned(), is_enabled);
-        }
-        if let Some(document) = table["ResourcePolicy"].get("PolicyDocument") {
-            table["ResourcePolicy"] =
-                document.as_str().map_or_else(|| document.to_string(), str::to_owned).into();
         }
         Ok(())
     }

@@ -37,8 +37,12 @@ pub(super) fn directory(files: &[(&str, &str)]) -> TempDir {
 }
 
 pub(super) fn read(root: &TempDir) -> Result<Seed, String> {
+    read_with(root, &SeedOptions::default())
+}
+
+pub(super) fn read_with(root: &TempDir, options: &SeedOptions) -> Result<Seed, String> {
     let prefix = format!("{}/", root.path().display());
-    Seed::read(&[root.path().to_owned()], &root.path().join("evenkeel-data"), SeedOptions::default())
+    Seed::read(&[root.path().to_owned()], &root.path().join("evenkeel-data"), options)
         .map_err(|error| error.to_string().replace(&prefix, ""))
 }
 
@@ -52,6 +56,7 @@ fn an_item_file_belongs_to_the_table_that_its_path_or_its_batch_names() {
     for (file, text, expected) in [
         ("orders.jsonl", ITEM, &["orders"][..]),
         ("items/orders.2.csv", "id\na\n", &["orders"]),
+        ("orders.csv", "id (S),price:N (S),dc:title\na,b,c\n", &["orders"]),
         ("orders.old.json", ITEM, &["orders.old"]),
         ("dump/users/data/0001.json", ITEM, &["users"]),
         ("users/AWSDynamoDB/01-a/data/x.json", r#"{"Item":{"id":{"S":"a"}}}"#, &["users"]),
@@ -86,7 +91,7 @@ fn an_item_file_belongs_to_the_table_that_its_path_or_its_batch_names() {
     let seed = Seed::read(
         &[given.into(), root.path().join("tables.json")],
         Path::new("none"),
-        SeedOptions::default(),
+        &SeedOptions::default(),
     )
     .unwrap();
     assert_eq!(seed.tables["users"].files.len(), 1);
@@ -108,6 +113,17 @@ fn a_bad_file_is_reported_with_its_place_and_the_reason() {
     let changed = |from, to| pretty.replacen(from, to, 1);
     for (file, text, expected) in [
         ("tables.yaml", "Seeds".to_owned(), "tables.yaml: it is neither a table definition"),
+        (
+            "orders.csv",
+            "id,price:N\na,1".to_owned(),
+            "`id (S),price (N)`. For names, add their types as well: `id (S),price:N (S)`",
+        ),
+        (
+            "orders.csv",
+            "id:S,price:N\na,1".to_owned(),
+            "`id (S),price (N)`. For names, add their types as well: `id (S),price:N (S)`",
+        ),
+        ("orders.csv", "id (S),a (N),price:N\na,1,2".to_owned(), "`id (S),a (N),price:N (S)`"),
         ("orders.csv", "id,price (N)\na,1".to_owned(), "orders.csv:1: the header is ambiguous"),
         (
             "orders.json",
@@ -200,7 +216,7 @@ fn a_second_file_of_a_table_must_be_neither_a_copy_nor_elsewhere_nor_in_conflict
         let with_last_wins = Seed::read(
             &[root.path().to_owned()],
             Path::new("none"),
-            SeedOptions { last_wins: true, ..SeedOptions::default() },
+            &SeedOptions { last_wins: true, ..SeedOptions::default() },
         );
         assert_eq!(with_last_wins.is_ok(), expected.is_empty() || expected.contains("same key"), "{file}");
     }

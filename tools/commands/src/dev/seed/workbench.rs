@@ -69,5 +69,5 @@ fn convert_capacity(table_or_index: &mut Value, inherited: &Value) {
             settings.get("ProvisionedThroughput").unwrap_or(inherited).clone();
     }
     // Workbench may quote numbers.
-    super::template::resolve(&mut table_or_index["ProvisionedThroughput"], "", &Value::Null);
+    super::template::convert_scalars(&mut table_or_index["ProvisionedThroughput"], "");
 }
