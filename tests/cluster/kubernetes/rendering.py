@@ -201,6 +201,44 @@ def users_and_roles_that_left_the_values_are_pruned() -> None:
     equal(commands("prune", restore={"from": "a" * 32}, archive={"url": "s3://b/p"}), [])
 
 
+def an_upgrade_cannot_remove_all_users_unconfirmed() -> None:
+    """The stub stands for a release with the user ann, and reports the commands that would change something."""
+    stub = """CLUSTER_ID=1; cat() { :; }
+    evenkeel() {
+        case $* in
+            "user prune --help") echo --unless-all ;;
+            "user prune"*"--keep ann"*--unless-all*) ;;
+            "user prune"*--unless-all*) return 1 ;;
+            "node drain"* | "rollout --kubernetes"* | "user prune"*) echo "ran $*" ;;
+        esac
+    }
+    """
+    user = {"secret": "key", "allow": "read"}
+    cases: list[tuple[dict[str, object], bool]] = [
+        ({}, True),
+        ({"users": {"bob": user}}, True),
+        ({"users": {"ann": user}}, False),
+        ({"removeAllUsers": True}, False),
+    ]
+    for values, fails in cases:
+        found = pods(render(CHART, **values))
+        for job in ("drain", "rollout"):
+            script = found[job]["spec"]["containers"][0]["command"][2]
+            with tempfile.TemporaryDirectory() as name:
+                output = run("sh -eu", stdin=f"cd {name}\nexec >&2\n{stub}{script}", fails=fails)
+            equal((job, "removeAllUsers=true" in output, fails and "ran " in output), (job, fails, False))
+
+
+def nodes_report_zones_that_are_only_names() -> None:
+    cases: list[tuple[dict[str, object], bool]] = [
+        ({}, True),
+        ({"zoneLabel": "topology.kubernetes.io/zone"}, False),
+        ({"acceptSharedZone": True}, False),
+    ]
+    for values, is_nominal in cases:
+        equal("EVENKEEL_ZONE_IS_NOMINAL" in variables(pods(render(CHART, **values))["node"]), is_nominal)
+
+
 def an_upgrade_cannot_drop_the_archive() -> None:
     """A copy of the chart gets the installed StatefulSet from a file, because `helm template` looks nothing up."""
     url = {"url": "s3://b/p"}
@@ -260,6 +298,8 @@ CHECKS = [
     credentials_are_only_in_secrets,
     a_setting_can_still_refer_to_a_variable,
     users_and_roles_that_left_the_values_are_pruned,
+    an_upgrade_cannot_remove_all_users_unconfirmed,
+    nodes_report_zones_that_are_only_names,
     an_upgrade_cannot_drop_the_archive,
     jobs_keep_the_archive_where_nothing_is_looked_up,
     the_released_defaults_give_the_released_configuration,

@@ -7,6 +7,8 @@ clusterDomain: cluster.local
 zones: [a, b, c]
 # The machine label whose values `zones` lists, usually topology.kubernetes.io/zone. If empty, pods run in any zone.
 zoneLabel: ""
+# Without zoneLabel, all replicas may be in one real zone. `evenkeel status` reports that, unless this accepts it.
+acceptSharedZone: false
 # Change this to restart all servers with a monitored rollout.
 restart: 0
 # Of nodes, routers and canaries: text or json.
@@ -141,6 +143,8 @@ users: {}
 #   shop: {subjects: ["system:serviceaccount:shop:api"], allow: "read:orders"}
 # Optional: issuer (default: oidc.kubernetes.url), audience (default: evenkeel), policy (an IAM policy document).
 roles: {}
+# Confirms an upgrade that deletes all users of the release, or all roles of one without users.
+removeAllUsers: false
 oidc:
   # Accept this Kubernetes cluster's service account tokens. Optional: keys_max_age_seconds.
   kubernetes:

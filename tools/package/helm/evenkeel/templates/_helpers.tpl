@@ -229,6 +229,9 @@ spec:
         - {name: EVENKEEL__NODE__NAME, value: $(POD)}
         - {name: EVENKEEL__NODE__ZONE, value: {{ quote .zone }}}
         - {name: EVENKEEL__NODE__ADVERTISE, value: $(POD).{{ include "evenkeel.nodeDomain" $root }}}
+        {{- if not (or $values.zoneLabel $values.acceptSharedZone) }}
+        - {name: EVENKEEL_ZONE_IS_NOMINAL, value: "true"}
+        {{- end }}
         {{- with include "evenkeel.cpus" $own }}
         - {name: EVENKEEL_CPUS, value: {{ quote . }}}
         {{- end }}

@@ -56,6 +56,26 @@ fi
 {{- end }}
 {{- end }}
 
+{{/* Values that name none of the release's users were probably not meant: `helm upgrade` forgets them by default. */}}
+{{- define "evenkeel.checkUsers.sh" -}}
+{{- if not (or .Values.removeAllUsers (include "evenkeel.restoreJob" .)) }}
+keeps_some() {
+    evenkeel "$@" --owner=helm/{{ .Release.Name }} --unless-all --dry-run >/dev/null && return
+    echo "keep the release's values with --reset-then-reuse-values or your values file, or confirm the deletion with removeAllUsers=true"
+    exit 1
+}
+# An image of 0.5.0 cannot check this.
+case $(evenkeel user prune --help) in
+    *--unless-all*)
+        keeps_some user prune{{ range $name, $_ := .Values.users }} --keep {{ $name }}{{ end }}
+        {{- if not .Values.users }}
+        keeps_some role prune{{ range $name, $_ := .Values.roles }} --keep {{ $name }}{{ end }}
+        {{- end }}
+        ;;
+esac
+{{- end }}
+{{- end }}
+
 {{/* Runs before anything changes, so an image that cannot be pulled or started stops the upgrade here. */}}
 {{- define "evenkeel.drain.sh" -}}
 domain={{ include "evenkeel.nodeDomain" . }}
@@ -83,6 +103,7 @@ fi
 {{ include "evenkeel.clientFile.sh" . }} >client.toml
 evenkeel node list --cluster client.toml >/dev/null || { echo "check that clusterId is the running cluster's id"; exit 1; }
 {{- include "evenkeel.checkArchive.sh" . }}
+{{- include "evenkeel.checkUsers.sh" . }}
 leaving=
 for node in $(grep -oE '"name": *"{{ .Release.Name }}-node-[^"]+' nodes.json | cut -d '"' -f 4); do
     case $staying in
@@ -104,6 +125,7 @@ done
 {{ include "evenkeel.checkVersions.sh" . }}
 {{ include "evenkeel.bootstrapCommand" . }} --cluster client.toml --no-form --wait {{ ternary "30m" .Values.rollout.timeout .Release.IsInstall }}
 {{- include "evenkeel.checkArchive.sh" . }}
+{{- include "evenkeel.checkUsers.sh" . }}
 evenkeel rollout --kubernetes app.kubernetes.io/name=evenkeel,app.kubernetes.io/instance={{ .Release.Name }} --prune \
     --endpoint {{ include "evenkeel.endpoint" . }}{{ with include "evenkeel.apiCa" . }} --ca {{ . }}{{ end }} \
     --admin-token-file /etc/evenkeel/admin-token{{ range $flag, $value := .Values.rollout }} --{{ $flag }} {{ $value }}{{ end }}
