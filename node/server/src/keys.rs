@@ -103,7 +103,7 @@ const NODE: &[Key] = &[
         "allow_key_on_data_disk",
         ValueKind::Bool,
         "false",
-        "Accept that `encryption.key_file` is on a disk with the data, so that whoever takes that disk can read it. \
+        "Accept that `encryption.key_file` is on a disk with the data, which is then readable if it is stolen. \
          Otherwise a new node does not start, and `evenkeel status` reports an existing one.",
     ).defaults_to("false"),
     IO_BACKEND,

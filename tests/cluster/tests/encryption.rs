@@ -309,6 +309,7 @@ async fn no_copy_leaves_an_encrypted_cluster_for_a_plain_one_without_consent() {
     until!(reason = http.refused("UpdateTable", create.clone()).await.1, is_plain(&reason));
     assert_eq!(leaks(plain), Vec::<PathBuf>::new());
 
+    fails(&["encryption", "allow-plaintext", "ap", "--cluster", &text(encrypted)], "is not paired").await;
     assert_eq!(source.json_of(&["encryption", "allow-plaintext", "eu"]), json!(["eu"]));
     pairing::add_replica(&mut http, "replicated", "eu").await;
     migration::expect(migrate("--without encryption"), 0, &[]);

@@ -91,6 +91,9 @@ pub fn run(arguments: &EncryptionArguments) -> Result<(), CommandError> {
             edit_names(cluster, ALIAS_PREFIX, name.as_deref(), *remove)
         }
         Command::AllowPlaintext { region, remove, cluster } => {
+            if let Some(region) = region.as_ref().filter(|_| !remove) {
+                cluster.ask(async |client| require_pairing(client, region).await)?;
+            }
             edit_names(cluster, PLAINTEXT_REGION_PREFIX, region.as_deref(), *remove)
         }
     }
@@ -192,6 +195,13 @@ async fn rotate_data_key(client: &Client, before: &EncryptionReport, wait: bool)
         }
     }
     Ok(())
+}
+
+async fn require_pairing(client: &Client, region: &str) -> Result<(), CommandError> {
+    if client.pairings().await?.peers.contains_key(region) {
+        return Ok(());
+    }
+    Err(failure!("region {region} is not paired with this cluster; see `evenkeel region status`"))
 }
 
 /// Adds or removes a name in the set that the settings with this prefix form, and lists the set.

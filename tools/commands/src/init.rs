@@ -112,7 +112,7 @@ pub struct InitArguments {
     /// conversion of an existing cluster: see docs/encryption.md.
     #[arg(long, conflicts_with = "canaries")]
     encrypt: bool,
-    /// Let nodes keep the root key file on a disk with their data. Whoever takes that disk can then read it.
+    /// Let nodes keep the root key file on a disk with their data. That disk is then readable if it is stolen.
     #[arg(long, conflicts_with = "canaries")]
     allow_key_on_data_disk: bool,
     #[command(flatten)]
@@ -192,6 +192,9 @@ fn generate(arguments: &InitArguments, removed: &[NodeId]) -> Result<(), Command
     }
     let added = cluster.since(&departures::remaining(&before, arguments, removed));
     let root_key = arguments.root_key.requested(arguments.encrypt);
+    if arguments.allow_key_on_data_disk && root_key.is_none() && !arguments.add {
+        return Err(failure!("--allow-key-on-data-disk encrypts nothing by itself; add --encrypt"));
+    }
     root_key.iter().try_for_each(|requested| encryption::check(requested, directory))?;
     let bundles = match Bundles::open(directory) {
         Err(BundleError::NoCa { .. }) if !arguments.add => {

@@ -190,7 +190,7 @@ async fn put(
             ));
         }
     }
-    // Whoever omits the name may mean to add a second policy, and would lose the Deny statements of the first.
+    // An operator who omits the name may mean to add a second policy, and would lose the Deny statements of the first.
     let may_replace = target.user.is_none() || target.name.is_some() || is_stored;
     let revision =
         client.change_security(&row_name, Some(stored.encode()), (!may_replace).then_some(ABSENT)).await?;

@@ -71,7 +71,7 @@ pub enum StoreError {
     #[error("cannot open {data}: {source}. Nothing was changed")]
     Key { data: PathBuf, source: KeyError },
     #[error(
-        "the root key {key} is on the same disk as {data}, so whoever takes that disk could read the data; nothing was \
+        "the root key {key} is on the same disk as {data}, so that disk would be readable if it were stolen; nothing was \
          changed. Keep the key in Vault or on another disk, or accept that with node.allow_key_on_data_disk = true: see \
          docs/encryption.md#a-key-file"
     )]

@@ -54,7 +54,7 @@ fn thirty_replacements_in_both_orders_lose_nothing_and_leave_no_address_behind()
 
 #[test]
 fn a_successor_that_ignores_other_zones_is_caught() {
-    let found = rotation::run(0, 3, &[READY_DESPITE_OTHER_ZONES]);
+    let found = rotation::run(0, 12, &[READY_DESPITE_OTHER_ZONES]);
     assert!(found.as_ref().is_err_and(|found| found.contains("is ready, but")), "{found:?}");
 }
 

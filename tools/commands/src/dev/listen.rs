@@ -113,6 +113,10 @@ impl ListenArguments {
             let reason = "--allow-origin default cannot be combined with other origins\n";
             return Err(clap::Error::raw(ErrorKind::ArgumentConflict, reason));
         }
+        if self.trusted_proxy.len() > 1 && self.trusted_proxy.iter().any(|proxy| proxy.0.is_none()) {
+            let reason = "--trusted-proxy none cannot be combined with other proxies\n";
+            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, reason));
+        }
         match self.listen.port.zip(self.port) {
             Some((listen, port)) if listen != port => Err(clap::Error::raw(
                 ErrorKind::ArgumentConflict,

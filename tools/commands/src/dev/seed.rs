@@ -165,7 +165,8 @@ impl Seed {
                 // Stages deploy the same stack several times.
                 _ if are_templates && first.settings() == definition.settings() => return Ok(()),
                 _ if !are_templates => String::new(),
-                [] => ", with other settings; pass only one template, or decide their conditions with --parameter".to_owned(),
+                [] => ", with other settings; remove one, or decide their conditions with --parameter"
+                    .to_owned(),
                 found => format!(", with other settings; choose a stack with --stack: {}", found.join(", ")),
             };
             return Err(failure!(

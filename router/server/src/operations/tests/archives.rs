@@ -62,7 +62,7 @@ impl Fixture {
         let (stop, stopped) = watch::channel(false);
         let archive = Archive::open(ClusterId(7), section, None, stopped).unwrap();
         let cluster = Cluster::start().await;
-        let client = cluster.client().await;
+        let client = cluster.client().await.within(TIMEOUT_DEFAULT);
         let table = CreateTable::with_keys("ships", ("name", KeyType::S), None);
         client.create_table_if_missing(table).await.unwrap();
         let row = client.describe_table("ships").await.unwrap();

@@ -251,7 +251,7 @@ impl File<'_> {
             if is_rejected {
                 return Err(failure!("{place}: {member} is not a supported member of CreateTable here"));
             }
-            warnings.push(format!("{place}: {member} is not applied to the seeded table"));
+            warnings.push(format!("{place}: {member} is not applied, because it is unknown or unsupported"));
         }
         let recovery = table.as_object_mut().and_then(|members| members.remove(RECOVERY_MEMBER));
         let place = self.place(part, 1);

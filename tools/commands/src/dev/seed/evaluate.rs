@@ -151,9 +151,21 @@ impl<'a> Evaluator<'a> {
         self.truth(definition?)
     }
 
-    /// The region that the template is deployed to.
-    pub fn region(&mut self) -> String {
-        self.given("AWS::Region").unwrap_or(&self.options.region).to_owned()
+    /// Rejects a `--parameter` that a deployment would reject.
+    pub fn check_parameters(&mut self) -> Result<(), String> {
+        for (name, given) in &self.options.parameters {
+            let allowed = self.declared("Parameters", name).map(|parameter| &parameter["AllowedValues"]);
+            let allowed = elements(allowed.unwrap_or_default()).iter().filter_map(|value| self.exact(value));
+            let allowed = Vec::from_iter(allowed);
+            let is_allowed = |value: &str| allowed.iter().any(|one| one == value.trim());
+            if !allowed.is_empty() && !is_allowed(given) && !given.split(',').all(is_allowed) {
+                return Err(format!(
+                    "--parameter {name}={given}: its AllowedValues are {}",
+                    allowed.join(", ")
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn given(&mut self, name: &str) -> Option<&'a str> {
@@ -254,7 +266,11 @@ impl<'a> Evaluator<'a> {
             (Some(given), ..) => given.into(),
             (_, Some(default), _) => self.evaluate(default),
             (.., "AWS::NoValue") => Value::Null,
-            (.., "AWS::Region") => self.region().into(),
+            (.., "AWS::Region") if is_serverless(self.root) => self.exact(&"${aws:region}".into())?.into(),
+            (.., "AWS::Region") => self.options.region.as_str().into(),
+            (.., "AWS::StackName") if is_serverless(self.root) => {
+                self.exact(&"${self:provider.stackName, '${self:service}-${sls:stage}'}".into())?.into()
+            }
             (.., "AWS::AccountId") => ACCOUNT.into(),
             (.., "AWS::Partition") => "aws".into(),
             (.., "AWS::URLSuffix") => "amazonaws.com".into(),
@@ -282,7 +298,7 @@ impl<'a> Evaluator<'a> {
         Some(if id == name {
             table.to_owned()
         } else {
-            format!("arn:aws:dynamodb:{}:{ACCOUNT}:table/{table}", self.region())
+            format!("arn:aws:dynamodb:{}:{ACCOUNT}:table/{table}", self.options.region)
         })
     }
 
@@ -363,6 +379,8 @@ impl<'a> Evaluator<'a> {
                 given.unwrap_or_else(|| self.own(&format!("provider.{address}")))
             }
             ("aws", "accountId") => Lookup::Found(ACCOUNT.into()),
+            // An included file has only the parameters for that.
+            ("self", _) if !is_serverless(self.root) => given.unwrap_or(Lookup::Unknown),
             ("self", _) => self.own(address),
             _ => Lookup::Unknown,
         }
@@ -384,7 +402,8 @@ impl<'a> Evaluator<'a> {
                 Lookup::Found(self.given("stage").unwrap_or(STAGE_DEFAULT).into())
             }
             (Lookup::Absent, "provider.region") => {
-                Lookup::Found(self.given("region").map_or_else(|| self.region(), str::to_owned).into())
+                let given = self.given("region").or_else(|| self.given("AWS::Region"));
+                Lookup::Found(given.unwrap_or(&self.options.region).into())
             }
             (found, _) => found,
         }

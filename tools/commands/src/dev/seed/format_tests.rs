@@ -103,7 +103,7 @@ fn a_template_gives_its_tables_with_their_settings_however_it_is_saved() {
         let warnings = &seed.warnings[..];
         assert!(
             matches!(warnings, [tag, sse, name] if tag.contains("\"stage\"") && sse.contains("--encrypt")
-                && name.contains("Sessions: TableName is computed from Stage, which the file does not define")),
+                && name.contains("Sessions: TableName cannot be computed without a value for Stage")),
             "{warnings:?}"
         );
     }
@@ -243,9 +243,13 @@ fn what_is_not_read_is_named() {
         (
             "t.yaml",
             changed("y, KeyType", "!Ref Stage, KeyType"),
-            "t.yaml:11: Carts: KeySchema[0].AttributeName is computed",
+            "t.yaml:11: Carts: KeySchema[0].AttributeName cannot be computed",
         ),
-        ("t.yaml", changed("NEW_IMAGE", "'${self:view}'"), "StreamSpecification.StreamViewType is computed"),
+        (
+            "t.yaml",
+            changed("NEW_IMAGE", "'${self:view}'"),
+            "StreamSpecification.StreamViewType cannot be computed",
+        ),
         (
             "t.yaml",
             changed("y, KeyType", "y, Order: 1, KeyType"),
@@ -295,7 +299,7 @@ fn with_parameter(text: &str) -> SeedOptions {
 #[test]
 fn conditions_and_parameters_select_tables_and_their_names() {
     let template = "
-Parameters: {Stage: {Type: String, Default: dev}}
+Parameters: {Stage: {Type: String, Default: dev, AllowedValues: [dev, prod]}}
 Conditions: {IsProd: !Equals [!Ref Stage, prod], IsDev: !Not [!Condition IsProd]}
 Resources:
   Kept: {Type: 'AWS::DynamoDB::Table', Condition: IsProd, Properties: {KEYS, TableName: carts, DeletionProtectionEnabled: true}}
@@ -313,6 +317,11 @@ Resources:
     }
     let warnings = read_with(&root, &with_parameter("stage=prod")).unwrap().warnings;
     assert!(warnings.contains(&"--parameter stage: no table depends on it".to_owned()), "{warnings:?}");
+    assert!(read_with(&root, &with_parameter("Stage=live")).err().unwrap().contains("are dev, prod"));
+    let nested =
+        template.clone() + "  More: {Type: 'AWS::CloudFormation::Stack', Properties: {TemplateURL: m.yaml}}";
+    let warnings = read_template(&nested, &SeedOptions::default()).unwrap().warnings;
+    assert!(warnings.iter().any(|text| text.contains("More is a nested stack")), "{warnings:?}");
     let undecided = read_template(&template.replace(", Default: dev", ""), &SeedOptions::default());
     assert!(undecided.err().unwrap().contains("decide their conditions with --parameter"));
 }

@@ -25,22 +25,23 @@ pub struct PolicyOptions {
 }
 
 /// The document to store for a `ResourcePolicy` property, if any statement is left. `left_out` gets the others.
+/// `computed` is the reason to give for one that has a function.
 pub fn document(
     property: &Value,
     holder: &Holder,
     options: &PolicyOptions,
+    computed: &str,
     left_out: &mut Vec<String>,
 ) -> Result<Option<String>, String> {
     let mut leave_out = |what: &str, reason: &str, may_deny: bool| {
         if may_deny && options.must_enforce {
             return Err(format!(
-                "{what} cannot be enforced: {reason}. Correct it, or start without it by passing --accept-without-effect"
+                "{what} cannot be enforced: {reason}. To start without it, pass --accept-without-effect"
             ));
         }
         left_out.push(format!("{what} is not applied: {reason}"));
         Ok(())
     };
-    const COMPUTED: &str = "it is computed from what the file does not define; see --parameter";
     let written = &property["PolicyDocument"];
     let parsed = written.as_str().and_then(|text| evenkeel_json::from_str::<Value>(text).ok());
     let document = parsed.as_ref().unwrap_or(written);
@@ -48,7 +49,7 @@ pub fn document(
         return Ok(None);
     }
     if is_function(property) || is_function(document) {
-        return leave_out("ResourcePolicy", COMPUTED, true).map(|()| None);
+        return leave_out("ResourcePolicy", computed, true).map(|()| None);
     }
     check_members(property, "PolicyDocument")?;
     check_members(document, DOCUMENT_MEMBERS)?;
@@ -66,10 +67,14 @@ pub fn document(
         let alone = if document["Version"].is_null() { json!({ "Statement": statement }) } else { alone };
         let stored = StoredPolicy { holder: holder.clone(), is_enforced: true, document: alone.to_string() };
         let reason = match stored.validate(&options.home, &options.routers, false) {
-            _ if is_computed(statement) => COMPUTED.to_owned(),
+            _ if is_computed(statement) => computed.to_owned(),
             Ok(_) => {
                 kept.push(statement.clone());
                 continue;
+            }
+            // No command can name the region before the seed is loaded.
+            Err(PolicyError::UnknownRegion { arn, served, .. }) => {
+                format!("{arn} is not in {served}, the region of this cluster")
             }
             Err(error) => without_number(&error),
         };

@@ -15,6 +15,7 @@ use std::path::Path;
 const TABLE: &str = "AWS::DynamoDB::Table";
 const GLOBAL_TABLE: &str = "AWS::DynamoDB::GlobalTable";
 const SIMPLE_TABLE: &str = "AWS::Serverless::SimpleTable";
+const NESTED: &str = "AWS::CloudFormation::Stack AWS::Serverless::Application";
 /// Properties without a counterpart here.
 const UNSUPPORTED: &str = "ContributorInsightsSpecification GlobalTableWitnesses ImportSourceSpecification \
     KinesisStreamSpecification MultiRegionConsistency";
@@ -52,6 +53,7 @@ pub fn read(
         return Ok(None);
     }
     let mut evaluator = Evaluator::new(root, options.seed);
+    evaluator.check_parameters().context(&file.name)?;
     let mut tables = Vec::new();
     for (id, resource) in resources {
         let part = from_key(from_key(file.text, "Resources"), id);
@@ -60,11 +62,8 @@ pub fn read(
         } else {
             Cow::Borrowed(resource)
         };
-        if id.starts_with("Fn::") || resource.get("Type").is_none() && computed_part(&resource).is_some() {
-            let warning = format!(
-                "{}: {id} is computed, so its tables are not created; pass an included file as a --seed of its own",
-                file.place(part, 1)
-            );
+        if let Some(reason) = why_unread(id, &resource) {
+            let warning = format!("{}: {id} {reason}", file.place(part, 1));
             // All includes in the list of `serverless.yml` have the same id.
             if !warnings.contains(&warning) {
                 warnings.push(warning);
@@ -93,9 +92,26 @@ pub fn read(
     if let Some(given) = options.given_table {
         rename(&mut tables, given).context(&file.name)?;
     }
-    let region = evaluator.region();
+    let regions = [options.seed.region.as_str().into(), evaluator.evaluate(&json!({ "Ref": "AWS::Region" }))];
     options.used_parameters.borrow_mut().extend(evaluator.used_parameters);
-    tables.into_iter().map(|table| table.define(file, options.seed, &region, warnings).map(Some)).collect()
+    tables.into_iter().map(|table| table.define(file, options.seed, &regions, warnings).map(Some)).collect()
+}
+
+/// Says why an entry of the resources is skipped, if it may define tables.
+fn why_unread(id: &str, resource: &Value) -> Option<&'static str> {
+    // CDK gives a function for the location, and the assembly has the template.
+    let is_nested =
+        ["TemplateURL", "Location"].iter().any(|member| resource["Properties"][member].is_string())
+            && resource["Type"].as_str().is_some_and(|name| is_in(NESTED, name));
+    if id.starts_with("Fn::") {
+        Some("is not evaluated, so its tables are not created; seed from the processed template")
+    } else if is_nested {
+        Some("is a nested stack; its tables are created only if its template is a --seed too")
+    } else if resource.get("Type").is_none() && computed_part(resource).is_some() {
+        Some("is computed; the tables of an included file are created only if that is a --seed too")
+    } else {
+        None
+    }
 }
 
 /// Whether a resource's condition holds. One that cannot be decided counts as true.
@@ -215,13 +231,19 @@ fn computed_part(value: &Value) -> Option<String> {
 /// Says that something has no value, for lack of these names.
 fn computed_from(missing: &[String]) -> String {
     match missing {
-        [] => "is computed from what the file does not define".to_owned(),
-        names => format!("is computed from {}, which the file does not define", names.join(" and ")),
+        [] => "cannot be computed from the file".to_owned(),
+        names => format!("cannot be computed without a value for {}", names.join(" and ")),
     }
 }
 
+/// Says how to give it one.
+fn remedy(missing: &[String]) -> String {
+    let flags = Vec::from_iter(missing.iter().map(|name| format!("--parameter {name}=VALUE")));
+    if flags.is_empty() { "write its value instead".to_owned() } else { format!("pass {}", flags.join(" ")) }
+}
+
 fn is_computed(path: &str, missing: &[String]) -> String {
-    format!("{path} {}; pass --parameter NAME=VALUE, or write its value instead", computed_from(missing))
+    format!("{path} {}; {}", computed_from(missing), remedy(missing))
 }
 
 /// Rewrites a map of tags as a list, and removes those that are computed.
@@ -315,27 +337,28 @@ impl<'a> Resource<'a> {
         mut self,
         file: &File<'_>,
         options: &SeedOptions,
-        region: &str,
+        regions: &[Value],
         warnings: &mut Vec<String>,
     ) -> Result<Definition, CommandError> {
         let place = format!("{}: {}", file.place(self.part, 1), self.id);
         let name = self.name().to_owned();
         if is_function(&self.properties["TableName"]) {
             self.left_out.push(format!(
-                "TableName {}, so the table is called {name}; pass --parameter NAME=VALUE, or --seed TABLE={}",
+                "TableName {}, so the table is called {name}; {}",
                 computed_from(&self.missing_in_name),
-                file.name
+                remedy(&self.missing_in_name)
             ));
         }
         self.properties["TableName"] = name.as_str().into();
         if self.kind == GLOBAL_TABLE {
-            self.merge_replica(region).context(&place)?;
+            self.merge_replica(regions).context(&place)?;
         }
         let property = take(&mut self.properties, "ResourcePolicy");
         let policy = policies::document(
             &property,
             &Holder::Table(name.clone()),
             &options.policies,
+            &is_computed("it", &self.missing),
             &mut self.left_out,
         )
         .context(&place)?;
@@ -372,19 +395,23 @@ impl<'a> Resource<'a> {
         } else if !elements(&tags).is_empty() {
             requests.push((Operation::TagResource, json!({ "Tags": tags })));
         }
-        if let Some(document) = policies::document(&policy, &holder, &options.policies, &mut self.left_out)? {
+        let computed = is_computed("it", &self.missing);
+        if let Some(document) =
+            policies::document(&policy, &holder, &options.policies, &computed, &mut self.left_out)?
+        {
             let request = json!({ "Policy": document, "ConfirmRemoveSelfResourceAccess": true });
             requests.push((Operation::PutResourcePolicy, request));
         }
         Ok(requests)
     }
 
-    /// Moves the settings of one replica to the table and its indexes: that of this region, or else the last, which is where
-    /// CDK lists the stack's own.
-    fn merge_replica(&mut self, region: &str) -> Result<(), String> {
+    /// Moves the settings of one replica to the table and its indexes: that of the first of these regions that has one, or
+    /// else the last, which is where CDK lists the stack's own.
+    fn merge_replica(&mut self, regions: &[Value]) -> Result<(), String> {
         let replicas = take(&mut self.properties, "Replicas");
         let mut known = elements(&replicas).iter().filter(|replica| !is_function(replica));
-        let local = known.clone().rfind(|replica| replica["Region"] == region);
+        let local =
+            regions.iter().find_map(|region| known.clone().rfind(|replica| replica["Region"] == *region));
         let Some(chosen) = local.or(known.next_back()) else {
             return if replicas.is_null() { Ok(()) } else { Err(is_computed("Replicas", &self.missing)) };
         };

@@ -43,7 +43,8 @@ const CASES: &[(&str, &str, &str)] = &[
     ("!GetAtt Carts.Arn", "", "'arn:aws:dynamodb:eu-west-1:000000000000:table/carts-dev'"),
     ("!Sub carts-${Stage}", "", "carts-dev"),
     ("!Sub ${AWS::Partition}-${AWS::Region}-${AWS::AccountId}", "", "aws-eu-west-1-000000000000"),
-    ("!Sub ${AWS::StackName}-carts", "", "?"),
+    ("!Ref 'AWS::Region'", "region=ap-south-1", "ap-south-1"),
+    ("!Sub ${AWS::StackName}-carts", "", "shop-dev-carts"),
     ("!Sub ${AWS::StackName}-carts", "AWS::StackName=shop", "shop-carts"),
     ("!Sub ['${a}-${Stage}', {a: !Ref Stage, Stage: own}]", "", "dev-own"),
     ("!Sub ${self:service}-${Stage}", "", "shop-dev"),
@@ -101,6 +102,20 @@ fn what_follows_from_the_file_is_computed_and_nothing_else() {
         let result = Some(Evaluator::new(&root, &options).evaluate(&parse(expression)));
         let expected = (*expected != "?").then(|| parse(expected));
         assert_eq!(result.filter(|value| !is_function(value)), expected, "{expression} with {parameter:?}");
+    }
+}
+
+#[test]
+fn only_the_framework_says_where_a_template_is_deployed() {
+    let options = SeedOptions { region: "us-east-1".to_owned(), ..SeedOptions::default() };
+    for (template, region, has_stack) in [
+        ("{service: shop, provider: {region: eu-west-1}}", "eu-west-1", true),
+        ("{Resources: {}}", "us-east-1", false),
+    ] {
+        let root = parse(template);
+        let evaluate = |name| Evaluator::new(&root, &options).evaluate(&serde_json::json!({ "Ref": name }));
+        assert_eq!(evaluate("AWS::Region"), region);
+        assert_eq!(evaluate("AWS::StackName").is_string(), has_stack);
     }
 }
 
