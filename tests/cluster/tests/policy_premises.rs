@@ -19,20 +19,30 @@ fn start(data: &Path, flags: &str) -> Dev {
 /// Attaches a policy to the user `ann`, or returns the error.
 fn put(dev: &Dev, name: &str, statements: &Value) -> Result<(), String> {
     let file = dev.client_file().with_file_name("policy.json");
-    std::fs::write(&file, json!({ "Version": "2012-10-17", "Statement": statements }).to_string()).unwrap();
-    let output = dev.run(&["policy", "put", "--user", "ann", "--name", name, file.to_str().unwrap()]);
+    std::fs::write(&file, json!({ "Version": "2012-10-17", "Statement": statements }).to_string())
+        .expect("a file of the test");
+    let output = dev.run(&[
+        "policy",
+        "put",
+        "--user",
+        "ann",
+        "--name",
+        name,
+        file.to_str().expect("a path of the test"),
+    ]);
     if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
 }
 
 /// Whether a request about the table `orders` is allowed, with this X-Forwarded-For header.
 async fn allows(dev: &Dev, key: &AccessKey, operation: &str, forwarded: Option<&str>) -> bool {
     let body = Bytes::from(json!({ "TableName": "orders" }).to_string());
-    let (mut parts, ()) = post("/", "localhost", operation).body(()).unwrap().into_parts();
-    sign(&mut parts, &body, key, None, "us-east-1", now_s()).unwrap();
+    let (mut parts, ()) = post("/", "localhost", operation).body(()).expect("valid headers").into_parts();
+    sign(&mut parts, &body, key, None, "us-east-1", now_s()).expect("valid headers");
     if let Some(addresses) = forwarded {
-        parts.headers.insert("x-forwarded-for", addresses.parse().unwrap());
+        parts.headers.insert("x-forwarded-for", addresses.parse().expect("a valid header"));
     }
-    let answer = dev.http().await.request(Request::from_parts(parts, Full::new(body))).await.unwrap();
+    let answer =
+        dev.http().await.request(Request::from_parts(parts, Full::new(body))).await.expect("a response");
     assert!(answer.status.is_success() || answer.text().contains("AccessDenied"), "{}", answer.text());
     answer.status.is_success()
 }
