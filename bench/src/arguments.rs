@@ -66,6 +66,9 @@ pub enum BenchCommand {
     /// Run one benchmark step in a separate process.
     #[command(hide = true)]
     Step(StepArguments),
+    /// Send the load of `cost --instructions` from a separate process.
+    #[command(hide = true)]
+    Waves(StepArguments),
 }
 
 /// What to run instead of a subcommand that `evenkeel bench` does not have.
@@ -85,7 +88,7 @@ pub fn replacement(name: &str) -> Option<String> {
     })
 }
 
-/// Arguments of `evenkeel bench step`.
+/// Arguments of `evenkeel bench step` and `waves`.
 #[derive(Args, Clone, Debug)]
 pub struct StepArguments {
     /// The step, as encoded by the parent benchmark.

@@ -4,10 +4,13 @@
 
 mod cluster;
 mod flushes;
+mod instructions;
 mod meter;
 mod operations;
 mod probe;
 mod report;
+
+pub use instructions::serve_waves;
 
 use crate::error::{BenchError, InPhase};
 use crate::harness::{DataDirectory, block_on, check_span, temporary_directory, write_report};
@@ -62,7 +65,7 @@ pub struct CostArguments {
     /// Give the nodes little memory, so that most gets read a page and puts include flushes.
     #[arg(long)]
     cold: bool,
-    /// Partitions of the table of flat items [default: one per node].
+    /// Partitions of the table of flat items [default: one per node; with --instructions one].
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u64).range(1..=64))]
     partitions: Option<u64>,
     /// Number of rounds; medians are reported.
@@ -79,6 +82,8 @@ pub struct CostArguments {
     pub(crate) json: Option<Option<PathBuf>>,
     #[command(flatten)]
     flushes: flushes::FlushArguments,
+    #[command(flatten)]
+    instructions: instructions::InstructionArguments,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -179,6 +184,9 @@ pub fn run(arguments: &CostArguments) -> Result<(), BenchError> {
     }
     if arguments.flushes.flushes {
         return arguments.print(&flushes::measure(arguments, &sides, plan.rounds)?);
+    }
+    if arguments.instructions.instructions {
+        return arguments.print(&instructions::measure(arguments, &sides[0].program)?);
     }
     // Each HTTP request in flight has its own connection.
     evenkeel_driver::raise_limits();

@@ -81,20 +81,22 @@ pub fn run(arguments: BenchArguments, version: &str) -> Result<(), BenchError> {
         BenchCommand::Compare(arguments) => results::compare::run(&arguments),
         BenchCommand::Merge(arguments) => results::merge::run(&arguments),
         BenchCommand::Step(arguments) => engine::step(&arguments),
+        BenchCommand::Waves(arguments) => cost::serve_waves(&arguments),
     }
 }
 
 /// Warns of an unoptimised build ahead of a benchmark that starts its own servers.
 fn announce(command: &BenchCommand, program: &String) {
     let (others, prints_json) = match command {
-        // `step` is a child process. The others also know their targets, and warn in their reports.
+        // `step` and `waves` are child processes. The others also know their targets, and warn in their reports.
         BenchCommand::Run(_)
         | BenchCommand::Ycsb(_)
         | BenchCommand::Merge(_)
         | BenchCommand::Ab(_)
         | BenchCommand::Knee(_)
         | BenchCommand::Compare(_)
-        | BenchCommand::Step(_) => return,
+        | BenchCommand::Step(_)
+        | BenchCommand::Waves(_) => return,
         BenchCommand::Cost(cost) => (vec![&cost.binary, &cost.against], cost.json == Some(None)),
         BenchCommand::Replicated(replicated) => (vec![&replicated.steady.binary], false),
         BenchCommand::Large(large) => (Vec::new(), large.output.prints_json()),

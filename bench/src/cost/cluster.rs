@@ -9,7 +9,8 @@ use crate::harness::{block_on, with_client};
 use crate::native::Preloaded;
 use crate::program::READY_TIMEOUT;
 use crate::servers::{HOST, Metrics, NodeSettings, Nodes};
-use evenkeel_authentication::SealingKey;
+use evenkeel_authentication::{AccessKey, SealingKey};
+use evenkeel_client_core::ClientConfig;
 use evenkeel_http::{Endpoint, users};
 use evenkeel_local::ca::{CertificateAuthority, Owner, Validity};
 use evenkeel_model::catalogue::Permissions;
@@ -28,8 +29,10 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The storage limits of `evenkeel dev`. The scrub does not disturb the measurement.
 pub const STORAGE_LIMITS: &str =
     "wal_segment_bytes = 8388608\nwal_bytes_max = 536870912\nscrub_bytes_per_second = 0\n";
-const WARM_MEMORY: &str = "memtable_bytes_max = 234881024\npage_cache_bytes = 234881024\n";
-const COLD_MEMORY: &str = "memtable_bytes_max = 16777216\npage_cache_bytes = 1048576\n";
+pub const WARM_MEMORY: &str = "memtable_bytes_max = 234881024\npage_cache_bytes = 234881024\n";
+pub const COLD_MEMORY: &str = "memtable_bytes_max = 16777216\npage_cache_bytes = 1048576\n";
+/// The settings of a router that verifies the signatures of [`create_user`].
+pub const ENFORCE: &str = "[authentication]\nmode = 'enforce'\nkey_file = 'users.key'";
 
 /// The columns that come from the nodes' own counters.
 pub const EXPORTED: [(Metric, &str); 4] = [
@@ -126,10 +129,7 @@ impl Servers {
     }
 
     fn start_secure_router(&mut self, table: &Preloaded) -> Result<(Server, Endpoint), BenchError> {
-        let sealing = SealingKey::create(&self.nodes.path("users.key")).phase(PHASE)?;
-        let key = with_client(&table.config, async |client| {
-            users::get_or_add_key(client, &sealing, "bench", Permissions::All).await.phase(PHASE)
-        })?;
+        let key = create_user(&self.nodes, &table.config)?;
         let ca = CertificateAuthority::create(Validity::Always).phase(PHASE)?;
         let identity = ca.issue(&Owner::Front(vec![HOST.to_string()]), Validity::Always).phase(PHASE)?;
         let files = [
@@ -141,9 +141,8 @@ impl Servers {
             std::fs::write(self.nodes.path("certs").join(name), text).phase(PHASE)?;
         }
         let ca = self.nodes.path("certs/api-ca.pem");
-        let sections = "[authentication]\nmode = 'enforce'\nkey_file = 'users.key'\n\
-                        [http.tls]\ncertificate = 'certs/api.pem'\nkey = 'certs/api.key'";
-        let (router, url) = self.start_router("secure-router", sections)?;
+        let sections = format!("{ENFORCE}\n[http.tls]\ncertificate = 'certs/api.pem'\nkey = 'certs/api.key'");
+        let (router, url) = self.start_router("secure-router", &sections)?;
         Ok((router, Endpoint::with_key(&url.parse().phase(PHASE)?, Some((key, "us-east-1")), Some(&ca))?))
     }
 }
@@ -156,6 +155,14 @@ impl Server {
             None => cpu_us(self.pid).map(|time| (Metric::CpuUs, time)).into_iter().collect(),
         }
     }
+}
+
+/// Creates `users.key`, and a user with all permissions.
+pub fn create_user(nodes: &Nodes, config: &ClientConfig) -> Result<AccessKey, BenchError> {
+    let sealing = SealingKey::create(&nodes.path("users.key")).phase(PHASE)?;
+    with_client(config, async |client| {
+        users::get_or_add_key(client, &sealing, "bench", Permissions::All).await.phase(PHASE)
+    })
 }
 
 fn attach(probe: Option<&Probe>, command: &mut Command) -> io::Result<Option<Counters>> {

@@ -37,8 +37,7 @@ impl Probe {
     /// Makes the command load the library.
     pub fn attach(&self, command: &mut Command) -> io::Result<Counters> {
         let counters = memory_file(&[0; 8 * COUNTERS.len()])?;
-        let path = |file: &File| format!("/proc/{}/fd/{}", process::id(), file.as_raw_fd());
-        command.env("LD_PRELOAD", path(&self.library)).env("COST_COUNTERS", path(&counters));
+        command.env("LD_PRELOAD", shared_path(&self.library)).env("COST_COUNTERS", shared_path(&counters));
         command.env("COST_ALLOCATOR", self.allocator_offsets.as_deref().unwrap_or_default());
         Ok(Counters(counters))
     }
@@ -56,10 +55,15 @@ impl Counters {
 }
 
 /// Unlike a file in the data directory, this can be loaded even if that is mounted `noexec`.
-fn memory_file(content: &[u8]) -> io::Result<File> {
+pub fn memory_file(content: &[u8]) -> io::Result<File> {
     let mut file = File::from(memfd_create("evenkeel-cost", MemfdFlags::CLOEXEC)?);
     file.write_all(content)?;
     Ok(file)
+}
+
+/// The path by which a child process opens one of this process's files.
+pub fn shared_path(file: &File) -> String {
+    format!("/proc/{}/fd/{}", process::id(), file.as_raw_fd())
 }
 
 /// Finds the GOT entries through which Rust calls mimalloc. `None` if the executable is stripped or calls it directly,

@@ -76,14 +76,33 @@ impl Nodes {
             prepare(index, &mut command).phase(PHASE)?;
             nodes.launcher.spawn(&format!("node-{}", member.id), command, "node", &config)?;
         }
-        for process in nodes.launcher.processes() {
+        nodes.until_ready(program).await?;
+        Ok(nodes)
+    }
+
+    /// Kills the nodes, and starts each again with the command for its name, which must end in `program`.
+    pub async fn restart(
+        &mut self,
+        program: &Path,
+        command: &dyn Fn(&str) -> Command,
+    ) -> Result<(), BenchError> {
+        let names = Vec::from_iter(self.files.nodes.iter().map(|member| format!("node-{}", member.id)));
+        names.iter().for_each(|name| self.launcher.kill(name));
+        for name in &names {
+            let config = self.path(name).join("node.toml");
+            self.launcher.spawn(name, command(name), "node", &config)?;
+        }
+        self.until_ready(program).await
+    }
+
+    async fn until_ready(&self, program: &Path) -> Result<(), BenchError> {
+        for process in self.launcher.processes() {
             let ready = process.ready_async(READY_TIMEOUT).await;
             ready
                 .map_err(|error| format!("{} did not start a server: {error}", program.display()))
                 .phase(PHASE)?;
         }
-        wait_for_catalogue(&native::config(&nodes.path("client.toml"))?).await?;
-        Ok(nodes)
+        wait_for_catalogue(&native::config(&self.path("client.toml"))?).await
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

@@ -83,6 +83,12 @@ impl Http {
     }
 }
 
+impl From<Endpoint> for Http {
+    fn from(endpoint: Endpoint) -> Http {
+        Http { endpoint, connections: None, may_overwrite: false, slowest: Arc::default() }
+    }
+}
+
 impl Target for Http {
     type Session = HttpSession;
 

@@ -1,0 +1,299 @@
+//! `evenkeel bench cost --instructions`: instructions and simulated cache misses per item, counted by callgrind.
+//!
+//! Timings vary by more than most optimisations gain, but these counts repeat. The table is loaded at full speed, and the
+//! nodes are then restarted under callgrind, on a slow clock. Idle work is thus too little to subtract.
+
+mod callgrind;
+mod report;
+mod slow_clock;
+mod waves;
+
+pub use waves::serve as serve_waves;
+
+use super::cluster::{COLD_MEMORY, ENFORCE, STORAGE_LIMITS, WARM_MEMORY, create_user};
+use super::{CostArguments, PHASE};
+use crate::error::{BenchError, InPhase};
+use crate::harness::{block_on, temporary_directory, with_client};
+use crate::program::READY_TIMEOUT;
+use crate::servers::{NodeSettings, Nodes};
+use crate::target::items::{PARTITION, SORT};
+use crate::templates::ITEM_BYTES;
+use crate::{items, native, tables};
+use callgrind::{Profile, Profiler};
+use clap::{Args, ValueEnum};
+use evenkeel_authentication::AccessKey;
+use evenkeel_client_core::{ClientConfig, CreateTable};
+use evenkeel_load::{Dataset, Kind};
+use evenkeel_model::KeyType;
+use evenkeel_model::catalogue::Throughput;
+use report::{Label, Report, Role};
+use serde::{Deserialize, Serialize};
+use slow_clock::SlowClock;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::thread::sleep;
+use std::time::Duration;
+use waves::{Destination, GROUP_ITEMS, Generator, Load};
+
+const IN_FLIGHT_MAX: u32 = 256;
+/// Enough for each request of a wave to have items of its own.
+const WARM_ITEMS: u64 = (IN_FLIGHT_MAX * GROUP_ITEMS) as u64;
+/// Ten times the memory of [`COLD_MEMORY`].
+const COLD_ITEMS: u64 = 10 * (17 << 20) / ITEM_BYTES as u64;
+/// Overwriting this many takes two folds.
+const COLD_OVERWRITES: u32 = (COLD_ITEMS * 3 / 4) as u32;
+const ROUNDS: usize = 3;
+/// Items per round with one request in flight, and with more.
+const ROUND_ITEMS: [u32; 2] = [400, 960];
+/// Followers apply the last writes within this time.
+const DRAIN: Duration = Duration::from_millis(200);
+/// valgrind blocks all threads while one waits in io_uring, and hides the CPU's invariant clock, without which a read asks
+/// the followers. Everything looks like a stall there, and would be logged.
+const NODE_VARIABLES: [(&str, &str); 3] = [
+    ("EVENKEEL__NODE__IO_BACKEND", "portable"),
+    ("EVENKEEL__NODE__LEASE", "trust"),
+    ("EVENKEEL__NODE__STALL_THRESHOLD_MICROSECONDS", "0"),
+];
+const ROUTER_SETTINGS: &str = "admission.throttle = false\nhttp.slow_request_milliseconds = 60000";
+
+#[derive(Args, Clone, Debug)]
+#[command(next_help_heading = "Instructions")]
+pub struct InstructionArguments {
+    /// Instead, count instructions and simulated cache misses per item. Needs valgrind.
+    #[arg(long)]
+    #[arg(conflicts_with_all = ["rows", "only", "closed_loop", "cold", "against", "rounds", "seconds", "quick", "flushes"])]
+    pub(super) instructions: bool,
+    /// Operations to count, separated by commas [default: all].
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "instructions")]
+    cases: Vec<Case>,
+    /// The ways to send them, separated by commas [default: both].
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "instructions")]
+    interfaces: Vec<Interface>,
+    /// The JSON of an earlier run. Prints the ratios to it, and the functions that have changed most.
+    #[arg(long, value_name = "FILE", requires = "instructions")]
+    since: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Case {
+    /// A consistent read.
+    Get,
+    Put,
+    /// A conditional update of one attribute.
+    Update,
+    /// A query of 25 items.
+    Query,
+    /// A scan of 25 items.
+    Scan,
+    /// A batch of 25 puts.
+    Batch,
+    /// A transaction of two puts.
+    Transaction,
+    /// A get with ten times the memory in data.
+    ColdGet,
+    /// A put likewise, with its flushes and folds. Only at the highest --in-flight.
+    ColdPut,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Interface {
+    /// Signed requests through a router.
+    Http,
+    /// The native client of this program, also with --binary.
+    Native,
+}
+
+impl Case {
+    fn kind(self) -> Kind {
+        match self {
+            Case::Get | Case::ColdGet => Kind::Get,
+            Case::Put | Case::ColdPut => Kind::Put,
+            Case::Update => Kind::Update,
+            Case::Query => Kind::Query,
+            Case::Scan => Kind::Scan,
+            Case::Batch => Kind::BatchPut,
+            Case::Transaction => Kind::Transaction,
+        }
+    }
+
+    fn is_cold(self) -> bool {
+        matches!(self, Case::ColdGet | Case::ColdPut)
+    }
+}
+
+/// Three nodes and a router under callgrind, with a loaded table.
+struct Testbed {
+    /// The nodes in the order of their ids, and then the router.
+    profilers: Vec<Profiler>,
+    config: ClientConfig,
+    dataset: Dataset,
+    router_url: String,
+    access_key: AccessKey,
+    clock: SlowClock,
+    /// Last, because it owns the directory.
+    nodes: Nodes,
+}
+
+fn chosen_or_all<T: ValueEnum>(chosen: &[T]) -> &[T] {
+    if chosen.is_empty() { T::value_variants() } else { chosen }
+}
+
+pub(super) fn measure(arguments: &CostArguments, program: &Path) -> Result<Report, BenchError> {
+    let InstructionArguments { cases, interfaces, since, .. } = &arguments.instructions;
+    let widest = arguments.in_flight.iter().copied().max().unwrap_or(1);
+    if widest > IN_FLIGHT_MAX {
+        let reason = format!("with --instructions, the limit is {IN_FLIGHT_MAX}");
+        return Err(BenchError::Argument { flag: "--in-flight", reason });
+    }
+    let mut report = Report::new(program, callgrind::version()?, since.as_deref())?;
+    for is_cold in [false, true] {
+        let cases = Vec::from_iter(chosen_or_all(cases).iter().filter(|case| case.is_cold() == is_cold));
+        if cases.is_empty() {
+            continue;
+        }
+        let mut testbed = Testbed::start(arguments, program, is_cold)?;
+        for &case in cases {
+            for &interface in chosen_or_all(interfaces) {
+                let is_measured = |in_flight: &&u32| case != Case::ColdPut || **in_flight == widest;
+                for &in_flight in arguments.in_flight.iter().filter(is_measured) {
+                    let label = Label { case, interface, in_flight };
+                    eprintln!("counting: {label}");
+                    report.add(label, testbed.count(label)?);
+                }
+            }
+        }
+    }
+    Ok(report)
+}
+
+impl Testbed {
+    fn start(arguments: &CostArguments, program: &Path, is_cold: bool) -> Result<Testbed, BenchError> {
+        let directory = temporary_directory(arguments.data.parent.as_deref())?;
+        eprintln!("starting {} in {}", program.display(), directory.path().display());
+        let (memory, item_count) =
+            if is_cold { (COLD_MEMORY, COLD_ITEMS) } else { (WARM_MEMORY, WARM_ITEMS) };
+        let storage = format!("{STORAGE_LIMITS}{memory}");
+        let settings =
+            NodeSettings { count: 3, node: String::new(), storage, is_encrypted: arguments.encrypt };
+        let mut nodes = block_on(Nodes::start(program, directory, &settings, |_, _| Ok(())))?;
+        let config = native::config(&nodes.path("client.toml"))?;
+        let dataset =
+            Dataset { group: GROUP_ITEMS, ..Dataset::new(items::TABLE, item_count, ITEM_BYTES as u32) };
+        fill(&nodes, &config, &dataset, arguments.partitions.unwrap_or(1))?;
+        let access_key = create_user(&nodes, &config)?;
+
+        let (directory, clock) = (nodes.path(""), SlowClock::start().phase(PHASE)?);
+        block_on(nodes.restart(program, &|name| {
+            let mut command = clock.apply(callgrind::command(program, &directory.join(name)));
+            command.envs(NODE_VARIABLES);
+            command
+        }))?;
+        let file = nodes.files.router("router.toml", &[ROUTER_SETTINGS, ENFORCE])?;
+        let command = clock.apply(callgrind::command(program, &directory.join("router")));
+        let router_url = nodes.launcher.spawn("router", command, "router", &file)?.ready(READY_TIMEOUT)?;
+        let names = ["node-1", "node-2", "node-3", "router"];
+        let attach = |(name, pid)| Profiler::attach(directory.join(name), pid);
+        let profilers = names.into_iter().zip(nodes.pids()).map(attach).collect();
+        Ok(Testbed { profilers, config, dataset, router_url, access_key, clock, nodes })
+    }
+
+    /// The work per item of each role, in each round.
+    fn count(&mut self, label: Label) -> Result<BTreeMap<Role, Vec<Profile>>, BenchError> {
+        let Label { case, interface, in_flight } = label;
+        let wave_items = in_flight * waves::items_per_request(case.kind());
+        let (rounds, round_items) = match case {
+            Case::ColdPut => (1, COLD_OVERWRITES),
+            _ => (ROUNDS, ROUND_ITEMS[usize::from(in_flight > 1)]),
+        };
+        let waves = round_items.div_ceil(wave_items);
+        let (mut generator, mut client) = self.start_generator(label)?;
+        // Buffers, caches and the path's MTU settle, and callgrind translates the code.
+        generator.run(waves.div_ceil(4))?;
+        let leaders = self.leaders()?;
+
+        let (nodes, [router]) = self.profilers.split_at_mut(3) else { unreachable!("there is one router") };
+        let mut profilers = Vec::from_iter(nodes.iter_mut().chain([client.as_mut().unwrap_or(router)]));
+        sleep(DRAIN);
+        callgrind::dump(&mut profilers)?;
+        let mut counts: BTreeMap<Role, Vec<Profile>> = BTreeMap::new();
+        for _ in 0..rounds {
+            generator.run(waves)?;
+            sleep(DRAIN);
+            let totals = callgrind::dump(&mut profilers)?;
+            let per_item = totals.chunks(1).map(|one| Profile::sum(one, 1.0 / f64::from(waves * wave_items)));
+            for (role, profile) in by_role(Vec::from_iter(per_item), &leaders, interface) {
+                counts.entry(role).or_default().push(profile);
+            }
+        }
+        if self.leaders()? != leaders {
+            return Err("the table's leader has changed, perhaps because the machine is busy").phase(PHASE);
+        }
+        Ok(counts)
+    }
+
+    /// Also returns the profiler of a native client.
+    fn start_generator(&self, label: Label) -> Result<(Generator, Option<Profiler>), BenchError> {
+        let Label { case, interface, in_flight } = label;
+        let own = std::env::current_exe().phase(PHASE)?;
+        let load =
+            |destination| Load { destination, dataset: self.dataset.clone(), kind: case.kind(), in_flight };
+        match interface {
+            Interface::Http => {
+                // Its signatures carry the time.
+                let mut command = self.clock.apply(Command::new(own));
+                command.env("AWS_ACCESS_KEY_ID", &self.access_key.id);
+                command.env("AWS_SECRET_ACCESS_KEY", self.access_key.secret.as_str());
+                command.env("AWS_REGION", "us-east-1").env_remove("AWS_SESSION_TOKEN");
+                Ok((Generator::start(command, &load(Destination::Router(self.router_url.clone())))?, None))
+            }
+            Interface::Native => {
+                let prefix = self.nodes.path("client");
+                let load = load(Destination::Cluster(self.nodes.path("client.toml")));
+                let generator = Generator::start(self.clock.apply(callgrind::command(&own, &prefix)), &load)?;
+                let profiler = Profiler::attach(prefix, generator.pid());
+                Ok((generator, Some(profiler)))
+            }
+        }
+    }
+
+    /// The indexes of the nodes that lead the table's partitions.
+    fn leaders(&self) -> Result<BTreeSet<usize>, BenchError> {
+        let partitions =
+            with_client(&self.config, async |client| client.admin().partitions().await.phase(PHASE))?;
+        let of_table = partitions.iter().filter(|partition| partition.table == self.dataset.table);
+        let replicas = of_table.flat_map(|partition| &partition.replicas);
+        let leaders = replicas.filter(|replica| replica.state.as_ref().is_ok_and(|report| report.leads));
+        Ok(leaders.map(|replica| replica.node.0 as usize - 1).collect())
+    }
+}
+
+fn fill(nodes: &Nodes, config: &ClientConfig, dataset: &Dataset, partitions: u64) -> Result<(), BenchError> {
+    const IN_FLIGHT: u32 = 4;
+    // A new table gets a partition for each 1,000 write units.
+    let throughput = Some(Throughput { read_units: 1, write_units: 1000 * partitions });
+    let table = CreateTable::with_keys(&dataset.table, (PARTITION, KeyType::S), Some((SORT, KeyType::S)));
+    with_client(config, async |client| {
+        tables::create_one(client, CreateTable { throughput, ..table }).await?;
+        let (driver, order) = nodes.driver(dataset, ITEM_BYTES as u32, IN_FLIGHT).await?;
+        driver.load(order, GROUP_ITEMS as usize).await.phase("load")
+    })
+}
+
+/// Names the profiles of the three nodes and the caller. If several nodes lead, only their sum means anything.
+fn by_role(
+    mut profiles: Vec<Profile>,
+    leaders: &BTreeSet<usize>,
+    interface: Interface,
+) -> Vec<(Role, Profile)> {
+    let caller = if interface == Interface::Http { Role::Router } else { Role::Client };
+    let mut roles = Vec::from_iter(profiles.pop().map(|profile| (caller, profile)));
+    roles.push((Role::Nodes, Profile::sum(&profiles, 1.0)));
+    if let Some(&leader) = leaders.first().filter(|_| leaders.len() == 1) {
+        roles.push((Role::Leader, profiles.remove(leader)));
+        roles.push((Role::Follower, Profile::sum(&profiles, 0.5)));
+    }
+    roles
+}

@@ -1,0 +1,205 @@
+//! The results of `evenkeel bench cost --instructions`, and how they differ from an earlier run.
+
+use super::callgrind::Profile;
+use super::{Case, Interface};
+use crate::error::{BenchError, InPhase};
+use clap::ValueEnum;
+use evenkeel_report::figure;
+use object::read::elf::ElfFile64;
+use object::{Endianness, Object, ObjectSection};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fmt, fs};
+
+/// Functions with fewer instructions per item are not stored.
+const FUNCTION_INSTRUCTIONS_MIN: f64 = 1.0;
+const CHANGES_SHOWN: usize = 8;
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Label {
+    pub case: Case,
+    pub interface: Interface,
+    pub in_flight: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Role {
+    Router,
+    Client,
+    Leader,
+    /// The mean of both.
+    Follower,
+    /// The sum of all three.
+    Nodes,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Report {
+    binary: PathBuf,
+    /// Counts are comparable only with the same compiler and profile.
+    compiler: Option<String>,
+    valgrind: String,
+    instruction_rows: Vec<Row>,
+    #[serde(skip)]
+    earlier: Option<Box<Report>>,
+}
+
+/// The median round of one role, per item.
+#[derive(Serialize, Deserialize)]
+struct Row {
+    #[serde(flatten)]
+    label: Label,
+    role: Role,
+    /// The range of the rounds' instructions, as a share of the median; `None` for a single round.
+    spread: Option<f64>,
+    #[serde(flatten)]
+    profile: Profile,
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, BenchError> {
+    fs::read(path).map_err(|source| BenchError::File { path: path.to_owned(), source })
+}
+
+fn name(choice: &impl ValueEnum) -> String {
+    choice.to_possible_value().expect("no value is skipped").get_name().to_owned()
+}
+
+/// The version that rustc has left in an executable.
+fn compiler(executable: &[u8]) -> Option<String> {
+    let file = ElfFile64::<Endianness>::parse(executable).ok()?;
+    let comments = String::from_utf8_lossy(file.section_by_name(".comment")?.data().ok()?);
+    comments.split('\0').find(|comment| comment.starts_with("rustc")).map(str::to_owned)
+}
+
+impl Report {
+    /// An empty report, to be compared with the one in the file `since`.
+    pub fn new(binary: &Path, valgrind: String, since: Option<&Path>) -> Result<Report, BenchError> {
+        let parse = |path: &Path| {
+            let unfit =
+                |error| format!("{} is not the JSON of `bench cost --instructions`: {error}", path.display());
+            serde_json::from_slice(&read(path)?).map_err(unfit).phase("--since")
+        };
+        let earlier = since.map(parse).transpose()?;
+        let compiler = compiler(&read(binary)?);
+        Ok(Report { binary: binary.to_owned(), compiler, valgrind, instruction_rows: Vec::new(), earlier })
+    }
+
+    pub fn add(&mut self, label: Label, rounds_by_role: BTreeMap<Role, Vec<Profile>>) {
+        for (role, mut rounds) in rounds_by_role {
+            rounds
+                .sort_unstable_by(|one, other| one.events.instructions.total_cmp(&other.events.instructions));
+            let range = match &rounds[..] {
+                [least, .., most] => Some(most.events.instructions - least.events.instructions),
+                _ => None,
+            };
+            let mut profile = rounds.swap_remove(rounds.len() / 2);
+            profile.functions.retain(|_, instructions| *instructions >= FUNCTION_INSTRUCTIONS_MIN);
+            let spread = range.map(|range| range / profile.events.instructions);
+            self.instruction_rows.push(Row { label, role, spread, profile });
+        }
+    }
+
+    fn earlier_row(&self, row: &Row) -> Option<&Row> {
+        let rows = &self.earlier.as_ref()?.instruction_rows;
+        rows.iter().find(|earlier| (earlier.label, earlier.role) == (row.label, row.role))
+    }
+}
+
+impl Row {
+    fn role_name(&self) -> String {
+        format!("{:?}", self.role).to_lowercase()
+    }
+
+    /// The functions whose instructions differ most from the earlier row, with that difference.
+    fn changes_since(&self, earlier: &Row) -> Vec<(String, f64)> {
+        let mut difference = self.profile.clone();
+        difference.add(&earlier.profile, -1.0);
+        let mut changes = Vec::from_iter(difference.functions);
+        changes.retain(|(_, change)| change.abs() >= FUNCTION_INSTRUCTIONS_MIN);
+        changes.sort_unstable_by(|(_, one), (_, other)| other.abs().total_cmp(&one.abs()));
+        changes.truncate(CHANGES_SHOWN);
+        changes
+    }
+}
+
+impl fmt::Display for Label {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, {}, {} in flight", name(&self.case), name(&self.interface), self.in_flight)
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let compiler = self.compiler.as_deref().unwrap_or("an unknown compiler");
+        writeln!(f, "per item, without the kernel: {}, {compiler}", self.binary.display())?;
+        let change_heading = if self.earlier.is_some() { "    change" } else { "" };
+        writeln!(
+            f,
+            "case         interface  in flight  process   instructions  spread  ciphers, copies  L1 misses  LL misses{change_heading}"
+        )?;
+        for row in &self.instruction_rows {
+            let Label { case, interface, in_flight } = &row.label;
+            let events = row.profile.events;
+            let spread = row.spread.map_or("-".to_owned(), |share| format!("{:.1} %", 100.0 * share));
+            write!(f, "{:<11}  {:<9}  {in_flight:>9}  {:<8}", name(case), name(interface), row.role_name())?;
+            write!(f, "  {:>12.0}  {spread:>6}  {:>15.0}", events.instructions, events.bulk_instructions)?;
+            write!(f, "  {:>9}  {:>9}", figure(events.first_level_misses), figure(events.last_level_misses))?;
+            if let Some(earlier) = self.earlier_row(row) {
+                let ratio = events.instructions / earlier.profile.events.instructions;
+                write!(f, "  {:>+6.1} %", 100.0 * (ratio - 1.0))?;
+            }
+            writeln!(f)?;
+        }
+        let Some(earlier) = &self.earlier else { return Ok(()) };
+        if earlier.compiler != self.compiler {
+            writeln!(f, "\nThe earlier run had another compiler, which changes the counts too.")?;
+        }
+        for row in &self.instruction_rows {
+            let Some(earlier) = self.earlier_row(row) else { continue };
+            writeln!(f, "\nlargest changes of instructions: {}, {}", row.label, row.role_name())?;
+            for (function, change) in row.changes_since(earlier) {
+                writeln!(f, "{change:>+8.0}  {function}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::callgrind::Events;
+    use super::*;
+
+    /// A report of one row, whose rounds have these functions.
+    fn report_of(rounds: &[&[(&str, f64)]], since: Option<&Path>) -> Report {
+        let round = |functions: &&[(&str, f64)]| Profile {
+            events: Events {
+                instructions: functions.iter().map(|(_, count)| count).sum(),
+                ..Events::default()
+            },
+            functions: functions.iter().map(|&(name, count)| (name.to_owned(), count)).collect(),
+        };
+        let mut report = Report::new(&std::env::current_exe().unwrap(), String::new(), since).unwrap();
+        let label = Label { case: Case::ColdGet, interface: Interface::Http, in_flight: 1 };
+        report.add(label, [(Role::Leader, rounds.iter().map(round).collect())].into());
+        report
+    }
+
+    #[test]
+    fn the_median_round_is_compared_with_an_earlier_run() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let earlier = report_of(&[&[("parse", 600.0), ("hash", 300.0), ("send", 100.0)]], None);
+        fs::write(file.path(), serde_json::to_vec(&earlier).unwrap()).unwrap();
+        let median = [("parse", 600.0), ("send", 160.0), ("probe", 40.0)];
+        let report = report_of(&[&[("parse", 816.0)], &median, &[("parse", 792.0)]], Some(file.path()));
+        let text = report.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(text.contains("rustc") && text.contains("cold-get http 1 leader 800 3.0 %"), "{text}");
+        assert!(text.contains("-20.0 %") && text.ends_with("leader -300 hash +60 send +40 probe"), "{text}");
+
+        fs::write(file.path(), "{}").unwrap();
+        let error = Report::new(file.path(), String::new(), Some(file.path())).err().unwrap();
+        assert!(error.to_string().contains("is not the JSON of"), "{error}");
+    }
+}
