@@ -1,3 +1,5 @@
+//! Cases written from the documentation of CloudFormation and the Serverless Framework.
+
 use super::super::formats::yaml_options;
 use super::*;
 
