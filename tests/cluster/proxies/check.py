@@ -143,14 +143,14 @@ class Client(HTTPSConnection):
         fields = f"Credential={self.key}/{scope}, SignedHeaders={names}, Signature={digest.hex()}"
         return headers | {"authorization": f"AWS4-HMAC-SHA256 {fields}"}
 
-    def send(self, operation: str, padded_to: int = 0, **fields: object) -> tuple[int, bytes]:
+    def exchange(self, operation: str, padded_to: int = 0, **fields: object) -> tuple[int, bytes]:
         body = json.dumps({"TableName": self.table, **fields}).encode().rjust(padded_to)
         self.request("POST", "/", body, self.signed_headers(operation, body) | self.unsigned_headers)
         response = self.getresponse()
         return response.status, response.read()
 
     def call(self, operation: str, status: int = 200, padded_to: int = 0, **fields: object) -> Any:
-        found, text = self.send(operation, padded_to, **fields)
+        found, text = self.exchange(operation, padded_to, **fields)
         assert found == status, f"{operation}: {found} {text!r}"
         return json.loads(text)
 
@@ -185,7 +185,7 @@ def policies_see_the_address_of_the_client(balancer: Balancer) -> None:
         client.call("PutResourcePolicy", ResourceArn=arn, Policy=json.dumps({"Statement": deny}))
     with closing(Client(balancer, denied)) as client:
         client.unsigned_headers["x-forwarded-for"] = other
-        wait_until("the Deny", lambda: all(b"AccessDenied" in client.send("Scan")[1] for _ in balancer.routers))
+        wait_until("the Deny", lambda: all(b"AccessDenied" in client.exchange("Scan")[1] for _ in balancer.routers))
     with closing(Client(balancer, other)) as client:
         for _ in balancer.routers:
             client.call("Scan", Select="COUNT")
